@@ -17,7 +17,7 @@ const WRITERS: u32 = 16;
 const REFUSED_PAUSE: Duration = Duration::from_millis(2);
 
 /// Statistics of the acknowledged writes so far.
-struct Seen {
+struct AckStats {
     /// The time of the latest acknowledgement.
     last: Duration,
     /// The longest gap between two acknowledgements.

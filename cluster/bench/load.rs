@@ -37,7 +37,7 @@ const FILLERS: u32 = 128;
 const LARGE_SENDERS: u32 = 2;
 
 /// The time limit for one call to the inbox.
-const CALL_WITHIN: Duration = Duration::from_secs(60);
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pause before a refused call is retried.
 const REFUSED_PAUSE: Duration = Duration::from_millis(5);
@@ -48,7 +48,7 @@ static COUNTER: AtomicU64 = AtomicU64::new(0);
 
 /// Builds one benchmark write: a new mine value for the minion with the zero-based index `writer`.
 /// [`prepare`] must have created that minion.
-pub fn note(bench: &Bench, writer: u32) -> Command {
+pub fn mine_write(bench: &Bench, writer: u32) -> Command {
     let counter = COUNTER.fetch_add(1, Ordering::Relaxed);
     let minion = Ordinal(1 + writer);
     let stamp = MineStamp { incarnation: bench.io.clock.wall_unix_micros(), counter };
@@ -97,7 +97,7 @@ pub async fn prepare(bench: &Bench, desired: u32) -> anyhow::Result<Map<String, 
 }
 
 /// Returns the number of accepted minions.
-fn accepted(bench: &Bench) -> u32 {
+fn accepted_count(bench: &Bench) -> u32 {
     cast::saturating::<u32>(bench.consensus.tables().accepted_ordinals().len())
 }
 
@@ -336,7 +336,11 @@ where
 
 /// Sends the `parts` of a return of the minion `ordinal` to the inbox, and retries until they are
 /// recorded. Returns the number of refused attempts.
-async fn give_back(bench: &Bench, ordinal: Ordinal, parts: Vec<ReturnPart>) -> anyhow::Result<u64> {
+async fn send_return(
+    bench: &Bench,
+    ordinal: Ordinal,
+    parts: Vec<ReturnPart>,
+) -> anyhow::Result<u64> {
     let mut refused = 0;
     loop {
         let asker = Asker { ordinal, deadline: bench.io.clock.monotonic() + CALL_WITHIN };

@@ -21,12 +21,12 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 /// The time limit for creating a snapshot.
-const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(300);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A request from the benchmark driver.
 #[derive(Debug, Deserialize)]
 #[serde(tag = "do", rename_all = "snake_case")]
-enum Question {
+enum BenchRequest {
     /// Reports this master's Raft status.
     Where,
     /// Enrolls minions until at least `minions` are accepted.
@@ -75,7 +75,7 @@ impl Bench {
     }
 
     /// Runs the measurement or action that `request` names, and returns its results.
-    async fn answer(&self, request: Question) -> anyhow::Result<Map<String, Value>> {
+    async fn handle(&self, request: Question) -> anyhow::Result<Map<String, Value>> {
         match request {
             Question::Where => Ok(self.position()),
             Question::Prepare { minions } => load::prepare(self, minions).await,
@@ -103,7 +103,7 @@ impl Bench {
         }
     }
 
-    fn position(&self) -> Map<String, Value> {
+    fn raft_status(&self) -> Map<String, Value> {
         let state = self.consensus.group().leader_state();
         map(json!({
             "id": self.consensus.id().0,
@@ -142,7 +142,7 @@ impl Bench {
 }
 
 /// Returns the fields of the JSON object `value`, or an empty map if it is not an object.
-pub fn map(value: Value) -> Map<String, Value> {
+pub fn into_object(value: Value) -> Map<String, Value> {
     match value {
         Value::Object(map) => map,
         _ => Map::new(),
@@ -151,7 +151,7 @@ pub fn map(value: Value) -> Map<String, Value> {
 
 /// Listens on the Unix socket `path` and serves benchmark requests until `stop` is cancelled.
 /// Socket errors are logged and also stop it.
-pub async fn answer_all(path: PathBuf, bench: Bench, stop: CancellationToken) {
+pub async fn serve_requests(path: PathBuf, bench: Bench, stop: CancellationToken) {
     // Remove the socket of an earlier run, if there is one.
     let _ = std::fs::remove_file(&path);
 
@@ -188,7 +188,7 @@ pub async fn answer_all(path: PathBuf, bench: Bench, stop: CancellationToken) {
 
 /// Serves the requests of one connection in order. A failed request gets a response with the field
 /// `error`.
-async fn converse(stream: UnixStream, bench: &Bench) -> anyhow::Result<()> {
+async fn serve_connection(stream: UnixStream, bench: &Bench) -> anyhow::Result<()> {
     let (read, mut write) = stream.into_split();
     let mut lines = BufReader::new(read).lines();
     while let Some(line) = lines.next_line().await? {

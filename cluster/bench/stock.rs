@@ -16,15 +16,15 @@ const TTL_MS: u64 = 3_600_000;
 
 /// A pool of open jobs for all minions. It hands out each pair of job and minion once, for the
 /// benchmark to send that return.
-pub struct Stock {
+pub struct JobPool {
     jobs: Arc<Jobs>,
     entropy: Arc<dyn Entropy>,
-    owed: Mutex<VecDeque<Owed>>,
+    outstanding: Mutex<VecDeque<Owed>>,
 }
 
 /// An open job, with the range of minion ordinals (`next..=last`) that have not been handed out
 /// yet.
-struct Owed {
+struct OutstandingReturns {
     jid: JobId,
     next: u32,
     last: u32,
@@ -62,7 +62,7 @@ impl Stock {
     /// Opens jobs until at least `returns` returns are outstanding.
     ///
     /// Fails if a job cannot be submitted.
-    pub async fn lay_in(&self, returns: u64) -> anyhow::Result<()> {
+    pub async fn reserve(&self, returns: u64) -> anyhow::Result<()> {
         while self.left() < returns {
             let (jid, minions) = self.open().await?;
             self.owed.lock().push_back(Owed { jid, next: 1, last: minions });
@@ -94,7 +94,7 @@ impl Stock {
         Some(taken)
     }
 
-    fn left(&self) -> u64 {
+    fn outstanding_count(&self) -> u64 {
         self.owed.lock().iter().map(|owed| u64::from(owed.last + 1 - owed.next)).sum()
     }
 }

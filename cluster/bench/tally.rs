@@ -8,14 +8,14 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub struct Tally {
     /// The latency of each successful write, in microseconds.
-    pub took_us: Vec<u32>,
+    pub latencies_us: Vec<u32>,
     /// The number of attempts that were refused and retried.
     pub refused: u64,
 }
 
 impl Tally {
     /// Records the latency of one successful write.
-    pub fn note(&mut self, latency: Duration) {
+    pub fn record(&mut self, latency: Duration) {
         self.took_us.push(cast::saturating::<u32>(latency.as_micros()));
     }
 
@@ -27,7 +27,7 @@ impl Tally {
 
     /// Summarizes a measurement that ran for `elapsed`, in the fields `count`, `seconds`, `p50_ms`,
     /// `p99_ms`, `max_ms` and `refused`.
-    pub fn answer(mut self, elapsed: Duration) -> Map<String, Value> {
+    pub fn summary(mut self, elapsed: Duration) -> Map<String, Value> {
         self.took_us.sort_unstable();
         let quantile_ms = |fraction: f64| {
             let index = (self.took_us.len() as f64 * fraction) as usize;

@@ -11,7 +11,7 @@ use saltern_api::routes::{job, mine};
 use saltern_config::Config;
 use saltern_config_loader::parse_file;
 use saltern_consensus::mesh::message::{Channel, Numbered, Proposed, RaftCall, Request, Response};
-use saltern_consensus::mesh::presence::{Dispatch, PresenceUpdate, Seat};
+use saltern_consensus::mesh::presence::{AttachedMinion, DispatchOutcome, PresenceUpdate};
 use saltern_delivery::submit;
 use saltern_delivery::watch::Cursor;
 use saltern_members::bootstrap::{grant, token};
@@ -20,7 +20,7 @@ use saltern_wire::access::{ApiToken, Role, check_name};
 use saltern_wire::api::moves::MoveRequest;
 use saltern_wire::api::{
     JoinRequest, JoinSecret, JoinToken, JoinTokenRequest, Joiner, KeyDecision, KeySelection,
-    Submit, TokenRequest,
+    SubmitJobRequest, TokenRequest,
 };
 use saltern_wire::codec::decode_bounded;
 use saltern_wire::crypto::{Identity, PublicKey};
@@ -217,7 +217,7 @@ fn fuzz_api_body() {
         };
 
         match route.as_str() {
-            "submit" => body::<Submit>(json).and_then(|wanted| {
+            "submit" => body::<SubmitJobRequest>(json).and_then(|wanted| {
                 submit::check(&wanted, "root").ok()?;
                 wanted.target.matcher(&mut Budget::full()).ok().map(drop)
             }),
@@ -261,7 +261,7 @@ fn fuzz_api_query() {
         }
         let fresh = read::<FreshnessQuery>(&uri).is_some();
         match uri.path() {
-            "/v1/jobs" => fresh && read::<job::Page>(&uri).is_some(),
+            "/v1/jobs" => fresh && read::<job::JobListQuery>(&uri).is_some(),
             "/v1/mine" => {
                 fresh
                     && read::<mine::MineQuery>(&uri)
@@ -273,12 +273,12 @@ fn fuzz_api_query() {
 }
 
 /// Encodes `body` as a request from one master to another.
-fn question(body: Request) -> Vec<u8> {
+fn encode_request(body: Request) -> Vec<u8> {
     encode(&Numbered { number: 7, deadline_ms: Some(2000), body })
 }
 
 /// Encodes `body` as a response from one master to another.
-fn answer(body: Response) -> Vec<u8> {
+fn encode_response(body: Response) -> Vec<u8> {
     encode(&Numbered { number: 7, deadline_ms: None, body })
 }
 
@@ -300,7 +300,7 @@ fn fuzz_mesh_message() {
         actor: None,
     };
 
-    let attachment = Seat {
+    let attachment = AttachedMinion {
         minion: "web-1".parse().expect("an id"),
         ordinal: Ordinal(1),
         since: LogicalTime::ZERO,
@@ -326,26 +326,29 @@ fn fuzz_mesh_message() {
     for (name, bytes) in [
         (
             "propose",
-            question(Request::Propose {
+            encode_request(Request::Propose {
                 proposal: Box::new(proposal),
                 bulk: false,
                 deadline_ms: 1500,
             }),
         ),
-        ("presence", question(Request::Presence(update))),
-        ("chunk", question(Request::Raft(chunk))),
-        ("vote", question(Request::Raft(RaftCall::Vote(vec![0x91, 1, 2])))),
-        ("read_index", question(Request::ReadIndex)),
+        ("presence", encode_request(Request::Presence(update))),
+        ("chunk", encode_request(Request::Raft(chunk))),
+        ("vote", encode_request(Request::Raft(RaftCall::Vote(vec![0x91, 1, 2])))),
+        ("read_index", encode_request(Request::ReadIndex)),
         (
             "dispatch",
-            question(Request::Dispatch {
+            encode_request(Request::Dispatch {
                 minions: vec![Ordinal(1), Ordinal(70)],
                 to: Some(MasterId(2)),
             }),
         ),
-        ("dispatched", answer(Response::Dispatched(vec![(Ordinal(1), Dispatch::Absent)]))),
-        ("proposed", answer(Response::Proposed(Ok(proposed)))),
-        ("missing", answer(Response::SnapshotMissing(vec![("000012.sst".into(), 64)]))),
+        (
+            "dispatched",
+            encode_response(Response::Dispatched(vec![(Ordinal(1), DispatchOutcome::Absent)])),
+        ),
+        ("proposed", encode_response(Response::Proposed(Ok(proposed)))),
+        ("missing", encode_response(Response::SnapshotMissing(vec![("000012.sst".into(), 64)]))),
         ("hello", Channel::Work.hello().to_vec()),
     ] {
         saltern_wire::keep!("mesh_message", name, bytes);
@@ -384,14 +387,14 @@ fn fuzz_mesh_message() {
 
 /// Checks that the JSON in the sample inputs above matches the API's types.
 #[test]
-fn the_corpus_speaks_the_language_of_the_api() {
+fn the_sample_inputs_match_the_api_types() {
     let request = KeyDecision { select: KeySelection::Glob("web-*".into()), include_decided: true };
     assert_eq!(
         serde_json::to_string(&request).expect("JSON"),
         r#"{"select":{"glob":"web-*"},"include_decided":true}"#
     );
 
-    let submit = Submit {
+    let submit = SubmitJobRequest {
         target: Target::glob("*"),
         function: "test.ping".into(),
         arguments: Vec::new(),
@@ -431,7 +434,7 @@ fn fuzz_api_header() {
 fn fuzz_state_return() {
     saltern_wire::fuzz!("state_return", |bytes: &[u8]| {
         let value = serde_json::from_slice(bytes).unwrap_or_default();
-        let Some(states) = saltern_delivery::watch::changes::states_of(&value) else {
+        let Some(states) = saltern_delivery::watch::changes::parse_state_results(&value) else {
             return false;
         };
         assert!(states.iter().all(|state| state.details(3).len() <= 3));

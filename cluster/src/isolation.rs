@@ -25,7 +25,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 const SESSION_NICE: i32 = 5;
 
 /// The time that the threads of a runtime get to finish at shutdown.
-pub const END_WITHIN: Duration = Duration::from_secs(1);
+pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The number of threads for the Raft group. Its tasks pass each message on three or four times,
 /// and a second thread would be woken for every such step.
@@ -35,7 +35,7 @@ const GROUP_THREADS: usize = 1;
 ///
 /// Fails if that priority cannot be read or the runtime cannot be created.
 pub fn common() -> io::Result<Runtime> {
-    start("saltern-common", keep_priority()?, &mut Builder::new_multi_thread())
+    build_runtime("saltern-common", keep_priority()?, &mut Builder::new_multi_thread())
 }
 
 /// The runtimes that a master has besides its main one. Dropping this value shuts them down without
@@ -56,13 +56,13 @@ impl Isolation {
     /// Fails if the caller's priority cannot be read or a runtime cannot be created.
     pub fn start() -> io::Result<Self> {
         let runtimes = [
-            start("saltern-session", give_way, &mut Builder::new_multi_thread())?,
-            start(
+            build_runtime("saltern-session", lower_priority, &mut Builder::new_multi_thread())?,
+            build_runtime(
                 "saltern-group",
                 saltern_store::raise_priority,
                 Builder::new_multi_thread().worker_threads(GROUP_THREADS),
             )?,
-            start(
+            build_runtime(
                 "saltern-apply",
                 keep_priority()?,
                 Builder::new_current_thread().max_blocking_threads(1),
@@ -88,7 +88,7 @@ fn keep_priority() -> io::Result<impl Fn()> {
 }
 
 /// Lowers the priority of the current thread to `SESSION_NICE`.
-fn give_way() {
+fn lower_priority() {
     // On Linux, this sets the priority of the thread and not of the whole process.
     if let Err(error) = rustix::process::setpriority_process(None, SESSION_NICE) {
         tracing::debug!(%error, "the threads of sessions run with the priority of all others");
@@ -97,7 +97,7 @@ fn give_way() {
 
 /// Builds a runtime whose threads are called `name` and run `on_start` first. `name` must fit into
 /// the 15 bytes that the kernel stores.
-fn start(
+fn build_runtime(
     name: &str,
     on_start: impl Fn() + Send + Sync + 'static,
     builder: &mut Builder,
@@ -112,7 +112,9 @@ impl Drop for Isolation {
             // process waits for blocking tasks before it exits. That matters because a surviving
             // thread could use the storage engine after its globals are destroyed.
             match Handle::try_current() {
-                Ok(common) => drop(common.spawn_blocking(|| runtime.shutdown_timeout(END_WITHIN))),
+                Ok(common) => {
+                    drop(common.spawn_blocking(|| runtime.shutdown_timeout(SHUTDOWN_TIMEOUT)))
+                }
                 Err(_) => runtime.shutdown_background(),
             }
         }
@@ -124,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_of_work_has_its_priority_whichever_thread_asks_for_it() {
+    fn thread_priorities_do_not_depend_on_the_spawning_thread() {
         let nice = || rustix::process::getpriority_process(None).expect("one's own");
         let own_nice = nice();
         let common = common().expect("threads");

@@ -3,7 +3,7 @@
 
 use clap::Parser;
 use saltern_cluster::isolation;
-use saltern_cluster::program::{Arguments, main_of};
+use saltern_cluster::program::{Arguments, run_command};
 use std::process::ExitCode;
 
 /// The master's allocator. Thousands of entries and batches of 100 KiB and more are allocated and
@@ -48,7 +48,7 @@ fn main() -> ExitCode {
         }
     };
 
-    let code = runtime.block_on(main_of(arguments));
-    runtime.shutdown_timeout(isolation::END_WITHIN);
+    let code = runtime.block_on(run_command(arguments));
+    runtime.shutdown_timeout(isolation::SHUTDOWN_TIMEOUT);
     ExitCode::from(code)
 }

@@ -7,14 +7,14 @@
 use parking_lot::Mutex;
 use saltern_consensus::handle::{Consensus, ProposeError, ProposeRequest};
 use saltern_consensus::mesh::message::{Request, Response};
-use saltern_consensus::mesh::server::{MeshService, Unfit, serve};
+use saltern_consensus::mesh::server::{MeshService, PeerRejection, serve};
 use saltern_consensus::mesh::tls::framed;
 use saltern_consensus::mesh::{Mesh, MeshListener, MeshTransport};
 use saltern_consensus::pki::ring::Keyring;
 use saltern_consensus::raft::machine::{DiskWork, Machine};
 use saltern_consensus::raft::service::RaftService;
 use saltern_consensus::raft::{Group, GroupConfig, GroupError, LeaderState};
-use saltern_consensus::space::Space;
+use saltern_consensus::space::SpaceMonitor;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_store::command::{Command, MineCommand, Proposal};
 use saltern_store::kv::memory::MemoryEngine;
@@ -34,24 +34,24 @@ use tokio_util::task::TaskTracker;
 
 /// The longest time that a test waits for a condition. Even a busy machine needs only a fraction of
 /// it.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The in-memory network and disks of a test cluster.
 #[derive(Default)]
-struct Net {
+struct TestNetwork {
     /// The master that listens at each address, and the channel that takes its incoming links.
     listeners: Mutex<BTreeMap<Address, (MasterId, mpsc::Sender<(MasterId, Link)>)>>,
     /// The masters that are cut off from all others.
-    cut: Mutex<BTreeSet<MasterId>>,
+    isolated: Mutex<BTreeSet<MasterId>>,
     disks: Mutex<BTreeMap<MasterId, MemoryEngine>>,
     /// The number of dials that were refused because one end was cut off.
-    refused: AtomicUsize,
+    refused_dials: AtomicUsize,
 }
 
 /// One master's transport on the in-memory network.
 struct LocalMesh {
     id: MasterId,
-    net: Arc<Net>,
+    net: Arc<TestNetwork>,
 }
 
 struct LocalListener(mpsc::Receiver<(MasterId, Link)>);
@@ -74,8 +74,8 @@ impl MeshTransport for LocalMesh {
             let listeners = self.net.listeners.lock();
             listeners.get(address).cloned().ok_or_else(|| closed("no listener"))?
         };
-        if self.net.is_cut(self.id) || self.net.is_cut(to) {
-            self.net.refused.fetch_add(1, Ordering::Relaxed);
+        if self.net.is_isolated(self.id) || self.net.is_isolated(to) {
+            self.net.refused_dials.fetch_add(1, Ordering::Relaxed);
             return Err(closed("cut off"));
         }
 
@@ -104,9 +104,9 @@ impl MeshTransport for LocalMesh {
     }
 }
 
-impl Net {
-    fn is_cut(&self, id: MasterId) -> bool {
-        self.cut.lock().contains(&id)
+impl TestNetwork {
+    fn is_isolated(&self, id: MasterId) -> bool {
+        self.isolated.lock().contains(&id)
     }
 
     /// Returns the in-memory disk of a master, creating it on first use.
@@ -118,14 +118,14 @@ impl Net {
 /// The sending half of a link. Sends fail while the master at either end is cut off.
 struct CuttableSender {
     inner: Box<dyn saltern_wire::io::LinkSender>,
-    net: Arc<Net>,
+    net: Arc<TestNetwork>,
     ends: [MasterId; 2],
 }
 
 #[async_trait::async_trait]
 impl saltern_wire::io::LinkSender for CuttableSender {
     async fn send(&mut self, message: bytes::Bytes) -> Result<(), TransportError> {
-        if self.ends.iter().any(|end| self.net.is_cut(*end)) {
+        if self.ends.iter().any(|end| self.net.is_isolated(*end)) {
             return Err(closed("cut off"));
         }
         self.inner.send(message).await
@@ -133,22 +133,22 @@ impl saltern_wire::io::LinkSender for CuttableSender {
 }
 
 /// A mesh service that admits every master and serves only Raft requests.
-struct OnlyRaft(Arc<RaftService>);
+struct RaftOnlyService(Arc<RaftService>);
 
 #[async_trait::async_trait]
-impl MeshService for OnlyRaft {
+impl MeshService for RaftOnlyService {
     fn admits(&self, _master: MasterId) -> bool {
         true
     }
-    fn hears_out(&self, _master: MasterId) -> bool {
+    fn may_retry_rejoin(&self, _master: MasterId) -> bool {
         false
     }
-    fn expelled(&self, _master: MasterId) -> Option<Response> {
+    fn removal_notice(&self, _master: MasterId) -> Option<Response> {
         None
     }
-    async fn answer(&self, from: MasterId, request: Request) -> Response {
+    async fn handle_request(&self, from: MasterId, request: Request) -> Response {
         match request {
-            Request::Raft(call) => self.0.answer(from, call).await,
+            Request::Raft(call) => self.0.handle(from, call).await,
             _ => Response::Failed("only Raft is served".into()),
         }
     }
@@ -158,7 +158,7 @@ impl MeshService for OnlyRaft {
 
     fn note_expired(&self) {}
 
-    fn note_refused(&self, _: MasterId, _: Unfit) {}
+    fn note_refused(&self, _: MasterId, _: PeerRejection) {}
 }
 
 fn address(id: MasterId) -> Address {
@@ -166,13 +166,17 @@ fn address(id: MasterId) -> Address {
 }
 
 /// Starts a Raft member with an empty disk. The member is not part of a group yet.
-async fn member(id: MasterId, net: &Arc<Net>, tasks: &TaskTracker) -> Group {
-    member_with_mesh(id, net, tasks).await.0
+async fn start_member(id: MasterId, net: &Arc<TestNetwork>, tasks: &TaskTracker) -> Group {
+    start_member_with_mesh(id, net, tasks).await.0
 }
 
 /// Starts a Raft member with an empty disk, and returns its Raft handle and its mesh (the links to
 /// other masters).
-async fn member_with_mesh(id: MasterId, net: &Arc<Net>, tasks: &TaskTracker) -> (Group, Arc<Mesh>) {
+async fn start_member_with_mesh(
+    id: MasterId,
+    net: &Arc<TestNetwork>,
+    tasks: &TaskTracker,
+) -> (Group, Arc<Mesh>) {
     let engine = Arc::new(net.disk(id));
     let log = Log::open(&*engine, Path::new("/log"), FlushBy::Thread, StoreHealth::new())
         .expect("a new log");
@@ -182,7 +186,7 @@ async fn member_with_mesh(id: MasterId, net: &Arc<Net>, tasks: &TaskTracker) -> 
         Snapshots::open(engine, Path::new("/snapshots"), StoreHealth::new())
             .expect("a new directory"),
     );
-    let machine = Machine::new(tables, snapshots, DiskWork::InPlace, Space::endless(id));
+    let machine = Machine::new(tables, snapshots, DiskWork::InPlace, SpaceMonitor::unlimited(id));
     let transport = Arc::new(LocalMesh { id, net: Arc::clone(net) });
     let mesh = Mesh::new(transport.clone());
 
@@ -199,7 +203,7 @@ async fn member_with_mesh(id: MasterId, net: &Arc<Net>, tasks: &TaskTracker) -> 
     let clock = Arc::new(SystemClock::new());
     let (group, raft) =
         Group::start(id, config, Arc::clone(&mesh), log, machine, clock).await.expect("it starts");
-    let service: Arc<dyn MeshService> = Arc::new(OnlyRaft(raft));
+    let service: Arc<dyn MeshService> = Arc::new(RaftOnlyService(raft));
     serve(&*transport, &address(id), service, None, tasks, CancellationToken::new())
         .await
         .expect("it listens");
@@ -208,7 +212,7 @@ async fn member_with_mesh(id: MasterId, net: &Arc<Net>, tasks: &TaskTracker) -> 
 
 /// Waits until the member's Raft state satisfies `condition`, and returns that state. Panics with
 /// `description` on timeout.
-async fn until(
+async fn wait_until(
     group: &Group,
     description: &str,
     condition: impl Fn(&LeaderState) -> bool,
@@ -223,28 +227,28 @@ async fn until(
         }
     };
 
-    let result = tokio::time::timeout(PATIENCE, wait).await;
+    let result = tokio::time::timeout(WAIT_TIMEOUT, wait).await;
     result
         .unwrap_or_else(|_| panic!("waited for {description} in vain: {:?}", group.leader_state()))
 }
 
 /// Starts a group of three voters, led by the first.
-async fn three(net: &Arc<Net>, tasks: &TaskTracker) -> Vec<Group> {
+async fn start_three_voters(net: &Arc<TestNetwork>, tasks: &TaskTracker) -> Vec<Group> {
     let ids = [MasterId(1), MasterId(2), MasterId(3)];
     let mut groups = Vec::new();
     for id in ids {
-        groups.push(member(id, net, tasks).await);
+        groups.push(start_member(id, net, tasks).await);
     }
 
     groups[0].bootstrap(ids[0], &address(ids[0])).await.expect("the first member");
 
     // Members cannot be changed before the first membership is committed.
-    until(&groups[0], "a leader that has settled", |_| groups[0].leading().is_settled).await;
+    wait_until(&groups[0], "a leader that has settled", |_| groups[0].leading().is_settled).await;
 
     // Add each other member as a learner, and promote it once it has caught up.
     for id in &ids[1..] {
         groups[0].add_learner(*id, &address(*id)).await.expect("a learner");
-        until(&groups[0], "the learner to catch up", |state| {
+        wait_until(&groups[0], "the learner to catch up", |state| {
             state.matched.get(id).copied().flatten() >= Some(state.last_log)
         })
         .await;
@@ -252,7 +256,7 @@ async fn three(net: &Arc<Net>, tasks: &TaskTracker) -> Vec<Group> {
     }
 
     for group in &groups {
-        until(group, "three voters and a leader", |state| {
+        wait_until(group, "three voters and a leader", |state| {
             state.voters.len() == 3 && state.leader == Some(ids[0])
         })
         .await;
@@ -265,7 +269,7 @@ async fn three(net: &Arc<Net>, tasks: &TaskTracker) -> Vec<Group> {
 ///
 /// Retries on `NotLeader`, because a newly elected leader rejects writes until a majority has
 /// responded to it.
-async fn write(group: &Group) {
+async fn commit_entry(group: &Group) {
     let proposal = Proposal {
         request: None,
         by: MasterId(1),
@@ -280,90 +284,97 @@ async fn write(group: &Group) {
             group.changed(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, written).await.expect("a leader writes");
+    tokio::time::timeout(WAIT_TIMEOUT, written).await.expect("a leader writes");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_handed_over_on_request() {
-    let net = Arc::new(Net::default());
+    let net = Arc::new(TestNetwork::default());
     let tasks = TaskTracker::new();
-    let groups = three(&net, &tasks).await;
-    write(&groups[0]).await;
+    let groups = start_three_voters(&net, &tasks).await;
+    commit_entry(&groups[0]).await;
     let before = groups[0].leader_state();
 
     groups[0].transfer(MasterId(2)).await.expect("it can be asked");
-    let after = until(&groups[1], "leadership", |state| state.is_self).await;
+    let after = wait_until(&groups[1], "leadership", |state| state.is_self).await;
 
     assert!(after.term > before.term, "a new term began");
 
-    until(&groups[0], "the old leader to follow", |state| state.leader == Some(MasterId(2))).await;
-    write(&groups[1]).await;
+    wait_until(&groups[0], "the old leader to follow", |state| state.leader == Some(MasterId(2)))
+        .await;
+    commit_entry(&groups[1]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_was_cut_off_does_not_disturb_the_leader_when_it_is_back() {
-    let net = Arc::new(Net::default());
+async fn a_member_that_rejoins_after_a_partition_does_not_depose_the_leader() {
+    let net = Arc::new(TestNetwork::default());
     let tasks = TaskTracker::new();
-    let groups = three(&net, &tasks).await;
+    let groups = start_three_voters(&net, &tasks).await;
     let before = groups[0].leader_state();
 
     // Isolate master 3 for many failed dials, while the other two commit entries.
-    net.cut.lock().insert(MasterId(3));
-    until(&groups[2], "the silence to be noticed", |_| net.refused.load(Ordering::Relaxed) > 20)
-        .await;
+    net.isolated.lock().insert(MasterId(3));
+    wait_until(&groups[2], "the silence to be noticed", |_| {
+        net.refused_dials.load(Ordering::Relaxed) > 20
+    })
+    .await;
     for _ in 0..20 {
-        write(&groups[0]).await;
+        commit_entry(&groups[0]).await;
     }
 
     let written = groups[0].leader_state().last_log;
-    net.cut.lock().clear();
-    let back = until(&groups[2], "the member to catch up", |state| state.applied >= written).await;
+    net.isolated.lock().clear();
+    let back =
+        wait_until(&groups[2], "the member to catch up", |state| state.applied >= written).await;
 
     // Pre-vote has kept master 3 from raising its term.
     assert_eq!(back.term, before.term, "it asked before it voted for itself, and was told no");
     assert_eq!(groups[0].leader_state().leader, Some(MasterId(1)), "the leader leads on");
-    write(&groups[0]).await;
+    commit_entry(&groups[0]).await;
 }
 
 /// Waits until the follower `group` has been confirmed as up to date by `beats` successive
 /// heartbeats. Returns the time of the last confirmation.
-async fn follow(group: &Group, beats: usize) -> Option<Duration> {
+async fn wait_for_heartbeats(group: &Group, beats: usize) -> Option<Duration> {
     let mut last = None;
     for _ in 0..beats {
-        until(group, "a heartbeat to say how far the truth is", |_| group.current() > last).await;
-        last = group.current();
+        wait_until(group, "a heartbeat to say how far the truth is", |_| {
+            group.up_to_date_at() > last
+        })
+        .await;
+        last = group.up_to_date_at();
     }
     last
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn disks_that_hang_depose_no_leader() {
-    let net = Arc::new(Net::default());
+async fn hanging_follower_disks_do_not_cause_an_election() {
+    let net = Arc::new(TestNetwork::default());
     let tasks = TaskTracker::new();
-    let groups = three(&net, &tasks).await;
+    let groups = start_three_voters(&net, &tasks).await;
     let before = groups[0].leader_state();
 
     // Hang the disks of both followers, and start a write that they cannot persist.
     let hanging = [2, 3].map(|id| net.disk(MasterId(id)).hang());
     let leader = groups[0].clone();
-    let written = tokio::spawn(async move { write(&leader).await });
-    until(&groups[1], "an entry that its disk does not take", |state| {
+    let written = tokio::spawn(async move { commit_entry(&leader).await });
+    wait_until(&groups[1], "an entry that its disk does not take", |state| {
         state.last_log > before.last_log
     })
     .await;
 
     // Fifteen heartbeats last two election timeouts, so lost heartbeats would cause an election by
     // then.
-    follow(&groups[1], 15).await;
+    wait_for_heartbeats(&groups[1], 15).await;
     let has_recent_quorum =
         |state: &LeaderState| state.quorum_age.is_some_and(|age| age < Duration::from_millis(500));
-    until(&groups[0], "a majority that answers", has_recent_quorum).await;
+    wait_until(&groups[0], "a majority that answers", has_recent_quorum).await;
     assert!(!written.is_finished(), "no majority has it on its disks");
 
     // Once the disks work again, the write commits in the same term.
     drop(hanging);
     written.await.expect("it is written in the end");
-    follow(&groups[2], 5).await;
+    wait_for_heartbeats(&groups[2], 5).await;
     assert!(
         groups.iter().all(|group| group.leader_state().term == before.term),
         "there was no election"
@@ -372,32 +383,34 @@ async fn disks_that_hang_depose_no_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_of_an_idle_group_stays_current_and_one_that_is_cut_off_does_not() {
-    let net = Arc::new(Net::default());
+    let net = Arc::new(TestNetwork::default());
     let tasks = TaskTracker::new();
-    let groups = three(&net, &tasks).await;
+    let groups = start_three_voters(&net, &tasks).await;
     assert!(
         groups[0].leading().is_settled && !groups[1].leading().is_settled,
         "only a leader settles anything"
     );
 
     // Without any writes, heartbeats keep confirming that both followers are up to date.
-    let second = follow(&groups[1], 5).await;
-    let third = follow(&groups[2], 5).await;
+    let second = wait_for_heartbeats(&groups[1], 5).await;
+    let third = wait_for_heartbeats(&groups[2], 5).await;
     assert!(second.is_some() && third.is_some());
 
     // A follower that is cut off gets no further confirmation, while the other follower does.
-    net.cut.lock().insert(MasterId(3));
-    until(&groups[2], "the silence to be noticed", |_| net.refused.load(Ordering::Relaxed) > 5)
-        .await;
-    let stopped = groups[2].current();
-    write(&groups[0]).await;
-    follow(&groups[1], 5).await;
-    assert!(groups[2].current() <= stopped, "no leader tells it anything");
+    net.isolated.lock().insert(MasterId(3));
+    wait_until(&groups[2], "the silence to be noticed", |_| {
+        net.refused_dials.load(Ordering::Relaxed) > 5
+    })
+    .await;
+    let stopped = groups[2].up_to_date_at();
+    commit_entry(&groups[0]).await;
+    wait_for_heartbeats(&groups[1], 5).await;
+    assert!(groups[2].up_to_date_at() <= stopped, "no leader tells it anything");
 }
 
 /// The number of bulk proposals in the flood test. It is many times the number that may be in
 /// flight at once.
-const FLOOD: usize = 120;
+const FLOOD_PROPOSALS: usize = 120;
 
 /// The size in bytes of each proposal in the flood test, which is the most that an entry of the
 /// bulk lane may have.
@@ -408,13 +421,13 @@ const FLOOD_BYTES: usize = 200 * 1024;
 /// The test runs on one thread, so that the flood cannot commit while the test's own task waits for
 /// a core.
 #[tokio::test]
-async fn a_revocation_does_not_wait_for_a_flood_of_returns() {
-    let net = Arc::new(Net::default());
+async fn a_control_proposal_does_not_wait_for_a_flood_of_bulk_proposals() {
+    let net = Arc::new(TestNetwork::default());
     let tasks = TaskTracker::new();
     let id = MasterId(1);
-    let (group, mesh) = member_with_mesh(id, &net, &tasks).await;
+    let (group, mesh) = start_member_with_mesh(id, &net, &tasks).await;
     group.bootstrap(id, &address(id)).await.expect("the only member");
-    until(&group, "a leader", |state| state.is_self).await;
+    wait_until(&group, "a leader", |state| state.is_self).await;
 
     let shares = Keyring::of_shares(None);
     let consensus = Consensus::new(
@@ -436,7 +449,7 @@ async fn a_revocation_does_not_wait_for_a_flood_of_returns() {
     let command = Command::Mine(MineCommand::Report { minion: Ordinal(1), reports });
     let finished = Arc::new(AtomicUsize::new(0));
     let mut flood = tokio::task::JoinSet::new();
-    for _ in 0..FLOOD {
+    for _ in 0..FLOOD_PROPOSALS {
         let consensus = consensus.clone();
         let command = command.clone();
         let finished = Arc::clone(&finished);
@@ -453,8 +466,8 @@ async fn a_revocation_does_not_wait_for_a_flood_of_returns() {
     consensus.propose(ProposeRequest::control(Command::Tick)).await.expect("it leads");
     let finished_earlier = finished.load(Ordering::Relaxed);
     assert!(
-        finished_earlier < FLOOD / 2,
-        "{finished_earlier} of {FLOOD} bulk proposals went first"
+        finished_earlier < FLOOD_PROPOSALS / 2,
+        "{finished_earlier} of {FLOOD_PROPOSALS} bulk proposals went first"
     );
 
     while let Some(proposed) = flood.join_next().await {

@@ -49,7 +49,7 @@ fn features_of_wire(packages: &[&str]) -> String {
 }
 
 #[test]
-fn no_package_of_a_release_asks_for_fault_points_or_planted_bugs() {
+fn no_release_package_enables_fault_points_or_planted_bugs() {
     let release = ["saltern-cluster", "saltern-minion", "saltern-cli", "saltern-swarm"];
     let mut trees: Vec<String> =
         release.iter().map(|package| features_of_wire(&[package])).collect();
@@ -70,7 +70,7 @@ fn no_package_of_a_release_asks_for_fault_points_or_planted_bugs() {
 ///
 /// The crate's dependencies are not provided, so there are always errors. The `compile_error!` that
 /// the tests look for is reported before those.
-fn complaints(feature: &str, debug_assertions: &str, dir: &Path) -> String {
+fn compiler_errors(feature: &str, debug_assertions: &str, dir: &Path) -> String {
     let mut command = Command::new(std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into()));
     command.args([
         "--edition",
@@ -92,15 +92,15 @@ fn complaints(feature: &str, debug_assertions: &str, dir: &Path) -> String {
 }
 
 #[test]
-fn neither_compiles_without_debug_assertions() {
+fn test_features_do_not_compile_without_debug_assertions() {
     let dir = tempfile::tempdir().expect("a directory");
     for (feature, expected_error) in [
         ("faults", "fault points are for tests and never part of a release"),
         ("planted", "planted bugs are for tests and never part of a release"),
     ] {
-        assert!(complaints(feature, "no", dir.path()).contains(expected_error));
+        assert!(compiler_errors(feature, "no", dir.path()).contains(expected_error));
         assert!(
-            !complaints(feature, "yes", dir.path()).contains(expected_error),
+            !compiler_errors(feature, "yes", dir.path()).contains(expected_error),
             "the control: with them it is no problem"
         );
     }
@@ -114,7 +114,7 @@ fn neither_compiles_without_debug_assertions() {
 
 /// Compiles a program that contains every fault point and queries every planted bug, without the
 /// features that enable them, and returns the binary. `extra_code` is appended to its `main`.
-fn program(dir: &Path, extra_code: &str) -> Vec<u8> {
+fn compile_without_features(dir: &Path, extra_code: &str) -> Vec<u8> {
     // The macro `fault_point!` expects its module at `crate::testing::fault`.
     let testing = root().join("pubsub/wire/src/testing");
     let mut text = format!("#[path = {:?}]\n", testing.display().to_string());
@@ -156,39 +156,39 @@ fn program(dir: &Path, extra_code: &str) -> Vec<u8> {
 }
 
 /// Returns whether the bytes of `program` contain the text `name`.
-fn holds(program: &[u8], name: &str) -> bool {
+fn binary_contains(program: &[u8], name: &str) -> bool {
     regex::bytes::Regex::new(&regex::escape(name)).expect("a literal").is_match(program)
 }
 
 #[test]
-fn a_program_without_the_feature_holds_no_name_of_a_point_and_one_with_it_all_of_its_own() {
+fn only_test_builds_contain_the_names_of_fault_points_and_planted_bugs() {
     let dir = tempfile::tempdir().expect("a directory");
 
     // Without the features, no name of a fault point or planted bug reaches the binary.
-    let without = program(dir.path(), "");
+    let without = compile_without_features(dir.path(), "");
     for point in POINTS {
         assert!(
-            !holds(&without, point.name),
+            !binary_contains(&without, point.name),
             "{} is in a program without fault points",
             point.name
         );
     }
 
     for (bug, name) in planted::ALL {
-        assert!(!holds(&without, name), "{bug:?} is in a program without planted bugs");
+        assert!(!binary_contains(&without, name), "{bug:?} is in a program without planted bugs");
     }
 
     assert!(
-        !holds(&without, "SALTERN_PLANTED"),
+        !binary_contains(&without, "SALTERN_PLANTED"),
         "the variable is in a program without planted bugs"
     );
 
     // Control case: the search finds a name that the program really uses.
-    let control = program(
+    let control = compile_without_features(
         dir.path(),
         "    println!(\"{}\", fault::POINTS[std::process::id() as usize % 2].name);\n",
     );
-    assert!(holds(&control, POINTS[0].name), "the control: a name that is used is found");
+    assert!(binary_contains(&control, POINTS[0].name), "the control: a name that is used is found");
 
     // The test builds of the master and the minion contain all of their names.
     let binaries = Binaries::find().expect("the programs are built");
@@ -200,7 +200,7 @@ fn a_program_without_the_feature_holds_no_name_of_a_point_and_one_with_it_all_of
             Program::Minion | Program::Supervisor => &minion,
         };
         assert!(
-            holds(program, point.name),
+            binary_contains(program, point.name),
             "{} is missing in the program of the tests",
             point.name
         );
@@ -208,18 +208,18 @@ fn a_program_without_the_feature_holds_no_name_of_a_point_and_one_with_it_all_of
 
     for (bug, name) in planted::ALL {
         assert!(
-            holds(&master, name) && holds(&minion, name),
+            binary_contains(&master, name) && binary_contains(&minion, name),
             "{bug:?} is missing in the programs of the tests"
         );
     }
 }
 
 /// Adds the text of every Rust file below `dir` to `found`, keyed by its path in the repository.
-fn sources(dir: &Path, found: &mut BTreeMap<String, String>) {
+fn collect_sources(dir: &Path, found: &mut BTreeMap<String, String>) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.is_dir() {
-            sources(&path, found);
+            collect_sources(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let name = path.strip_prefix(root()).unwrap_or(&path).display().to_string();
             found.insert(name, std::fs::read_to_string(&path).expect("text"));
@@ -228,7 +228,7 @@ fn sources(dir: &Path, found: &mut BTreeMap<String, String>) {
 }
 
 #[test]
-fn every_point_is_passed_where_its_program_says_and_there_are_no_others() {
+fn every_fault_point_is_registered_and_used_in_its_own_program() {
     let mut files = BTreeMap::new();
     for dir in [
         "pubsub",
@@ -247,7 +247,7 @@ fn every_point_is_passed_where_its_program_says_and_there_are_no_others() {
         "minion",
         "ops",
     ] {
-        sources(&root().join(dir).join("src"), &mut files);
+        collect_sources(&root().join(dir).join("src"), &mut files);
     }
 
     // Find the files that use `fault_point!`, by the name of the point.
@@ -286,7 +286,7 @@ fn every_point_is_passed_where_its_program_says_and_there_are_no_others() {
 }
 
 #[test]
-fn every_planted_bug_has_its_place() {
+fn every_planted_bug_is_registered_and_used() {
     let mut files = BTreeMap::new();
     for dir in [
         "pubsub",
@@ -304,7 +304,7 @@ fn every_planted_bug_has_its_place() {
         "minion/states",
         "minion",
     ] {
-        sources(&root().join(dir).join("src"), &mut files);
+        collect_sources(&root().join(dir).join("src"), &mut files);
     }
 
     // Every registered bug is queried somewhere in the code.

@@ -15,7 +15,7 @@ mod tidy {
 
 use std::collections::{BTreeMap, BTreeSet};
 use tidy::manifest::{Manifest, workspace_dependencies};
-use tidy::source::{File, code, names, repository, top_dirs};
+use tidy::source::{File, contains_word, repository, strip_comments_and_literals, top_dirs};
 
 /// The name, directory and floor (dependency layer) of each crate. A crate may use only crates on
 /// lower floors.
@@ -58,7 +58,7 @@ const DIRS: [&str; 6] = ["cluster", "jepsen", "minion", "ops", "pubsub", "store"
 
 /// Identifiers that are confined to certain paths, each with the path prefixes where code may use
 /// it.
-const CONFINED: [(&str, &[&str]); 6] = [
+const CONFINED_IDENTIFIERS: [(&str, &[&str]); 6] = [
     ("openraft", &["cluster/consensus/src/raft/", "jepsen/"]),
     ("rocksdb", &["store/src/kv/rocks.rs", "store/tests/", "jepsen/"]),
     ("zeromq", &["pubsub/src/zmq/"]),
@@ -77,7 +77,7 @@ const CONFINED_DEPENDENCIES: [(&str, &[&str]); 3] = [
 
 /// Workspace crates that must stay small, each with the crates that it must not link, even through
 /// other workspace crates.
-const UNLINKED: [(&str, &[&str]); 4] = [
+const FORBIDDEN_LINKS: [(&str, &[&str]); 4] = [
     ("saltern-wire", &["tokio", "socket2", "getrandom", "openraft", "rocksdb", "zeromq"]),
     ("saltern-minion", &["openraft", "rocksdb"]),
     ("saltern-cli", &["openraft", "rocksdb", "saltern-minion", "saltern-bench"]),
@@ -85,12 +85,12 @@ const UNLINKED: [(&str, &[&str]); 4] = [
 ];
 
 /// Asserts that a check found no violations.
-fn clean(complaints: Vec<String>) {
+fn assert_clean(complaints: Vec<String>) {
     assert!(complaints.is_empty(), "the repository is untidy:\n  {}", complaints.join("\n  "));
 }
 
 /// Asserts that a check made exactly one complaint, and that it contains all these `words`.
-fn noticed(complaints: &[String], words: &[&str]) {
+fn assert_one_complaint(complaints: &[String], words: &[&str]) {
     assert_eq!(complaints.len(), 1, "expected exactly one complaint: {complaints:#?}");
     assert!(
         words.iter().all(|word| complaints[0].contains(word)),
@@ -151,10 +151,10 @@ fn upward_imports(files: &[File]) -> Vec<String> {
     // Check each `saltern_…` crate that the code names.
     for file in files.iter().filter(|file| file.is_rust()) {
         let Some((name, floor)) = owner(&file.path) else { continue };
-        let code = code(&file.text);
+        let code = strip_comments_and_literals(&file.text);
         for (line_index, line) in code.lines().enumerate() {
             for word in line
-                .split(|c: char| !tidy::source::is_word(c))
+                .split(|c: char| !tidy::source::is_identifier_char(c))
                 .filter(|word| word.starts_with("saltern_"))
             {
                 // Only a path or a `use` is an import. Other such words are names of metrics or
@@ -176,30 +176,37 @@ fn upward_imports(files: &[File]) -> Vec<String> {
 
 #[test]
 fn no_crate_imports_upward() {
-    clean(upward_imports(&repository()));
-    let sideways = File::made_up("minion/src/agent.rs", "//! x\nuse saltern_cluster::Node;\n");
-    noticed(&upward_imports(&[sideways]), &["minion/src/agent.rs:2", "saltern-cluster", "floor 5"]);
+    assert_clean(upward_imports(&repository()));
+    let sideways = File::fake("minion/src/agent.rs", "//! x\nuse saltern_cluster::Node;\n");
+    assert_one_complaint(
+        &upward_imports(&[sideways]),
+        &["minion/src/agent.rs:2", "saltern-cluster", "floor 5"],
+    );
     let manifest =
-        File::made_up("pubsub/wire/Cargo.toml", "[dependencies]\nsaltern-store.workspace = true\n");
-    noticed(&upward_imports(&[manifest]), &["pubsub/wire/Cargo.toml", "saltern-store"]);
-    let down = File::made_up(
+        File::fake("pubsub/wire/Cargo.toml", "[dependencies]\nsaltern-store.workspace = true\n");
+    assert_one_complaint(
+        &upward_imports(&[manifest]),
+        &["pubsub/wire/Cargo.toml", "saltern-store"],
+    );
+    let down = File::fake(
         "cluster/src/a.rs",
         "//! x\nuse saltern_store::Tables; // saltern_jepsen::real\n",
     );
-    clean(upward_imports(&[down]));
+    assert_clean(upward_imports(&[down]));
 }
 
 /// Returns a complaint for each confined identifier in code outside its allowed paths, and for each
 /// confined dependency in the manifest of another crate.
-fn strayed_words(files: &[File]) -> Vec<String> {
+fn confinement_violations(files: &[File]) -> Vec<String> {
     let mut complaints = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {
-        let code = code(&file.text);
-        for (word, allowed) in CONFINED {
+        let code = strip_comments_and_literals(&file.text);
+        for (word, allowed) in CONFINED_IDENTIFIERS {
             if allowed.iter().any(|home| file.path.starts_with(home)) {
                 continue;
             }
-            let offending_lines = code.lines().enumerate().filter(|(_, line)| names(line, word));
+            let offending_lines =
+                code.lines().enumerate().filter(|(_, line)| contains_word(line, word));
             complaints.extend(offending_lines.map(|(line_index, _)| {
                 format!(
                     "{}:{}: `{word}` is named only in {}",
@@ -227,47 +234,50 @@ fn strayed_words(files: &[File]) -> Vec<String> {
 }
 
 #[test]
-fn confined_words_stay_at_home() {
-    clean(strayed_words(&repository()));
+fn confined_identifiers_are_used_only_in_their_directories() {
+    assert_clean(confinement_violations(&repository()));
 
-    let raft = File::made_up(
+    let raft = File::fake(
         "cluster/consensus/src/handle/mod.rs",
         "//! By openraft.\nfn f() { openraft::new(); }\n",
     );
-    noticed(
-        &strayed_words(&[raft]),
+    assert_one_complaint(
+        &confinement_violations(&[raft]),
         &["cluster/consensus/src/handle/mod.rs:2", "openraft", "cluster/consensus/src/raft/"],
     );
 
     let clock =
-        File::made_up("minion/src/agent.rs", "//! x\nlet now = tokio::time::Instant::now();\n");
-    noticed(&strayed_words(&[clock]), &["minion/src/agent.rs:2", "pubsub/src/clock.rs"]);
+        File::fake("minion/src/agent.rs", "//! x\nlet now = tokio::time::Instant::now();\n");
+    assert_one_complaint(
+        &confinement_violations(&[clock]),
+        &["minion/src/agent.rs:2", "pubsub/src/clock.rs"],
+    );
 
     // Comments and string literals may mention the identifiers.
-    let prose = File::made_up(
+    let prose = File::fake(
         "ops/cli/src/a.rs",
         "//! x\n// ZeroMQ, by zeromq, asks Instant::now()\nlet a = \"rocksdb\";\n",
     );
-    clean(strayed_words(&[prose]));
+    assert_clean(confinement_violations(&[prose]));
 
     let manifest =
-        File::made_up("ops/cli/Cargo.toml", "[dev-dependencies]\nrocksdb.workspace = true\n");
-    noticed(&strayed_words(&[manifest]), &["ops/cli/Cargo.toml", "rocksdb"]);
+        File::fake("ops/cli/Cargo.toml", "[dev-dependencies]\nrocksdb.workspace = true\n");
+    assert_one_complaint(&confinement_violations(&[manifest]), &["ops/cli/Cargo.toml", "rocksdb"]);
 }
 
 #[test]
 fn the_web_ui_cannot_bypass_escaping() {
-    let page = File::made_up("cluster/api/src/dashboard/jobs.rs", "//! x\nuse maud::PreEscaped;\n");
+    let page = File::fake("cluster/api/src/dashboard/jobs.rs", "//! x\nuse maud::PreEscaped;\n");
 
-    noticed(&strayed_words(&[page]), &["dashboard/jobs.rs:2", "PreEscaped"]);
+    assert_one_complaint(&confinement_violations(&[page]), &["dashboard/jobs.rs:2", "PreEscaped"]);
 }
 
 /// Returns a complaint for each crate in [`FORBIDDEN_LINKS`] that links a forbidden crate, directly
 /// or through other workspace crates.
-fn linked_against_the_rule(files: &[File]) -> Vec<String> {
+fn forbidden_links(files: &[File]) -> Vec<String> {
     let manifests = manifests(files);
     let mut complaints = Vec::new();
-    for (program, forbidden) in UNLINKED {
+    for (program, forbidden) in FORBIDDEN_LINKS {
         let mut reached = BTreeSet::from([program]);
         let mut to_visit = vec![program];
         while let Some(name) = to_visit.pop() {
@@ -290,17 +300,15 @@ fn linked_against_the_rule(files: &[File]) -> Vec<String> {
 
 #[test]
 fn small_programs_stay_small() {
-    clean(linked_against_the_rule(&repository()));
-    let ops = File::made_up(
-        "ops/cli/Cargo.toml",
-        "[dependencies]\nsaltern-store = { workspace = true }\n",
-    );
-    let store = File::made_up("store/Cargo.toml", "[dependencies]\nrocksdb.workspace = true\n");
-    noticed(&linked_against_the_rule(&[ops, store]), &["saltern-cli", "rocksdb"]);
+    assert_clean(forbidden_links(&repository()));
+    let ops =
+        File::fake("ops/cli/Cargo.toml", "[dependencies]\nsaltern-store = { workspace = true }\n");
+    let store = File::fake("store/Cargo.toml", "[dependencies]\nrocksdb.workspace = true\n");
+    assert_one_complaint(&forbidden_links(&[ops, store]), &["saltern-cli", "rocksdb"]);
 }
 
 /// Returns a complaint for each Rust file that does not begin with a `//!` module comment.
-fn headless(files: &[File]) -> Vec<String> {
+fn missing_module_comments(files: &[File]) -> Vec<String> {
     let lacks_comment = |file: &&File| {
         let first = file.text.lines().next().unwrap_or_default();
         first
@@ -320,11 +328,14 @@ fn headless(files: &[File]) -> Vec<String> {
 }
 
 #[test]
-fn every_file_says_what_it_is() {
-    clean(headless(&repository()));
-    noticed(&headless(&[File::made_up("store/src/a.rs", "use std::fmt;\n")]), &["store/src/a.rs"]);
-    noticed(
-        &headless(&[File::made_up("store/src/a.rs", "//!\nuse std::fmt;\n")]),
+fn every_file_begins_with_a_module_comment() {
+    assert_clean(missing_module_comments(&repository()));
+    assert_one_complaint(
+        &missing_module_comments(&[File::fake("store/src/a.rs", "use std::fmt;\n")]),
+        &["store/src/a.rs"],
+    );
+    assert_one_complaint(
+        &missing_module_comments(&[File::fake("store/src/a.rs", "//!\nuse std::fmt;\n")]),
         &["store/src/a.rs"],
     );
 }
@@ -338,14 +349,14 @@ fn postponed(files: &[File]) -> Vec<String> {
     let mut complaints = Vec::new();
     for file in files.iter().filter(|file| file.path != "Cargo.lock") {
         let marked = file.lines().filter_map(|(line_number, line)| {
-            Some((line_number, marks.iter().find(|mark| names(line, mark))?))
+            Some((line_number, marks.iter().find(|mark| contains_word(line, mark))?))
         });
         complaints.extend(marked.map(|(line_number, mark)| {
             format!("{}:{line_number}: `{mark}`: do it, or leave it out", file.path)
         }));
 
         if file.is_rust() {
-            let code = code(&file.text);
+            let code = strip_comments_and_literals(&file.text);
             for (line_number, line) in code.lines().enumerate() {
                 let found = calls.iter().filter(|call| line.contains(**call));
                 complaints.extend(found.map(|call| {
@@ -359,22 +370,25 @@ fn postponed(files: &[File]) -> Vec<String> {
 }
 
 #[test]
-fn nothing_is_put_off() {
-    clean(postponed(&repository()));
-    let file = |text| [File::made_up("store/src/a.rs", text)];
-    noticed(
+fn no_work_is_marked_as_postponed() {
+    assert_clean(postponed(&repository()));
+    let file = |text| [File::fake("store/src/a.rs", text)];
+    assert_one_complaint(
         &postponed(&file(concat!("//! x\nfn f() {\n    to", "do!()\n}\n"))),
         &["store/src/a.rs:3"],
     );
-    noticed(
+    assert_one_complaint(
         &postponed(&file("//! x\n#[test]\n#[ignore = \"slow\"]\nfn f() {}\n")),
         &["store/src/a.rs:3", "ignore"],
     );
-    noticed(&postponed(&file(concat!("//! x\n// FIX", "ME later\n"))), &["store/src/a.rs:2"]);
+    assert_one_complaint(
+        &postponed(&file(concat!("//! x\n// FIX", "ME later\n"))),
+        &["store/src/a.rs:2"],
+    );
 }
 
 #[test]
-fn there_are_six_dirs() {
+fn the_top_level_directories_are_fixed() {
     let mut dirs = top_dirs();
     dirs.sort();
     assert_eq!(
@@ -399,10 +413,9 @@ fn private_paths(files: &[File]) -> Vec<String> {
             // A match counts only at the start of a path, not as a component of a longer one.
             let starts_a_path = |path: &&&str| {
                 line.match_indices(**path).any(|(at, _)| {
-                    !line[..at]
-                        .chars()
-                        .next_back()
-                        .is_some_and(|c| tidy::source::is_word(c) || "./}~)-".contains(c))
+                    !line[..at].chars().next_back().is_some_and(|c| {
+                        tidy::source::is_identifier_char(c) || "./}~)-".contains(c)
+                    })
                 })
             };
 
@@ -418,18 +431,21 @@ fn private_paths(files: &[File]) -> Vec<String> {
 }
 
 #[test]
-fn no_path_of_one_machine() {
-    clean(private_paths(&repository()));
-    let file = |text| [File::made_up("ops/demo", text)];
-    noticed(&private_paths(&file(concat!("x\ncd /ro", "ot/saltern\n"))), &["ops/demo:2"]);
-    clean(private_paths(&file(concat!("cd \"$directory/wo", "rk/a\"\n"))));
+fn no_file_has_a_machine_specific_path() {
+    assert_clean(private_paths(&repository()));
+    let file = |text| [File::fake("ops/demo", text)];
+    assert_one_complaint(
+        &private_paths(&file(concat!("x\ncd /ro", "ot/saltern\n"))),
+        &["ops/demo:2"],
+    );
+    assert_clean(private_paths(&file(concat!("cd \"$directory/wo", "rk/a\"\n"))));
 }
 
 /// Returns a complaint for each mismatch between the workspace's dependencies and the table in
 /// CONTRIBUTING.md: a dependency without a complete row, or a row without a dependency. Also
 /// complains about dependencies that no crate uses, and versions that are set outside the root
 /// `Cargo.toml`.
-fn unaccounted(files: &[File]) -> Vec<String> {
+fn dependency_problems(files: &[File]) -> Vec<String> {
     let text = |path: &str| {
         files.iter().find(|file| file.path == path).map_or("", |file| file.text.as_str())
     };
@@ -466,7 +482,7 @@ fn unaccounted(files: &[File]) -> Vec<String> {
 
     // Crates must take their versions from the workspace.
     for manifest in manifests.values() {
-        let own_versions = manifest.unshared.iter();
+        let own_versions = manifest.non_workspace_lines.iter();
         complaints.extend(own_versions.map(|line| {
             format!(
                 "{}:{line}: versions stand in the root Cargo.toml: write `.workspace`",
@@ -480,32 +496,38 @@ fn unaccounted(files: &[File]) -> Vec<String> {
 
 #[test]
 fn every_dependency_is_accounted_for() {
-    clean(unaccounted(&repository()));
-    let root = File::made_up(
+    assert_clean(dependency_problems(&repository()));
+    let root = File::fake(
         "Cargo.toml",
         "[workspace.dependencies]\nsaltern-wire = { path = \"pubsub/wire\" }\nhex = \"0.4\"\n",
     );
-    let user = File::made_up("store/Cargo.toml", "[dependencies]\nhex.workspace = true\n");
-    let good = File::made_up("CONTRIBUTING.md", "| `hex` | MIT | Keys in hexadecimal |\n");
-    clean(unaccounted(&[root.clone(), user.clone(), good.clone()]));
-    noticed(&unaccounted(&[root.clone(), user.clone()]), &["hex", "CONTRIBUTING.md"]);
-    let without_reason = File::made_up("CONTRIBUTING.md", "| `hex` | MIT | |\n");
-    noticed(
-        &unaccounted(&[root.clone(), user.clone(), without_reason]),
+    let user = File::fake("store/Cargo.toml", "[dependencies]\nhex.workspace = true\n");
+    let good = File::fake("CONTRIBUTING.md", "| `hex` | MIT | Keys in hexadecimal |\n");
+    assert_clean(dependency_problems(&[root.clone(), user.clone(), good.clone()]));
+    assert_one_complaint(
+        &dependency_problems(&[root.clone(), user.clone()]),
         &["hex", "CONTRIBUTING.md"],
     );
-    noticed(&unaccounted(&[root.clone(), good.clone()]), &["no crate uses hex"]);
-    let own_version = File::made_up("store/Cargo.toml", "[dependencies]\nhex = \"0.4\"\n");
-    noticed(&unaccounted(&[root, own_version, good]), &["store/Cargo.toml:2"]);
+    let without_reason = File::fake("CONTRIBUTING.md", "| `hex` | MIT | |\n");
+    assert_one_complaint(
+        &dependency_problems(&[root.clone(), user.clone(), without_reason]),
+        &["hex", "CONTRIBUTING.md"],
+    );
+    assert_one_complaint(
+        &dependency_problems(&[root.clone(), good.clone()]),
+        &["no crate uses hex"],
+    );
+    let own_version = File::fake("store/Cargo.toml", "[dependencies]\nhex = \"0.4\"\n");
+    assert_one_complaint(&dependency_problems(&[root, own_version, good]), &["store/Cargo.toml:2"]);
 }
 
 /// Returns a complaint for each record type that reuses the `KIND` byte of another. One such record
 /// could be decoded as the other.
-fn shared_kinds(files: &[File]) -> Vec<String> {
+fn duplicate_record_kinds(files: &[File]) -> Vec<String> {
     let mut known: BTreeMap<u8, String> = BTreeMap::new();
     let mut complaints = Vec::new();
     for file in files.iter().filter(|file| file.is_rust() && file.path.contains("src/")) {
-        let code = code(&file.text);
+        let code = strip_comments_and_literals(&file.text);
         for (line_index, line) in code.lines().enumerate() {
             let number = line
                 .trim()
@@ -528,17 +550,18 @@ fn shared_kinds(files: &[File]) -> Vec<String> {
 
 #[test]
 fn every_kind_of_record_has_its_own_number() {
-    clean(shared_kinds(&repository()));
-    let one = File::made_up("store/src/a.rs", "//! x\n    const KIND: u8 = 60;\n");
-    let two = File::made_up(
-        "store/src/b.rs",
-        "//! x\n    const KIND: u8 = 60;\n    const KIND: u8 = 61;\n",
+    assert_clean(duplicate_record_kinds(&repository()));
+    let one = File::fake("store/src/a.rs", "//! x\n    const KIND: u8 = 60;\n");
+    let two =
+        File::fake("store/src/b.rs", "//! x\n    const KIND: u8 = 60;\n    const KIND: u8 = 61;\n");
+    assert_one_complaint(
+        &duplicate_record_kinds(&[one, two]),
+        &["store/src/b.rs:2", "store/src/a.rs:2", "kind 60"],
     );
-    noticed(&shared_kinds(&[one, two]), &["store/src/b.rs:2", "store/src/a.rs:2", "kind 60"]);
 }
 
 /// Returns a complaint for each script that has a shebang line but is not executable.
-fn lame_scripts(files: &[File]) -> Vec<String> {
+fn non_executable_scripts(files: &[File]) -> Vec<String> {
     let scripts = files.iter().filter(|file| file.text.starts_with("#!/") && !file.executable);
     scripts
         .map(|file| format!("{}: a script that is not executable; chmod +x it", file.path))
@@ -548,13 +571,16 @@ fn lame_scripts(files: &[File]) -> Vec<String> {
 #[test]
 fn every_script_is_executable() {
     let files = repository();
-    clean(lame_scripts(&files));
+    assert_clean(non_executable_scripts(&files));
     for script in
         ["ops/setup", "ops/demo", "ops/test", "ops/bench", "jepsen/select-tests", ".ci/run"]
     {
         assert!(files.iter().any(|file| file.path == script), "{script} is gone");
     }
-    noticed(&lame_scripts(&[File::made_up("ops/x", "#!/usr/bin/env bash\n")]), &["ops/x"]);
+    assert_one_complaint(
+        &non_executable_scripts(&[File::fake("ops/x", "#!/usr/bin/env bash\n")]),
+        &["ops/x"],
+    );
 }
 
 /// Returns a complaint for each relative link in a Markdown file whose target does not exist.
@@ -599,7 +625,7 @@ fn dead_links(files: &[File]) -> Vec<String> {
 
 /// Returns a complaint for each repository path that one of the main documents names in backquotes
 /// and that does not exist.
-fn phantom_paths(files: &[File]) -> Vec<String> {
+fn missing_paths_in_documents(files: &[File]) -> Vec<String> {
     let exists = |path: &str| {
         files.iter().any(|file| file.path == path || file.path.starts_with(&format!("{path}/")))
     };
@@ -612,7 +638,7 @@ fn phantom_paths(files: &[File]) -> Vec<String> {
             for word in line.split('`').skip(1).step_by(2) {
                 let path = word.trim_end_matches('/');
                 let is_plain_path =
-                    path.chars().all(|c| tidy::source::is_word(c) || "./-".contains(c));
+                    path.chars().all(|c| tidy::source::is_identifier_char(c) || "./-".contains(c));
                 let is_in_repository = DIRS.iter().any(|dir| path.starts_with(&format!("{dir}/")));
                 if is_plain_path && is_in_repository && !exists(path) {
                     complaints.push(format!("{}:{line_number}: there is no {path}", file.path));
@@ -625,34 +651,38 @@ fn phantom_paths(files: &[File]) -> Vec<String> {
 }
 
 #[test]
-fn documents_name_what_exists() {
+fn links_and_paths_in_documents_exist() {
     let files = repository();
-    clean(dead_links(&files));
-    clean(phantom_paths(&files));
+    assert_clean(dead_links(&files));
+    assert_clean(missing_paths_in_documents(&files));
 
     let linking = |text| {
-        [
-            File::made_up("ops/docs/README.md", text),
-            File::made_up("ops/docs/adr/0001-a.md", "# a\n"),
-        ]
+        [File::fake("ops/docs/README.md", text), File::fake("ops/docs/adr/0001-a.md", "# a\n")]
     };
 
-    noticed(&dead_links(&linking("[b](adr/0002-b.md)\n")), &["ops/docs/README.md:1", "0002"]);
-    clean(dead_links(&linking("[a](adr/0001-a.md#x), [all](adr/), [web](https://example.org/)\n")));
-    let naming = |text| {
-        [File::made_up("ARCHITECTURE.md", text), File::made_up("store/src/view.rs", "//! x\n")]
-    };
-    noticed(
-        &phantom_paths(&naming("`store/src/eye.rs`\n")),
+    assert_one_complaint(
+        &dead_links(&linking("[b](adr/0002-b.md)\n")),
+        &["ops/docs/README.md:1", "0002"],
+    );
+    assert_clean(dead_links(&linking(
+        "[a](adr/0001-a.md#x), [all](adr/), [web](https://example.org/)\n",
+    )));
+    let naming =
+        |text| [File::fake("ARCHITECTURE.md", text), File::fake("store/src/view.rs", "//! x\n")];
+    assert_one_complaint(
+        &missing_paths_in_documents(&naming("`store/src/eye.rs`\n")),
         &["ARCHITECTURE.md:1", "store/src/eye.rs"],
     );
-    clean(phantom_paths(&naming("`store/src/view.rs`, `store/src/`, `store/src/{a,b}.rs`\n")));
+    assert_clean(missing_paths_in_documents(&naming(
+        "`store/src/view.rs`, `store/src/`, `store/src/{a,b}.rs`\n",
+    )));
 }
 
 #[test]
-fn code_is_told_from_comments_and_texts() {
+fn comments_and_literals_are_stripped_from_code() {
     let check = |source: &str, expect: &str| {
-        let words: Vec<String> = code(source).split_whitespace().map(str::to_owned).collect();
+        let words: Vec<String> =
+            strip_comments_and_literals(source).split_whitespace().map(str::to_owned).collect();
         assert_eq!(words.join(" "), expect, "of {source}");
     };
     check("a // b\nc", "a c");

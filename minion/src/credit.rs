@@ -22,7 +22,7 @@ use saltern_wire::limits::RETURN_WINDOW_BYTES;
 
 /// The allowance that a call carrying job returns was charged to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum InFlight {
+pub enum CreditCharge {
     /// The call occupies this many bytes of the window until it ends.
     Window(usize),
     /// Nothing is released when the call ends. Either it spent credit, or the master sets no limit.
@@ -31,7 +31,7 @@ pub enum InFlight {
 
 /// Whether a master supports credit-based flow control.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Giving {
+enum CreditSupport {
     /// The master has neither sent credit nor granted its fan-out yet.
     #[default]
     Unknown,
@@ -44,60 +44,64 @@ enum Giving {
 /// The number of bytes of job returns that the minion may send in one session with a master.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Credit {
-    giving: Giving,
+    support: CreditSupport,
     /// The bytes of the window that are occupied by calls in flight.
-    used: usize,
+    window_used: usize,
     /// The unspent credit from the master, in bytes. Credit is separate from the window.
-    given: usize,
+    credit_left: usize,
     /// Whether a request for credit is outstanding.
-    asked: bool,
+    is_requested: bool,
 }
 
 impl Credit {
     /// Returns the maximum number of bytes that the next call may carry.
-    pub fn room(&self) -> usize {
-        if self.giving == Giving::No { usize::MAX } else { self.window().max(self.given) }
+    pub fn available_bytes(&self) -> usize {
+        if self.support == CreditSupport::No {
+            usize::MAX
+        } else {
+            self.window_free().max(self.credit_left)
+        }
     }
 
-    fn window(&self) -> usize {
-        RETURN_WINDOW_BYTES.saturating_sub(self.used)
+    fn window_free(&self) -> usize {
+        RETURN_WINDOW_BYTES.saturating_sub(self.window_used)
     }
 
     /// Accounts for a call of `bytes` bytes that is about to be sent. The call is charged to the
     /// window if it fits there, and to the credit otherwise.
-    pub fn charge(&mut self, bytes: usize) -> InFlight {
-        if self.giving == Giving::No {
-            return InFlight::Spent;
+    pub fn charge(&mut self, bytes: usize) -> CreditCharge {
+        if self.support == CreditSupport::No {
+            return CreditCharge::Spent;
         }
-        if bytes <= self.window() {
-            self.used += bytes;
-            return InFlight::Window(bytes);
+        if bytes <= self.window_free() {
+            self.window_used += bytes;
+            return CreditCharge::Window(bytes);
         }
 
-        self.given = self.given.saturating_sub(bytes);
-        InFlight::Spent
+        self.credit_left = self.credit_left.saturating_sub(bytes);
+        CreditCharge::Spent
     }
 
     /// Releases the window bytes of a call that has ended, whether it was answered, refused or
     /// abandoned.
-    pub fn handle_over(&mut self, charge: InFlight) {
-        if let InFlight::Window(bytes) = charge {
-            self.used = self.used.saturating_sub(bytes);
+    pub fn release(&mut self, charge: CreditCharge) {
+        if let CreditCharge::Window(bytes) = charge {
+            self.window_used = self.window_used.saturating_sub(bytes);
         }
     }
 
     /// Records a credit of `bytes` bytes from the master, which replaces any unspent credit.
     pub fn handle_credit(&mut self, bytes: u64) {
-        self.asked &= self.giving != Giving::Yes;
-        self.giving = Giving::Yes;
-        self.given = cast::saturating::<usize>(bytes);
+        self.is_requested &= self.support != CreditSupport::Yes;
+        self.support = CreditSupport::Yes;
+        self.credit_left = cast::saturating::<usize>(bytes);
     }
 
     /// Records that the master has granted access to its fan-out. A master that supports credit
     /// sends a credit message before that, so a master that has sent none does not support it.
     pub fn handle_grant(&mut self) {
-        if self.giving == Giving::Unknown {
-            self.giving = Giving::No;
+        if self.support == CreditSupport::Unknown {
+            self.support = CreditSupport::No;
         }
     }
 
@@ -106,11 +110,11 @@ impl Credit {
     ///
     /// Returns `None` if nothing is waiting, a request is already outstanding, or the master is not
     /// known to support credit.
-    pub fn want(&mut self, waiting: u64) -> Option<u64> {
-        if self.giving != Giving::Yes || self.asked || waiting == 0 {
+    pub fn request_credit(&mut self, waiting: u64) -> Option<u64> {
+        if self.support != CreditSupport::Yes || self.is_requested || waiting == 0 {
             return None;
         }
-        self.asked = true;
+        self.is_requested = true;
         Some(waiting)
     }
 }
@@ -120,60 +124,67 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_master_that_gives_no_credit_holds_nothing_back() {
+    fn a_master_without_credit_support_sets_no_limit() {
         let mut credit = Credit::default();
         credit.handle_grant();
-        assert_eq!(credit.room(), usize::MAX);
-        assert_eq!(credit.charge(1 << 20), InFlight::Spent);
-        assert_eq!((credit.room(), credit.want(1)), (usize::MAX, None));
+        assert_eq!(credit.available_bytes(), usize::MAX);
+        assert_eq!(credit.charge(1 << 20), CreditCharge::Spent);
+        assert_eq!((credit.available_bytes(), credit.request_credit(1)), (usize::MAX, None));
     }
 
     #[test]
-    fn a_master_that_has_not_said_yet_is_sent_no_more_than_the_window() {
+    fn only_the_window_is_used_until_credit_support_is_known() {
         let mut credit = Credit::default();
-        assert_eq!((credit.room(), credit.want(1 << 20)), (RETURN_WINDOW_BYTES, None));
+        assert_eq!(
+            (credit.available_bytes(), credit.request_credit(1 << 20)),
+            (RETURN_WINDOW_BYTES, None)
+        );
         let early = credit.charge(1_000);
         credit.handle_credit(0);
         credit.handle_grant();
         assert_eq!(
-            (credit.room(), credit.want(1 << 20)),
+            (credit.available_bytes(), credit.request_credit(1 << 20)),
             (RETURN_WINDOW_BYTES - 1_000, Some(1 << 20))
         );
 
-        credit.handle_over(early);
-        assert_eq!(credit.room(), RETURN_WINDOW_BYTES);
+        credit.release(early);
+        assert_eq!(credit.available_bytes(), RETURN_WINDOW_BYTES);
     }
 
     #[test]
-    fn small_returns_have_the_window_and_get_it_back() {
+    fn a_small_return_occupies_the_window_until_its_call_ends() {
         let mut credit = Credit::default();
         credit.handle_credit(0);
-        assert_eq!(credit.room(), RETURN_WINDOW_BYTES);
+        assert_eq!(credit.available_bytes(), RETURN_WINDOW_BYTES);
         let charge = credit.charge(10_000);
-        assert_eq!(credit.room(), RETURN_WINDOW_BYTES - 10_000);
-        credit.handle_over(charge);
-        assert_eq!(credit.room(), RETURN_WINDOW_BYTES);
+        assert_eq!(credit.available_bytes(), RETURN_WINDOW_BYTES - 10_000);
+        credit.release(charge);
+        assert_eq!(credit.available_bytes(), RETURN_WINDOW_BYTES);
     }
 
     #[test]
-    fn a_large_return_is_asked_for_once_and_leaves_the_window_to_small_ones() {
+    fn a_large_return_requests_credit_once_and_leaves_the_window_free() {
         let mut credit = Credit::default();
         credit.handle_credit(0);
-        assert_eq!(credit.want(5_000_000), Some(5_000_000));
-        assert_eq!(credit.want(6_000_000), None, "one wish at a time");
+        assert_eq!(credit.request_credit(5_000_000), Some(5_000_000));
+        assert_eq!(credit.request_credit(6_000_000), None, "one wish at a time");
 
         credit.handle_credit(1_000_000);
-        assert_eq!(credit.room(), 1_000_000);
+        assert_eq!(credit.available_bytes(), 1_000_000);
         let large = credit.charge(900_000);
-        assert_eq!(credit.room(), 100_000, "what was given is spent once");
+        assert_eq!(credit.available_bytes(), 100_000, "what was given is spent once");
 
-        credit.handle_over(large);
-        assert_eq!(credit.room(), 100_000);
+        credit.release(large);
+        assert_eq!(credit.available_bytes(), 100_000);
         let small = credit.charge(500);
-        assert_eq!((small, credit.room()), (InFlight::Window(500), 100_000));
-        assert_eq!(credit.want(4_100_000), Some(4_100_000));
+        assert_eq!((small, credit.available_bytes()), (CreditCharge::Window(500), 100_000));
+        assert_eq!(credit.request_credit(4_100_000), Some(4_100_000));
 
         credit.handle_credit(700_000);
-        assert_eq!(credit.room(), 700_000, "a new credit takes the place of the old one");
+        assert_eq!(
+            credit.available_bytes(),
+            700_000,
+            "a new credit takes the place of the old one"
+        );
     }
 }

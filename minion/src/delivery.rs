@@ -9,7 +9,7 @@
 //! it is done, set aside as invalid, or queued again.
 
 use saltern_wire::JobId;
-use saltern_wire::job::{Recorded, ReturnPart};
+use saltern_wire::job::{ReturnPart, ReturnVerdict};
 use saltern_wire::limits::{RETURN_PART_OVERHEAD_BYTES, SESSION_MESSAGE_BYTES_MAX};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const CALL_PARTS_MAX: usize = saltern_wire::limits::RETURNS_PER_ENTRY_MAX;
 
 /// The location of a job outcome that is waiting to be delivered.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Source {
+pub enum OutcomeLocation {
     /// The outcome is a file in the outbox.
     Disk,
     /// The outcome is only in memory. This is used for refusals and for functions without side
@@ -34,30 +34,30 @@ pub enum Source {
 
 /// The result of reading a job's outcome from the outbox.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Loaded {
+pub enum LoadedOutcome {
     /// The outcome, split into parts.
     Parts(Vec<ReturnPart>),
     /// The outcome was not read, because even its first part exceeds the size limit.
-    Large,
+    TooLarge,
     /// The outcome cannot be read at the moment.
     Unreadable,
 }
 
 /// The delivery status of one job's outcome.
 #[derive(Debug, Clone)]
-struct Item {
-    source: Source,
+struct QueuedOutcome {
+    source: OutcomeLocation,
     /// The index of the first part that has no verdict yet.
     next_part: u16,
     in_flight: bool,
     /// Whether the outcome must be sent in a call of its own. This is set when the master rejects a
     /// call with several outcomes, to find out which outcome is invalid.
-    suspect: bool,
+    send_alone: bool,
 }
 
 /// A summary of the job outcomes in one call that awaits the master's response.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Flight {
+pub struct ReturnsInFlight {
     /// For each job, in the order of the call: its ID, the number of its parts in this call, and
     /// the total number of parts of its outcome.
     pub jobs: Vec<(JobId, u16, u16)>,
@@ -67,30 +67,30 @@ pub struct Flight {
 
 /// The final result of delivering a job's outcome, for the agent to act on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Settled {
+pub enum DeliveryResult {
     /// The masters have given their final verdict on the outcome, so the agent can delete it.
-    Done(JobId, Source, Recorded),
+    Done(JobId, OutcomeLocation, ReturnVerdict),
     /// The masters will never accept the outcome, for the given reason. The agent sets it aside for
     /// an operator to inspect.
-    Invalid(JobId, Source, String),
+    Invalid(JobId, OutcomeLocation, String),
 }
 
 /// The queue of job outcomes that are waiting for the masters to commit them.
 #[derive(Debug, Clone, Default)]
 pub struct Delivery {
-    items: BTreeMap<JobId, Item>,
+    items: BTreeMap<JobId, QueuedOutcome>,
     /// Whether the last call left out an outcome because of the size limits.
-    is_short: bool,
+    has_backlog: bool,
 }
 
 impl Delivery {
     /// Queues the outcome of job `jid`. Does nothing if that job's outcome is already queued.
-    pub fn add(&mut self, jid: JobId, source: Source) {
-        self.items.entry(jid).or_insert(Item {
+    pub fn add(&mut self, jid: JobId, source: OutcomeLocation) {
+        self.items.entry(jid).or_insert(QueuedOutcome {
             source,
             next_part: 0,
             in_flight: false,
-            suspect: false,
+            send_alone: false,
         });
     }
 
@@ -112,9 +112,9 @@ impl Delivery {
     /// Returns the total size in bytes of the outcomes that are held in memory instead of the
     /// outbox.
     pub fn memory_bytes(&self) -> usize {
-        let bytes_of = |item: &Item| match &item.source {
-            Source::Disk => 0,
-            Source::Memory(parts) => {
+        let bytes_of = |item: &QueuedOutcome| match &item.source {
+            OutcomeLocation::Disk => 0,
+            OutcomeLocation::Memory(parts) => {
                 parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum()
             }
         };
@@ -122,8 +122,8 @@ impl Delivery {
     }
 
     /// Returns whether the last [`Self::next_call`] left out an outcome because of the size limits.
-    pub fn is_short(&self) -> bool {
-        self.is_short
+    pub fn has_backlog(&self) -> bool {
+        self.has_backlog
     }
 
     /// Builds the next call to the master, with at most `bytes_max` bytes of return parts, and
@@ -138,35 +138,39 @@ impl Delivery {
     pub fn next_call(
         &mut self,
         bytes_max: usize,
-        mut load: impl FnMut(JobId, usize) -> Loaded,
-    ) -> Option<(Vec<ReturnPart>, Flight)> {
+        mut load: impl FnMut(JobId, usize) -> LoadedOutcome,
+    ) -> Option<(Vec<ReturnPart>, ReturnsInFlight)> {
         let bytes_max = bytes_max.min(CALL_BYTES_MAX);
-        self.is_short = false;
+        self.has_backlog = false;
 
         let mut parts: Vec<ReturnPart> = Vec::new();
-        let mut flight = Flight::default();
+        let mut flight = ReturnsInFlight::default();
         for (jid, item) in self.items.iter_mut().filter(|(_, item)| !item.in_flight) {
             let bytes_left = bytes_max.saturating_sub(flight.bytes);
             if bytes_left <= RETURN_PART_OVERHEAD_BYTES || parts.len() >= CALL_PARTS_MAX {
-                self.is_short = true;
+                self.has_backlog = true;
                 break;
             }
-            if item.suspect && !parts.is_empty() {
+            if item.send_alone && !parts.is_empty() {
                 continue;
             }
 
             // Get the outcome's parts. Skip the outcome if they are not available.
             let outcome_parts = match &item.source {
-                Source::Memory(outcome_parts) if outcome_parts.is_empty() => continue,
-                Source::Memory(outcome_parts) => outcome_parts.as_ref().clone(),
-                Source::Disk => match load(*jid, bytes_left - RETURN_PART_OVERHEAD_BYTES) {
-                    Loaded::Parts(outcome_parts) if !outcome_parts.is_empty() => outcome_parts,
-                    Loaded::Parts(_) | Loaded::Unreadable => continue,
-                    Loaded::Large => {
-                        self.is_short = true;
-                        continue;
+                OutcomeLocation::Memory(outcome_parts) if outcome_parts.is_empty() => continue,
+                OutcomeLocation::Memory(outcome_parts) => outcome_parts.as_ref().clone(),
+                OutcomeLocation::Disk => {
+                    match load(*jid, bytes_left - RETURN_PART_OVERHEAD_BYTES) {
+                        LoadedOutcome::Parts(outcome_parts) if !outcome_parts.is_empty() => {
+                            outcome_parts
+                        }
+                        LoadedOutcome::Parts(_) | LoadedOutcome::Unreadable => continue,
+                        LoadedOutcome::TooLarge => {
+                            self.has_backlog = true;
+                            continue;
+                        }
                     }
-                },
+                }
             };
 
             // Add as many of the unacknowledged parts as fit.
@@ -175,7 +179,7 @@ impl Delivery {
             for part in outcome_parts.into_iter().skip(usize::from(item.next_part)) {
                 let bytes = part.body.len() + RETURN_PART_OVERHEAD_BYTES;
                 if flight.bytes + bytes > bytes_max || parts.len() >= CALL_PARTS_MAX {
-                    self.is_short = true;
+                    self.has_backlog = true;
                     break;
                 }
 
@@ -187,7 +191,7 @@ impl Delivery {
             if taken > 0 {
                 item.in_flight = true;
                 flight.jobs.push((*jid, taken, total_parts));
-                if item.suspect {
+                if item.send_alone {
                     break;
                 }
             }
@@ -198,14 +202,19 @@ impl Delivery {
 
     /// Applies the master's response to a call, which has one verdict for each part, in order.
     /// Returns the outcomes that are now completely delivered.
-    pub fn handle_recorded(&mut self, flight: &Flight, verdicts: &[Recorded]) -> Vec<Settled> {
+    pub fn handle_recorded(
+        &mut self,
+        flight: &ReturnsInFlight,
+        verdicts: &[ReturnVerdict],
+    ) -> Vec<DeliveryResult> {
         let mut verdicts = verdicts.iter().copied();
         let mut settled = Vec::new();
         for (jid, taken, total_parts) in &flight.jobs {
-            let job_verdicts: Vec<Recorded> = verdicts.by_ref().take(usize::from(*taken)).collect();
+            let job_verdicts: Vec<ReturnVerdict> =
+                verdicts.by_ref().take(usize::from(*taken)).collect();
             let Some(item) = self.items.get_mut(jid) else { continue };
             item.in_flight = false;
-            item.suspect = false;
+            item.send_alone = false;
 
             // If the master sent too few verdicts, the remaining parts are sent again.
             item.next_part += u16::try_from(job_verdicts.len()).unwrap_or(0);
@@ -214,11 +223,11 @@ impl Delivery {
             }
 
             // All parts are acknowledged. Any verdict other than `Part` is final for the outcome.
-            match job_verdicts.iter().rev().find(|verdict| **verdict != Recorded::Part) {
+            match job_verdicts.iter().rev().find(|verdict| **verdict != ReturnVerdict::Part) {
                 Some(verdict) => {
                     let source = item.source.clone();
                     self.items.remove(jid);
-                    settled.push(Settled::Done(*jid, source, *verdict));
+                    settled.push(DeliveryResult::Done(*jid, source, *verdict));
                 }
                 // The master stored every part but never assembled the outcome, so it must have
                 // lost earlier parts in the meantime. Send all parts again.
@@ -231,7 +240,7 @@ impl Delivery {
 
     /// Queues the outcomes of a call again, after the call got no response or was refused
     /// temporarily.
-    pub fn handle_failed(&mut self, flight: &Flight) {
+    pub fn handle_failed(&mut self, flight: &ReturnsInFlight) {
         for (jid, _, _) in &flight.jobs {
             if let Some(item) = self.items.get_mut(jid) {
                 item.in_flight = false;
@@ -243,16 +252,20 @@ impl Delivery {
     ///
     /// If the call had a single outcome, removes that outcome and returns it as invalid. Otherwise
     /// returns nothing, and marks each outcome to be retried in a call of its own.
-    pub fn handle_invalid(&mut self, flight: &Flight, reason: &str) -> Vec<Settled> {
+    pub fn handle_invalid(
+        &mut self,
+        flight: &ReturnsInFlight,
+        reason: &str,
+    ) -> Vec<DeliveryResult> {
         if let [(jid, _, _)] = flight.jobs[..] {
             let Some(item) = self.items.remove(&jid) else { return Vec::new() };
-            return vec![Settled::Invalid(jid, item.source, reason.to_owned())];
+            return vec![DeliveryResult::Invalid(jid, item.source, reason.to_owned())];
         }
 
         for (jid, _, _) in &flight.jobs {
             if let Some(item) = self.items.get_mut(jid) {
                 item.in_flight = false;
-                item.suspect = true;
+                item.send_alone = true;
             }
         }
         Vec::new()
@@ -283,30 +296,34 @@ mod tests {
     }
 
     /// Returns a queue with one in-memory outcome for each length in `lens`.
-    fn filled(lens: &[usize]) -> Delivery {
+    fn queue_with_lengths(lens: &[usize]) -> Delivery {
         let mut delivery = Delivery::default();
         for (number, len) in (0..).zip(lens) {
-            delivery.add(jid(number), Source::Memory(Arc::new(parts(number, *len))));
+            delivery.add(jid(number), OutcomeLocation::Memory(Arc::new(parts(number, *len))));
         }
         delivery
     }
 
-    fn none(_: JobId, _: usize) -> Loaded {
-        Loaded::Unreadable
+    fn load_nothing(_: JobId, _: usize) -> LoadedOutcome {
+        LoadedOutcome::Unreadable
     }
 
     #[test]
     fn small_returns_share_a_call_and_large_ones_take_several() {
-        let mut delivery = filled(&[10, 3 << 20, 10]);
+        let mut delivery = queue_with_lengths(&[10, 3 << 20, 10]);
         let mut done = Vec::new();
         let mut calls = 0;
-        while let Some((parts, flight)) = delivery.next_call(usize::MAX, none) {
+        while let Some((parts, flight)) = delivery.next_call(usize::MAX, load_nothing) {
             calls += 1;
             assert!(parts.iter().map(|part| part.body.len()).sum::<usize>() <= CALL_BYTES_MAX);
             let verdict = |part: &ReturnPart| {
-                if part.part + 1 == part.parts { Recorded::Committed } else { Recorded::Part }
+                if part.part + 1 == part.parts {
+                    ReturnVerdict::Committed
+                } else {
+                    ReturnVerdict::Part
+                }
             };
-            let verdicts: Vec<Recorded> = parts.iter().map(verdict).collect();
+            let verdicts: Vec<ReturnVerdict> = parts.iter().map(verdict).collect();
             done.extend(delivery.handle_recorded(&flight, &verdicts));
             assert!(calls < 20);
         }
@@ -317,16 +334,16 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_the_room_waits_and_blocks_no_others() {
-        let mut delivery = filled(&[10, 100_000, 10]);
-        delivery.add(jid(7), Source::Disk);
+    fn an_outcome_over_the_size_limit_waits_and_blocks_no_others() {
+        let mut delivery = queue_with_lengths(&[10, 100_000, 10]);
+        delivery.add(jid(7), OutcomeLocation::Disk);
 
         // With a limit of 10,000 bytes, only the two small outcomes are sent.
         let mut loads = Vec::new();
         let (_, flight) = delivery
             .next_call(10_000, |jid, limit| {
                 loads.push((jid, limit));
-                Loaded::Large
+                LoadedOutcome::TooLarge
             })
             .expect("two are small");
         assert_eq!(flight.jobs.iter().map(|(jid, ..)| *jid).collect::<Vec<_>>(), [jid(0), jid(2)]);
@@ -335,62 +352,65 @@ mod tests {
             [(jid(7), 10_000 - flight.bytes - RETURN_PART_OVERHEAD_BYTES)],
             "the outbox knows what is left"
         );
-        assert!(delivery.is_short());
-        assert_eq!(delivery.next_call(10_000, none), None);
-        assert!(delivery.is_short(), "the large one has not gone");
+        assert!(delivery.has_backlog());
+        assert_eq!(delivery.next_call(10_000, load_nothing), None);
+        assert!(delivery.has_backlog(), "the large one has not gone");
 
         // With a higher limit, the large outcome is sent too.
-        let (parts, flight) = delivery.next_call(200_000, none).expect("now it fits");
+        let (parts, flight) = delivery.next_call(200_000, load_nothing).expect("now it fits");
         assert_eq!(
             flight.bytes,
             parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum::<usize>()
         );
-        assert!(!delivery.is_short(), "what cannot be read asks for no room");
+        assert!(!delivery.has_backlog(), "what cannot be read asks for no room");
     }
 
     #[test]
     fn an_outcome_without_parts_blocks_no_others() {
-        let mut delivery = filled(&[10]);
-        delivery.add(jid(7), Source::Memory(Arc::default()));
-        let (_, flight) = delivery.next_call(usize::MAX, none).expect("one waits");
+        let mut delivery = queue_with_lengths(&[10]);
+        delivery.add(jid(7), OutcomeLocation::Memory(Arc::default()));
+        let (_, flight) = delivery.next_call(usize::MAX, load_nothing).expect("one waits");
         assert_eq!(flight.jobs, [(jid(0), 1, 1)]);
-        assert_eq!(delivery.next_call(usize::MAX, none), None);
+        assert_eq!(delivery.next_call(usize::MAX, load_nothing), None);
     }
 
     #[test]
-    fn what_failed_is_sent_again_and_nothing_is_in_two_calls() {
-        let mut delivery = filled(&[10, 10]);
-        let (first, flight) = delivery.next_call(usize::MAX, none).expect("two wait");
-        assert_eq!(delivery.next_call(usize::MAX, none), None);
+    fn a_failed_call_is_sent_again_and_no_outcome_is_in_two_calls() {
+        let mut delivery = queue_with_lengths(&[10, 10]);
+        let (first, flight) = delivery.next_call(usize::MAX, load_nothing).expect("two wait");
+        assert_eq!(delivery.next_call(usize::MAX, load_nothing), None);
         delivery.handle_failed(&flight);
-        assert_eq!(delivery.next_call(usize::MAX, none).map(|(parts, _)| parts), Some(first));
+        assert_eq!(
+            delivery.next_call(usize::MAX, load_nothing).map(|(parts, _)| parts),
+            Some(first)
+        );
     }
 
     #[test]
-    fn too_few_verdicts_settle_only_what_they_name() {
-        let mut delivery = filled(&[10, 10]);
-        let (_, flight) = delivery.next_call(usize::MAX, none).expect("two wait");
-        assert_eq!(delivery.handle_recorded(&flight, &[Recorded::Duplicate]).len(), 1);
+    fn outcomes_without_a_verdict_stay_queued() {
+        let mut delivery = queue_with_lengths(&[10, 10]);
+        let (_, flight) = delivery.next_call(usize::MAX, load_nothing).expect("two wait");
+        assert_eq!(delivery.handle_recorded(&flight, &[ReturnVerdict::Duplicate]).len(), 1);
         assert_eq!(
-            delivery.next_call(usize::MAX, none).expect("one waits").1.jobs,
+            delivery.next_call(usize::MAX, load_nothing).expect("one waits").1.jobs,
             [(jid(1), 1, 1)]
         );
     }
 
     #[test]
     fn one_invalid_return_does_not_hold_up_the_others() {
-        let mut delivery = filled(&[10, 10, 10]);
-        let (_, flight) = delivery.next_call(usize::MAX, none).expect("three wait");
+        let mut delivery = queue_with_lengths(&[10, 10, 10]);
+        let (_, flight) = delivery.next_call(usize::MAX, load_nothing).expect("three wait");
         assert!(delivery.handle_invalid(&flight, "too large").is_empty());
 
         let mut set_aside = 0;
         let mut done = 0;
-        while let Some((parts, flight)) = delivery.next_call(usize::MAX, none) {
+        while let Some((parts, flight)) = delivery.next_call(usize::MAX, load_nothing) {
             assert_eq!(parts.len(), 1, "alone");
             if parts[0].jid == jid(1) {
                 set_aside += delivery.handle_invalid(&flight, "too large").len();
             } else {
-                done += delivery.handle_recorded(&flight, &[Recorded::Committed]).len();
+                done += delivery.handle_recorded(&flight, &[ReturnVerdict::Committed]).len();
             }
         }
 

@@ -10,7 +10,7 @@
 
 use crate::modules::{self, Context, Invocation};
 use crate::outbox;
-use crate::reserve::Trouble;
+use crate::reserve::DataDirProblem;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -32,7 +32,7 @@ use tokio_util::task::TaskTracker;
 
 /// The description of one job that the agent passes to the executor.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Work {
+pub struct JobSpec {
     /// The ID of the job.
     pub jid: JobId,
     /// The ID of this minion.
@@ -60,13 +60,13 @@ pub struct Work {
     pub host: Option<(Arc<Map>, StateSettings)>,
 }
 
-impl Encoded for Work {
+impl Encoded for JobSpec {
     const KIND: u8 = 204;
 }
 
-impl Work {
+impl JobSpec {
     /// Builds the executor's description of `job` for this minion.
-    pub fn of(job: &Job, minion: &MinionId, output_bytes_max: usize) -> Self {
+    pub fn from_job(job: &Job, minion: &MinionId, output_bytes_max: usize) -> Self {
         Self {
             jid: job.jid,
             minion: minion.clone(),
@@ -105,7 +105,7 @@ pub trait Executor: Send + Sync + 'static {
 
     /// Repairs the parts of the data directory that jobs need. Returns the problem that remains, or
     /// `None` if the directory is usable.
-    fn check_dir(&self) -> Option<Trouble> {
+    fn check_dir(&self) -> Option<DataDirProblem> {
         None
     }
 
@@ -113,13 +113,18 @@ pub trait Executor: Send + Sync + 'static {
     /// outbox, unless a crash lost it.
     ///
     /// Fails if the job could not be started.
-    fn start(&self, work: Work, context: Context, ended: UnboundedSender<JobId>) -> io::Result<()>;
+    fn start(
+        &self,
+        work: JobSpec,
+        context: Context,
+        ended: UnboundedSender<JobId>,
+    ) -> io::Result<()>;
 
     /// Returns whether a job is still running, even if an earlier agent process started it. After a
     /// result of `false`, the job is not running and never will.
     ///
     /// Fails if the job's status cannot be determined.
-    fn is_living(&self, jid: JobId) -> io::Result<bool>;
+    fn is_running(&self, jid: JobId) -> io::Result<bool>;
 
     /// Kills the processes left behind by a job that died without an outcome, and returns how many
     /// it found.
@@ -128,7 +133,7 @@ pub trait Executor: Send + Sync + 'static {
     /// interrupted. A job that runs as a task of this process leaves nothing behind.
     ///
     /// Fails if the processes cannot be looked up.
-    fn end_remains(&self, jid: JobId) -> io::Result<usize> {
+    fn kill_leftover_processes(&self, jid: JobId) -> io::Result<usize> {
         let _ = jid;
         Ok(0)
     }
@@ -141,13 +146,13 @@ pub trait Executor: Send + Sync + 'static {
     }
 
     /// Returns the description of a started job, or `None` if the executor has no record of it.
-    fn started(&self, jid: JobId) -> Option<Work>;
+    fn started_job(&self, jid: JobId) -> Option<JobSpec>;
 
     /// Kills a running job and its processes. The job's outcome is then a failure. Returns `false`
     /// if the job is not running.
     ///
     /// Fails if the job cannot be looked up or signalled.
-    fn end(&self, jid: JobId) -> io::Result<bool>;
+    fn kill(&self, jid: JobId) -> io::Result<bool>;
 }
 
 /// An executor that runs jobs as tasks of this process, on the async runtime's clock. If the
@@ -156,7 +161,7 @@ pub struct InProcess {
     disk: Arc<dyn Disk>,
     outbox: PathBuf,
     facts: Map,
-    jobs: Arc<Mutex<BTreeMap<JobId, (Work, CancellationToken)>>>,
+    jobs: Arc<Mutex<BTreeMap<JobId, (JobSpec, CancellationToken)>>>,
     tasks: TaskTracker,
 }
 
@@ -170,7 +175,7 @@ impl InProcess {
     /// Starts a job like [`Executor::start`], but gets the job's outcome from the future `run`.
     pub fn start_with(
         &self,
-        work: Work,
+        work: JobSpec,
         run: impl Future<Output = Outcome> + Send + 'static,
         ended: UnboundedSender<JobId>,
     ) {
@@ -185,7 +190,7 @@ impl InProcess {
         self.tasks.spawn(async move {
             let outcome = tokio::select! {
                 biased;
-                () = token.cancelled() => killed(&function, ""),
+                () = token.cancelled() => killed_outcome(&function, ""),
                 outcome = run => outcome,
             };
             if let Err(error) = outbox::write(disk.as_ref(), &outbox, jid, &outcome) {
@@ -205,21 +210,26 @@ impl Executor for InProcess {
         self.facts.clone()
     }
 
-    fn start(&self, work: Work, context: Context, ended: UnboundedSender<JobId>) -> io::Result<()> {
+    fn start(
+        &self,
+        work: JobSpec,
+        context: Context,
+        ended: UnboundedSender<JobId>,
+    ) -> io::Result<()> {
         let run = modules::run(context, work.invocation());
         self.start_with(work, run, ended);
         Ok(())
     }
 
-    fn is_living(&self, jid: JobId) -> io::Result<bool> {
+    fn is_running(&self, jid: JobId) -> io::Result<bool> {
         Ok(self.jobs.lock().contains_key(&jid))
     }
 
-    fn started(&self, jid: JobId) -> Option<Work> {
+    fn started_job(&self, jid: JobId) -> Option<JobSpec> {
         self.jobs.lock().get(&jid).map(|(work, _)| work.clone())
     }
 
-    fn end(&self, jid: JobId) -> io::Result<bool> {
+    fn kill(&self, jid: JobId) -> io::Result<bool> {
         let jobs = self.jobs.lock();
         let Some((_, token)) = jobs.get(&jid) else { return Ok(false) };
         token.cancel();
@@ -229,7 +239,7 @@ impl Executor for InProcess {
 
 /// Returns the outcome of a job that `saltutil.kill_job` has killed. `processes` is a sentence
 /// about the job's child processes, or empty if it had none.
-pub fn killed(function: &str, processes: &str) -> Outcome {
+pub fn killed_outcome(function: &str, processes: &str) -> Outcome {
     let text =
         format!("{function} was ended by saltutil.kill_job. {processes}").trim_end().to_owned();
     Outcome {

@@ -7,19 +7,19 @@
 //! the masters backs the signed response ([`saltern_wire::freshness`]), so any master may relay it.
 
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::freshness::{FreshnessError, FreshnessProof, Newest, Nonce};
+use saltern_wire::freshness::{FreshnessError, FreshnessProof, FreshnessStatement, Nonce};
 use std::time::Duration;
 
 /// The minimum time for which a freshness proof is valid, even if `auth_max_stale_seconds` is
 /// lower. It leaves time for several attempts to renew the proof.
-const COUNTS_FOR_MIN: Duration = Duration::from_secs(300);
+const PROOF_VALIDITY_MIN: Duration = Duration::from_secs(300);
 
 /// The number of times that the minion renews its freshness proof within one validity period.
 /// Renewing early lets the majority of masters be unavailable for most of the period.
 const RENEWALS: u32 = 4;
 
 /// The pause before an unanswered request for a freshness proof is repeated.
-const ASK_EVERY: Duration = Duration::from_secs(30);
+const REQUEST_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
 /// The masters' latest proof of which master list is the newest, and the pending request for the
 /// next proof.
@@ -28,20 +28,20 @@ pub struct Freshness {
     /// The nonce of the pending request, and the time at which it was generated.
     nonce: Option<(Nonce, Duration)>,
     /// The time at which the pending request was last sent.
-    asked: Option<Duration>,
-    newest: Option<Answer>,
+    requested_at: Option<Duration>,
+    newest: Option<VerifiedProof>,
 }
 
 /// The contents of a verified proof of which master list is the newest.
 #[derive(Debug, Clone, Copy)]
-struct Answer {
+struct VerifiedProof {
     nonce: Nonce,
     /// The generation and version of the newest master list.
     master_list: (u64, u64),
     /// The time at which the minion generated the nonce. The proof's age counts from then, not from
     /// its arrival, because a master could withhold a proof until after its own removal.
-    drawn: Duration,
-    counts_for: Duration,
+    nonce_created_at: Duration,
+    valid_for: Duration,
 }
 
 impl Freshness {
@@ -50,21 +50,22 @@ impl Freshness {
     /// Returns `None` if the last proof is still recent, or if a request was sent a short time ago.
     /// A session that has just begun (`is_new_session`) repeats the request without waiting.
     /// `new_nonce` generates a random nonce.
-    pub fn question(
+    pub fn next_request(
         &mut self,
         is_new_session: bool,
         now: Duration,
         new_nonce: impl FnOnce() -> Nonce,
     ) -> Option<Nonce> {
-        let has_recent_proof = self
-            .newest
-            .is_some_and(|proof| now.saturating_sub(proof.drawn) < proof.counts_for / RENEWALS);
-        let was_just_requested = self.asked.is_some_and(|at| now.saturating_sub(at) < ASK_EVERY);
+        let has_recent_proof = self.newest.is_some_and(|proof| {
+            now.saturating_sub(proof.nonce_created_at) < proof.valid_for / RENEWALS
+        });
+        let was_just_requested =
+            self.requested_at.is_some_and(|at| now.saturating_sub(at) < REQUEST_RETRY_PAUSE);
         if has_recent_proof || (was_just_requested && !is_new_session) {
             return None;
         }
 
-        self.asked = Some(now);
+        self.requested_at = Some(now);
         Some(self.nonce.get_or_insert_with(|| (new_nonce(), now)).0)
     }
 
@@ -83,12 +84,17 @@ impl Freshness {
             return Ok(());
         }
 
-        let Newest { master_list, age_seconds_max, .. } = proof.verify(ca, &nonce)?;
-        let counts_for = Duration::from_secs(age_seconds_max).max(COUNTS_FOR_MIN);
+        let FreshnessStatement { master_list, age_seconds_max, .. } = proof.verify(ca, &nonce)?;
+        let counts_for = Duration::from_secs(age_seconds_max).max(PROOF_VALIDITY_MIN);
         *self = Self {
             nonce: None,
-            asked: None,
-            newest: Some(Answer { nonce, master_list, drawn, counts_for }),
+            requested_at: None,
+            newest: Some(VerifiedProof {
+                nonce,
+                master_list,
+                nonce_created_at: drawn,
+                valid_for: counts_for,
+            }),
         };
         Ok(())
     }
@@ -97,7 +103,8 @@ impl Freshness {
     /// and version, is the newest one.
     pub fn is_newest(&self, held: (u64, u64), now: Duration) -> bool {
         self.newest.is_some_and(|proof| {
-            held >= proof.master_list && now.saturating_sub(proof.drawn) < proof.counts_for
+            held >= proof.master_list
+                && now.saturating_sub(proof.nonce_created_at) < proof.valid_for
         })
     }
 }
@@ -113,17 +120,17 @@ mod tests {
 
     /// Returns a proof, valid for 24 hours, that `master_list` is the newest one.
     fn proof(nonce: Nonce, master_list: (u64, u64), ca: &Identity) -> FreshnessProof {
-        proof_for(24 * 3600, nonce, master_list, ca)
+        proof_valid_for(24 * 3600, nonce, master_list, ca)
     }
 
-    fn proof_for(
+    fn proof_valid_for(
         age_seconds_max: u64,
         nonce: Nonce,
         master_list: (u64, u64),
         ca: &Identity,
     ) -> FreshnessProof {
         let nonces = NonceTree::new(&[nonce]).root();
-        let newest = Newest {
+        let newest = FreshnessStatement {
             cluster: ClusterId::from_bytes([7; 16]),
             master_list,
             nonces,
@@ -139,10 +146,14 @@ mod tests {
         assert!(!freshness.is_newest((1, 3), HOUR));
 
         // A new minion requests a proof, and uses the same nonce until it gets one.
-        let nonce = freshness.question(true, HOUR, || [9; 32]).expect("it has just started");
-        assert_eq!(freshness.question(false, HOUR, || [8; 32]), None, "it was asked a moment ago");
+        let nonce = freshness.next_request(true, HOUR, || [9; 32]).expect("it has just started");
         assert_eq!(
-            freshness.question(true, HOUR, || [8; 32]),
+            freshness.next_request(false, HOUR, || [8; 32]),
+            None,
+            "it was asked a moment ago"
+        );
+        assert_eq!(
+            freshness.next_request(true, HOUR, || [8; 32]),
             Some(nonce),
             "another master is asked the same"
         );
@@ -155,9 +166,9 @@ mod tests {
         assert!(!freshness.is_newest((1, 2), HOUR), "it lists a removed master");
 
         // The proof is renewed after a quarter of its 24 hours, and expires after all of them.
-        assert_eq!(freshness.question(true, HOUR * 2, || [7; 32]), None);
+        assert_eq!(freshness.next_request(true, HOUR * 2, || [7; 32]), None);
         assert_eq!(
-            freshness.question(false, HOUR * 8, || [7; 32]),
+            freshness.next_request(false, HOUR * 8, || [7; 32]),
             Some([7; 32]),
             "a fresh one, in good time"
         );
@@ -165,20 +176,22 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_counts_from_the_drawing_of_its_nonce_for_as_long_as_the_majority_says() {
+    fn a_proof_is_valid_for_its_stated_time_from_the_creation_of_its_nonce() {
         let ca = Identity::from_seed([1; 32]);
-        for (setting, valid_for) in [(3600, HOUR), (72 * 3600, HOUR * 72), (0, COUNTS_FOR_MIN)] {
+        for (setting, valid_for) in [(3600, HOUR), (72 * 3600, HOUR * 72), (0, PROOF_VALIDITY_MIN)]
+        {
             let mut freshness = Freshness::default();
             let expiry = HOUR + valid_for;
-            let nonce = freshness.question(true, HOUR, || [9; 32]).expect("it has just started");
-            let held_back = proof_for(setting, nonce, (1, 3), &ca);
+            let nonce =
+                freshness.next_request(true, HOUR, || [9; 32]).expect("it has just started");
+            let held_back = proof_valid_for(setting, nonce, (1, 3), &ca);
             let late = expiry - Duration::from_secs(1);
-            assert_eq!(freshness.question(true, late, || [8; 32]), Some(nonce));
+            assert_eq!(freshness.next_request(true, late, || [8; 32]), Some(nonce));
 
             // The proof arrives one second before it expires.
             freshness.handle_proof(&ca.public_key(), &held_back).expect("genuine");
             assert_eq!(
-                freshness.question(false, late, || [8; 32]),
+                freshness.next_request(false, late, || [8; 32]),
                 Some([8; 32]),
                 "an old answer is renewed at once"
             );

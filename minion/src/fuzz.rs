@@ -1,20 +1,20 @@
 //! Fuzz targets for the minion. They feed it arbitrary contents of its data directory, and
 //! arbitrary sequences of events.
 
-use crate::delivery::{Delivery, Loaded, Settled, Source};
-use crate::dir::{Born, Directory, KeptMasterList, ReportedFacts};
-use crate::executor::Work;
-use crate::journal::{Health, Journal};
+use crate::delivery::{Delivery, DeliveryResult, LoadedOutcome, OutcomeLocation};
+use crate::dir::{IncarnationRecord, MinionDataDir, ReportedFacts, StoredMasterList};
+use crate::executor::JobSpec;
+use crate::journal::{Journal, JournalHealth};
 use crate::ledger::{Entry, Ledger};
 use crate::mine::MineFile;
 use crate::outbox::{self, Outbox};
-use crate::rules::{Action, Room, Rules, interrupted};
+use crate::rules::{Action, JobCapacity, Rules, interrupted_outcome};
 use crate::testing::{self, MemoryDisk};
 use crate::trust::Trust;
 use saltern_wire::codec::{Encoded, decode, encode};
 use saltern_wire::fanout::Offer;
 use saltern_wire::io::Disk;
-use saltern_wire::job::{Outcome, OutcomeKind, Recorded};
+use saltern_wire::job::{Outcome, OutcomeKind, ReturnVerdict};
 use saltern_wire::{JobId, LogicalTime, Map, MinionId};
 use std::path::Path;
 use std::sync::Arc;
@@ -58,26 +58,28 @@ fn fuzz_journal() {
         let damaged_copy = disk.read(&path.with_extension("damaged"), 1 << 20).expect("read");
         assert_eq!(
             damaged_copy.is_some(),
-            health == Health::Damaged,
+            health == JournalHealth::Damaged,
             "damaged bytes are kept, others are not"
         );
-        assert!(health != Health::Damaged || ledger.is_lost(), "what is lost is said");
+        assert!(health != JournalHealth::Damaged || ledger.is_lost(), "what is lost is said");
 
         journal.rewrite(&ledger).expect("written");
         let (_, reopened, reopened_health) = Journal::open(disk, path.into()).expect("opens");
         assert_eq!(
             (reopened, reopened_health),
-            (ledger, Health::Whole),
+            (ledger, JournalHealth::Intact),
             "what was read is written and read again"
         );
-        health == Health::Whole
+        health == JournalHealth::Intact
     });
 }
 
 #[test]
 fn fuzz_outbox_file() {
     let path = Path::new("/outbox").join(jid(1).to_string());
-    for (name, outcome) in [("interrupted", interrupted("cmd.run")), ("finished", finished())] {
+    for (name, outcome) in
+        [("interrupted", interrupted_outcome("cmd.run")), ("finished", finished_outcome())]
+    {
         let disk = MemoryDisk::default();
         outbox::write(&disk, Path::new("/outbox"), jid(1), &outcome).expect("written");
         saltern_wire::keep!(
@@ -104,14 +106,14 @@ fn fuzz_outbox_file() {
     });
 }
 
-fn finished() -> Outcome {
+fn finished_outcome() -> Outcome {
     let value = serde_json::json!({"b": [1, -1.5, null], "a": "text"});
     Outcome { kind: OutcomeKind::Finished, success: true, retcode: 0, value, duration_ms: 12 }
 }
 
 /// Returns whether `bytes` decode as a `T`. If they do, asserts that the value survives another
 /// round of encoding and decoding.
-fn is_record<T: Encoded + PartialEq + std::fmt::Debug>(bytes: &[u8]) -> bool {
+fn decodes_and_round_trips<T: Encoded + PartialEq + std::fmt::Debug>(bytes: &[u8]) -> bool {
     let Ok(record) = decode::<T>(bytes) else { return false };
     let again: T = decode(&encode(&record)).expect("what was encoded decodes");
     assert_eq!(again, record);
@@ -121,7 +123,7 @@ fn is_record<T: Encoded + PartialEq + std::fmt::Debug>(bytes: &[u8]) -> bool {
 #[test]
 fn fuzz_dir_files() {
     // Save one valid example of each file in the data directory as a seed input.
-    let work = Work {
+    let work = JobSpec {
         jid: jid(1),
         minion: MinionId::new("web-1").expect("an id"),
         function: "cmd.run".into(),
@@ -135,11 +137,11 @@ fn fuzz_dir_files() {
         host: None,
     };
 
-    let master_list = KeptMasterList {
+    let master_list = StoredMasterList {
         ca: testing::ca().public_key(),
         master_list: testing::master_list(3, 1, &[1, 2]),
     };
-    saltern_wire::keep!("dir_files", "born", encode(&Born { incarnation: 7 }));
+    saltern_wire::keep!("dir_files", "born", encode(&IncarnationRecord { incarnation: 7 }));
     saltern_wire::keep!("dir_files", "facts", encode(&ReportedFacts::default()));
     saltern_wire::keep!(
         "dir_files",
@@ -155,13 +157,13 @@ fn fuzz_dir_files() {
         for name in ["born", "facts", "directory", "grains"] {
             disk.replace(&Path::new("/data").join(name), bytes).expect("written");
         }
-        let dir = Directory::at(disk, "/data");
+        let dir = MinionDataDir::at(disk, "/data");
         let stored = dir.master_list();
         let decodes_as = [
-            is_record::<Born>(bytes),
-            is_record::<ReportedFacts>(bytes),
-            is_record::<MineFile>(bytes),
-            is_record::<Work>(bytes),
+            decodes_and_round_trips::<IncarnationRecord>(bytes),
+            decodes_and_round_trips::<ReportedFacts>(bytes),
+            decodes_and_round_trips::<MineFile>(bytes),
+            decodes_and_round_trips::<JobSpec>(bytes),
             stored.is_ok(),
         ];
 
@@ -183,7 +185,7 @@ const JOBS: usize = 6;
 
 /// A model of one minion: its decision logic, its journal as a crash would leave it, and how often
 /// each job has started and finished.
-struct Scene {
+struct MinionModel {
     rules: Rules,
     delivery: Delivery,
     /// The journal entries that would survive a crash.
@@ -227,7 +229,7 @@ impl Offers {
     }
 }
 
-impl Scene {
+impl MinionModel {
     fn new() -> Self {
         let rules = testing::rules(Ledger::default());
         let disk = Vec::new();
@@ -243,7 +245,7 @@ impl Scene {
     }
 
     /// Returns the number of the valid job `jid`, or `None` for any other job.
-    fn number(jid: JobId) -> Option<usize> {
+    fn job_number(jid: JobId) -> Option<usize> {
         (0..JOBS).find(|number| self::jid(*number as u64) == jid)
     }
 
@@ -270,18 +272,18 @@ impl Scene {
                 }
                 Action::Start(job) => {
                     let number =
-                        Self::number(job.jid).expect("only genuine jobs for this minion start");
+                        Self::job_number(job.jid).expect("only genuine jobs for this minion start");
                     self.starts[number] += 1;
                     self.running[number] = true;
                 }
-                Action::Answer(jid, outcome) => {
+                Action::SendOutcome(jid, outcome) => {
                     assert_eq!(outcome.kind, OutcomeKind::Refused);
                     let parts =
                         saltern_wire::job::ReturnPart::split(jid, &outcome).expect("it is small");
-                    self.delivery.add(jid, Source::Memory(Arc::new(parts)));
+                    self.delivery.add(jid, OutcomeLocation::Memory(Arc::new(parts)));
                 }
                 Action::RunPure(job) => self.rules.handle_pure_done(job.jid),
-                Action::Inside(_)
+                Action::RunInAgent(_)
                 | Action::Accept(_)
                 | Action::Claim(_)
                 | Action::Conclude(..)
@@ -303,24 +305,24 @@ impl Scene {
     fn finish(&mut self, number: usize) {
         if std::mem::take(&mut self.running[number]) {
             self.outcomes[number] += 1;
-            self.delivery.add(jid(number as u64), Source::Disk);
+            self.delivery.add(jid(number as u64), OutcomeLocation::Disk);
         }
     }
 
     /// Simulates a master that commits all queued outcomes.
     fn commit(&mut self) {
         let load = |jid, _| {
-            let parts = saltern_wire::job::ReturnPart::split(jid, &interrupted("cmd.run"));
-            parts.map_or(Loaded::Unreadable, Loaded::Parts)
+            let parts = saltern_wire::job::ReturnPart::split(jid, &interrupted_outcome("cmd.run"));
+            parts.map_or(LoadedOutcome::Unreadable, LoadedOutcome::Parts)
         };
 
         while let Some((parts, flight)) = self.delivery.next_call(usize::MAX, load) {
-            let verdicts = vec![Recorded::Committed; parts.len()];
+            let verdicts = vec![ReturnVerdict::Committed; parts.len()];
             let settled = self.delivery.handle_recorded(&flight, &verdicts);
             let jids: Vec<JobId> = settled
                 .iter()
                 .map(|settled| match settled {
-                    Settled::Done(jid, ..) | Settled::Invalid(jid, ..) => *jid,
+                    DeliveryResult::Done(jid, ..) | DeliveryResult::Invalid(jid, ..) => *jid,
                 })
                 .collect();
             let entries = self.rules.handle_settled(&jids);
@@ -331,12 +333,12 @@ impl Scene {
     /// Simulates one event. The fuzz byte `event` selects the kind of event, and `operand` selects
     /// its offer, job or other parameter.
     fn step(&mut self, offers: &Offers, event: u8, operand: u8) {
-        let full_outbox = Room { refuse: Some("the outbox is full".into()) };
+        let full_outbox = JobCapacity { refusal_reason: Some("the outbox is full".into()) };
         let (_, offer) = &offers.0[usize::from(operand) % offers.0.len()];
         match event % 12 {
             // A job is offered.
             0..=2 => {
-                let actions = self.rules.handle_offer(offer, &Room::default());
+                let actions = self.rules.handle_offer(offer, &JobCapacity::default());
                 self.perform(actions, true, false);
             }
 
@@ -348,7 +350,7 @@ impl Scene {
 
             // A job is offered while the journal cannot be written.
             4 => {
-                let actions = self.rules.handle_offer(offer, &Room::default());
+                let actions = self.rules.handle_offer(offer, &JobCapacity::default());
                 self.perform(actions, false, operand.is_multiple_of(2));
             }
             5 => self.finish(usize::from(operand) % JOBS),
@@ -392,7 +394,7 @@ fn fuzz_agent_rules() {
     saltern_wire::keep!("agent_rules", "lost", [0, 0, 11, 0, 0, 0, 8, 9, 0, 0, 9, 3, 0, 4]);
 
     saltern_wire::fuzz!("agent_rules", |bytes: &[u8]| {
-        let mut minion = Scene::new();
+        let mut minion = MinionModel::new();
         // Limit the run to 24 steps. More steps would repeat the same cases, and each step costs a
         // signature check.
         for step in bytes.chunks_exact(2).take(24) {

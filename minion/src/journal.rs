@@ -63,12 +63,12 @@ pub struct JournalError {
 
 /// The condition of the journal file when it was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Health {
+pub enum JournalHealth {
     /// The journal file did not exist yet.
     New,
     /// All acknowledged records are present. The file may have ended in a torn record, which was
     /// never acknowledged.
-    Whole,
+    Intact,
     /// The file is corrupt, and acknowledged records may be missing.
     Damaged,
 }
@@ -81,7 +81,7 @@ pub struct Journal {
     records: usize,
     /// Whether a write has failed and left the file's contents unknown, so that the next write must
     /// replace the whole file.
-    suspect: bool,
+    needs_rewrite: bool,
 }
 
 impl Journal {
@@ -92,10 +92,10 @@ impl Journal {
     pub fn open(
         disk: Arc<dyn Disk>,
         path: PathBuf,
-    ) -> Result<(Self, Ledger, Health), JournalError> {
+    ) -> Result<(Self, Ledger, JournalHealth), JournalError> {
         let failed = |source| JournalError { path: path.clone(), source };
         let mut ledger = Ledger::default();
-        let mut health = Health::New;
+        let mut health = JournalHealth::New;
         let mut records = 0;
         let mut must_rewrite = true;
 
@@ -107,7 +107,7 @@ impl Journal {
             }
             records = scanned.entries.len();
             must_rewrite = !scanned.clean;
-            health = if scanned.damaged { Health::Damaged } else { Health::Whole };
+            health = if scanned.damaged { JournalHealth::Damaged } else { JournalHealth::Intact };
 
             // Record that jobs may be missing, and save the damaged file for an operator.
             if scanned.damaged {
@@ -118,7 +118,7 @@ impl Journal {
             }
         }
 
-        let mut journal = Self { disk, path, records, suspect: false };
+        let mut journal = Self { disk, path, records, needs_rewrite: false };
         if must_rewrite {
             journal.rewrite(&ledger)?;
         }
@@ -132,7 +132,7 @@ impl Journal {
     /// Fails if the write fails. The entries may or may not be on disk in that case.
     pub fn append(&mut self, entries: &[Entry], ledger: &Ledger) -> Result<(), JournalError> {
         fault_point!("journal.append.before", cause => {
-            self.suspect = true;
+            self.needs_rewrite = true;
             let source = std::io::Error::other(cause);
             return Err(JournalError { path: self.path.clone(), source });
         });
@@ -144,26 +144,26 @@ impl Journal {
     /// Appends `entries` and compacts the file if it has grown too long. After an earlier failed
     /// write, rewrites the whole file from `ledger` instead.
     fn write(&mut self, entries: &[Entry], ledger: &Ledger) -> Result<(), JournalError> {
-        if self.suspect {
+        if self.needs_rewrite {
             return self.rewrite(ledger);
         }
 
         let mut bytes = Vec::new();
-        entries.iter().for_each(|entry| put(&mut bytes, entry));
-        self.suspect = true;
+        entries.iter().for_each(|entry| encode_record(&mut bytes, entry));
+        self.needs_rewrite = true;
         self.disk
             .append(&self.path, &bytes)
             .map_err(|source| JournalError { path: self.path.clone(), source })?;
-        self.suspect = false;
+        self.needs_rewrite = false;
         self.records += entries.len();
 
         // The entries are on disk whether or not compaction succeeds, so do not return its error. A
         // full disk must not prevent a job that may free up space.
-        if self.is_long(ledger)
+        if self.needs_compaction(ledger)
             && let Err(error) = self.rewrite(ledger)
         {
             tracing::warn!(%error, "the journal could not be compacted");
-            self.suspect = !crate::reserve::is_full(&error.source);
+            self.needs_rewrite = !crate::reserve::is_full(&error.source);
         }
 
         Ok(())
@@ -175,23 +175,23 @@ impl Journal {
     pub fn rewrite(&mut self, ledger: &Ledger) -> Result<(), JournalError> {
         let entries = ledger.entries();
         let mut bytes = Vec::new();
-        entries.iter().for_each(|entry| put(&mut bytes, entry));
-        self.suspect = true;
+        entries.iter().for_each(|entry| encode_record(&mut bytes, entry));
+        self.needs_rewrite = true;
         self.disk
             .replace(&self.path, &bytes)
             .map_err(|source| JournalError { path: self.path.clone(), source })?;
-        self.suspect = false;
+        self.needs_rewrite = false;
         self.records = entries.len();
         Ok(())
     }
 
-    fn is_long(&self, ledger: &Ledger) -> bool {
+    fn needs_compaction(&self, ledger: &Ledger) -> bool {
         self.records > RECORDS_BEFORE_COMPACTION.max(ledger.len().saturating_mul(4))
     }
 }
 
 /// Appends `entry` to `out` as a record with its header.
-fn put(out: &mut Vec<u8>, entry: &Entry) {
+fn encode_record(out: &mut Vec<u8>, entry: &Entry) {
     let body = encode(&Record(entry.clone()));
     out.extend_from_slice(&MAGIC);
     out.extend_from_slice(&cast::saturating::<u32>(body.len()).to_le_bytes());
@@ -292,7 +292,7 @@ mod tests {
     }
 
     /// Opens the journal and appends an `Accepted` entry for each job in `numbers`.
-    fn write(disk: &Arc<MemoryDisk>, numbers: std::ops::Range<u64>) {
+    fn append_jobs(disk: &Arc<MemoryDisk>, numbers: std::ops::Range<u64>) {
         let (mut journal, mut ledger, _) = Journal::open(disk.clone(), "/j".into()).expect("opens");
         for number in numbers {
             ledger.apply(&accepted(number));
@@ -301,28 +301,28 @@ mod tests {
     }
 
     #[test]
-    fn what_was_appended_is_read_again() {
+    fn appended_entries_are_read_back() {
         let disk = Arc::new(MemoryDisk::default());
         let (_, _, health) = Journal::open(disk.clone(), "/j".into()).expect("opens");
-        assert_eq!(health, Health::New);
-        write(&disk, 0..5);
+        assert_eq!(health, JournalHealth::New);
+        append_jobs(&disk, 0..5);
         let (_, ledger, health) = Journal::open(disk, "/j".into()).expect("opens");
-        assert_eq!((ledger.len(), health), (5, Health::Whole));
+        assert_eq!((ledger.len(), health), (5, JournalHealth::Intact));
     }
 
     #[test]
     fn a_crash_at_any_byte_loses_the_torn_record_only() {
         let disk = Arc::new(MemoryDisk::default());
-        write(&disk, 0..3);
+        append_jobs(&disk, 0..3);
         let three_records = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("there");
-        write(&disk, 3..4);
+        append_jobs(&disk, 3..4);
 
         let four_records = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("there");
         for cut in three_records.len()..four_records.len() {
             disk.replace(Path::new("/j"), &four_records[..cut]).expect("written");
             let (_, ledger, health) = Journal::open(disk.clone(), "/j".into()).expect("opens");
-            assert_eq!((ledger.len(), health), (3, Health::Whole), "cut at {cut}");
-            write(&disk, 7..8);
+            assert_eq!((ledger.len(), health), (3, JournalHealth::Intact), "cut at {cut}");
+            append_jobs(&disk, 7..8);
             let (_, ledger, _) = Journal::open(disk.clone(), "/j".into()).expect("opens");
             assert_eq!(ledger.len(), 4, "appending goes on after a torn end at {cut}");
         }
@@ -331,26 +331,26 @@ mod tests {
     #[test]
     fn damage_in_the_middle_is_noticed_and_the_rest_is_kept() {
         let disk = Arc::new(MemoryDisk::default());
-        write(&disk, 0..5);
+        append_jobs(&disk, 0..5);
         let bytes = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("there");
         let mut corrupted = bytes.clone();
         corrupted[bytes.len() / 2] ^= 0x40;
         disk.replace(Path::new("/j"), &corrupted).expect("written");
         let (_, ledger, health) = Journal::open(disk.clone(), "/j".into()).expect("opens");
-        assert_eq!((ledger.len(), health), (4, Health::Damaged));
+        assert_eq!((ledger.len(), health), (4, JournalHealth::Damaged));
 
         let (_, ledger, health) = Journal::open(disk, "/j".into()).expect("opens");
         assert_eq!(
             (health, ledger.is_lost()),
-            (Health::Whole, true),
+            (JournalHealth::Intact, true),
             "mended, and the loss is not forgotten"
         );
     }
 
     #[test]
-    fn no_flipped_bit_goes_unnoticed_and_the_bytes_are_kept_for_people() {
+    fn every_flipped_bit_is_detected_and_the_damaged_file_is_saved() {
         let disk = Arc::new(MemoryDisk::default());
-        write(&disk, 0..2);
+        append_jobs(&disk, 0..2);
 
         let bytes = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("there");
         for bit in 0..bytes.len() * 8 {
@@ -360,7 +360,7 @@ mod tests {
             let (_, ledger, health) = Journal::open(disk.clone(), "/j".into()).expect("opens");
             assert_eq!(
                 (health, ledger.is_lost()),
-                (Health::Damaged, true),
+                (JournalHealth::Damaged, true),
                 "bit {bit} of {}",
                 bytes.len() * 8
             );
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_write_is_not_built_upon() {
+    fn the_write_after_a_failed_write_replaces_the_file() {
         let disk = Arc::new(MemoryDisk::default());
         let (mut journal, mut ledger, _) = Journal::open(disk.clone(), "/j".into()).expect("opens");
         disk.tear_next_write();
@@ -385,11 +385,11 @@ mod tests {
         ledger.apply(&accepted(2));
         journal.append(&[accepted(2)], &ledger).expect("written");
         let (_, ledger, health) = Journal::open(disk, "/j".into()).expect("opens");
-        assert_eq!((ledger.get(jid(1)), ledger.len(), health), (None, 1, Health::Whole));
+        assert_eq!((ledger.get(jid(1)), ledger.len(), health), (None, 1, JournalHealth::Intact));
     }
 
     #[test]
-    fn a_long_file_is_written_anew() {
+    fn a_long_journal_is_compacted() {
         let disk = Arc::new(MemoryDisk::default());
         let (mut journal, mut ledger, _) = Journal::open(disk.clone(), "/j".into()).expect("opens");
         for _ in 0..3_000 {

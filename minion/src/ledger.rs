@@ -88,7 +88,7 @@ pub enum Entry {
 
 /// The status of a job on this minion.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Known {
+pub enum LedgerStatus {
     /// The minion has accepted the job. Its outcome is in the outbox, is still to come, or was lost
     /// in a crash.
     Accepted {
@@ -122,7 +122,7 @@ pub enum Known {
     },
 }
 
-impl Known {
+impl LedgerStatus {
     fn expires(&self) -> LogicalTime {
         match self {
             Self::Accepted { expires, .. }
@@ -154,7 +154,7 @@ impl Known {
 /// entries of its journal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ledger {
-    jobs: BTreeMap<JobId, Known>,
+    jobs: BTreeMap<JobId, LedgerStatus>,
     /// The latest expiry time at which unknown jobs are refused.
     floor_expires: LogicalTime,
     /// The latest creation time at which unknown jobs are refused.
@@ -168,10 +168,10 @@ impl Ledger {
     pub fn apply(&mut self, entry: &Entry) {
         match entry.clone() {
             Entry::Accepted { jid, opened, expires, function } => {
-                self.jobs.insert(jid, Known::Accepted { opened, expires, function });
+                self.jobs.insert(jid, LedgerStatus::Accepted { opened, expires, function });
             }
             Entry::Claimed { jid, opened, expires, function } => {
-                self.jobs.insert(jid, Known::Claimed { opened, expires, function });
+                self.jobs.insert(jid, LedgerStatus::Claimed { opened, expires, function });
             }
             Entry::Confirmed { jid } => {
                 if let Some(known) = self.jobs.get_mut(&jid) {
@@ -179,11 +179,11 @@ impl Ledger {
                 }
             }
             Entry::Refused { jid, expires, reason } => {
-                self.jobs.insert(jid, Known::Refused { expires, reason });
+                self.jobs.insert(jid, LedgerStatus::Refused { expires, reason });
             }
             Entry::Settled { jid } => {
                 if let Some(known) = self.jobs.get_mut(&jid) {
-                    *known = Known::Settled { expires: known.expires() };
+                    *known = LedgerStatus::Settled { expires: known.expires() };
                 }
             }
             Entry::Floor { expires, opened } => {
@@ -195,14 +195,14 @@ impl Ledger {
                 self.lost = true;
                 // A confirmation may be among the missing records, so any claimed job may have
                 // started.
-                self.jobs.values_mut().for_each(Known::confirm);
+                self.jobs.values_mut().for_each(LedgerStatus::confirm);
             }
         }
     }
 
     /// Returns the status of job `jid`, or `None` if the minion has never seen it or has forgotten
     /// it.
-    pub fn get(&self, jid: JobId) -> Option<&Known> {
+    pub fn get(&self, jid: JobId) -> Option<&LedgerStatus> {
         self.jobs.get(&jid)
     }
 
@@ -226,8 +226,10 @@ impl Ledger {
     /// Undoes an [`Entry::Confirmed`] that could not be written to the journal, so that the job
     /// goes back to waiting for its batch slot.
     pub fn retract_confirmation(&mut self, jid: JobId) {
-        if let Some(Known::Accepted { opened, expires, function }) = self.jobs.get(&jid).cloned() {
-            self.jobs.insert(jid, Known::Claimed { opened, expires, function });
+        if let Some(LedgerStatus::Accepted { opened, expires, function }) =
+            self.jobs.get(&jid).cloned()
+        {
+            self.jobs.insert(jid, LedgerStatus::Claimed { opened, expires, function });
         }
     }
 
@@ -235,7 +237,7 @@ impl Ledger {
     pub fn claimed_jobs(&self) -> impl Iterator<Item = JobId> {
         self.jobs
             .iter()
-            .filter(|(_, known)| matches!(known, Known::Claimed { .. }))
+            .filter(|(_, known)| matches!(known, LedgerStatus::Claimed { .. }))
             .map(|(jid, _)| *jid)
     }
 
@@ -243,8 +245,12 @@ impl Ledger {
     /// the job's ID, creation time and function name.
     pub fn open_jobs(&self) -> impl Iterator<Item = (JobId, LogicalTime, &str)> {
         self.jobs.iter().filter_map(|(jid, known)| match known {
-            Known::Accepted { opened, function, .. } => Some((*jid, *opened, function.as_str())),
-            Known::Claimed { .. } | Known::Refused { .. } | Known::Settled { .. } => None,
+            LedgerStatus::Accepted { opened, function, .. } => {
+                Some((*jid, *opened, function.as_str()))
+            }
+            LedgerStatus::Claimed { .. }
+            | LedgerStatus::Refused { .. }
+            | LedgerStatus::Settled { .. } => None,
         })
     }
 
@@ -264,7 +270,7 @@ impl Ledger {
     /// If more than [`JOBS_MAX`] jobs remain, also forgets the settled and refused jobs that expire
     /// first. Raises the floor (the time limit below which unknown jobs are refused) so that no
     /// forgotten job can run again.
-    pub fn forget(&mut self, time: LogicalTime) -> usize {
+    pub fn forget_old_jobs(&mut self, time: LogicalTime) -> usize {
         let before = self.jobs.len();
         let mut floor = self.floor_expires;
         self.jobs.retain(|_, status| {
@@ -309,16 +315,16 @@ impl Ledger {
         for (jid, status) in &self.jobs {
             let jid = *jid;
             match status.clone() {
-                Known::Accepted { opened, expires, function } => {
+                LedgerStatus::Accepted { opened, expires, function } => {
                     entries.push(Entry::Accepted { jid, opened, expires, function });
                 }
-                Known::Claimed { opened, expires, function } => {
+                LedgerStatus::Claimed { opened, expires, function } => {
                     entries.push(Entry::Claimed { jid, opened, expires, function });
                 }
-                Known::Refused { expires, reason } => {
+                LedgerStatus::Refused { expires, reason } => {
                     entries.push(Entry::Refused { jid, expires, reason })
                 }
-                Known::Settled { expires } => {
+                LedgerStatus::Settled { expires } => {
                     // A `Settled` entry only updates a known job, so an `Accepted` entry must come
                     // first. Only its expiry time matters.
                     let opened = LogicalTime::ZERO;
@@ -350,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_forgotten_is_refused_and_not_run_again() {
+    fn a_forgotten_job_is_below_the_floor_and_an_open_job_is_never_forgotten() {
         let mut ledger = Ledger::default();
         for hours in [0, 1, 2] {
             ledger.apply(&accepted(hours));
@@ -360,12 +366,12 @@ mod tests {
             ledger.apply(&Entry::Settled { jid: JobId::mint(at(hours), 1) });
         }
 
-        assert_eq!(ledger.forget(at(25)), 0, "it may still be offered");
-        assert_eq!(ledger.forget(at(26)), 1);
+        assert_eq!(ledger.forget_old_jobs(at(25)), 0, "it may still be offered");
+        assert_eq!(ledger.forget_old_jobs(at(26)), 1);
         assert!(ledger.get(JobId::mint(at(0), 1)).is_none());
         assert!(ledger.is_below_floor(at(0), at(1)), "the forgotten job is below the floor");
         assert!(!ledger.is_below_floor(at(1), at(2)));
-        assert_eq!(ledger.forget(at(1000)), 1, "an open job is never forgotten");
+        assert_eq!(ledger.forget_old_jobs(at(1000)), 1, "an open job is never forgotten");
         assert_eq!(ledger.open_jobs().count(), 1);
     }
 

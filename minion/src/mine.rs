@@ -9,7 +9,7 @@
 //! for a function replaces an older one that is still queued. A caller is notified when a report at
 //! least as new as its own is committed.
 
-use crate::dir::{Directory, DirectoryError};
+use crate::dir::{DataDirError, MinionDataDir};
 use saltern_wire::codec::Encoded;
 use saltern_wire::limits::MINE_VALUE_BYTES_MAX;
 use saltern_wire::mine::{MineReport, MineStamp};
@@ -51,7 +51,7 @@ const FILE: &str = "mine";
 pub enum MineError {
     /// The value exceeds the size limit.
     #[error("the mine value of {function} has {len} bytes, the limit is {MINE_VALUE_BYTES_MAX}")]
-    Large {
+    TooLarge {
         /// The function that produced the value.
         function: String,
         /// The length of the value as JSON, in bytes.
@@ -62,7 +62,7 @@ pub enum MineError {
     Full,
     /// The file with the report counter could not be written.
     #[error(transparent)]
-    Directory(#[from] DirectoryError),
+    Directory(#[from] DataDirError),
     /// The master rejected the report permanently, for the given reason.
     #[error("the master refused the mine report: {0}")]
     Refused(String),
@@ -72,7 +72,7 @@ pub enum MineError {
 pub type Waiter = oneshot::Sender<Result<(), MineError>>;
 
 /// A mine value that the masters have not committed yet.
-struct Pending {
+struct PendingMineValue {
     /// The new value, or `None` to delete the function's value from the mine.
     value: Option<Value>,
     stamp: MineStamp,
@@ -81,12 +81,12 @@ struct Pending {
 
 /// The minion's queue of mine values to report, and its record of the values already committed.
 pub struct MineValues {
-    dir: Directory,
+    dir: MinionDataDir,
     incarnation: u64,
     /// The counter value for the next report's stamp.
-    next: u64,
+    next_counter: u64,
     file: MineFile,
-    pending: BTreeMap<String, Pending>,
+    pending: BTreeMap<String, PendingMineValue>,
     /// The digest of each function's last committed value, used to skip reports of unchanged
     /// values.
     committed: BTreeMap<String, [u8; 32]>,
@@ -102,12 +102,12 @@ impl MineValues {
     /// Loads the report counter and the names of reported functions from the data directory.
     ///
     /// Fails if the file exists but cannot be read or decoded.
-    pub fn open(dir: Directory, incarnation: u64) -> Result<Self, DirectoryError> {
-        let file: MineFile = dir.record(FILE)?.unwrap_or_default();
+    pub fn open(dir: MinionDataDir, incarnation: u64) -> Result<Self, DataDirError> {
+        let file: MineFile = dir.load_record(FILE)?.unwrap_or_default();
         Ok(Self {
             dir,
             incarnation,
-            next: file.reserved,
+            next_counter: file.reserved,
             file,
             pending: BTreeMap::new(),
             committed: BTreeMap::new(),
@@ -117,8 +117,8 @@ impl MineValues {
 
     /// Sets the counter for the next report's stamp. This can make stamps go backwards, so it is
     /// only for callers that break the ordering of reports on purpose.
-    pub(crate) fn count_from(&mut self, counter: u64) {
-        self.next = counter;
+    pub(crate) fn set_next_counter(&mut self, counter: u64) {
+        self.next_counter = counter;
     }
 
     /// Returns the functions that have a value in the mine, or a value that is being reported.
@@ -140,10 +140,10 @@ impl MineValues {
     /// `waiter` is notified when all the values are committed, or when they have failed
     /// permanently.
     pub fn report(&mut self, values: Vec<(String, Option<Value>)>, waiter: Option<Waiter>) {
-        match (self.take(values), waiter) {
+        match (self.enqueue(values), waiter) {
             (Ok(awaited), Some(waiter)) => {
                 self.waiters.push((awaited, waiter));
-                self.answer();
+                self.notify_waiters();
             }
             (Ok(_), None) => {}
             // The caller may have stopped waiting.
@@ -156,14 +156,14 @@ impl MineValues {
     ///
     /// Fails without queueing anything if a value is too large, the queue is full, or the counter
     /// file cannot be written.
-    fn take(
+    fn enqueue(
         &mut self,
         values: Vec<(String, Option<Value>)>,
     ) -> Result<BTreeMap<String, MineStamp>, MineError> {
         for (function, value) in &values {
             let len = value.as_ref().map_or(0, |value| value.to_string().len());
             if len > MINE_VALUE_BYTES_MAX {
-                return Err(MineError::Large { function: function.clone(), len });
+                return Err(MineError::TooLarge { function: function.clone(), len });
             }
         }
 
@@ -179,28 +179,28 @@ impl MineValues {
             }
         }
 
-        let counter_end = self.next + values.len() as u64;
+        let counter_end = self.next_counter + values.len() as u64;
         if counter_end > file.reserved {
             file.reserved = counter_end + COUNTER_BLOCK;
         }
 
-        self.keep(file)?;
+        self.store(file)?;
 
         let mut stamps = BTreeMap::new();
         for (function, value) in values {
-            let stamp = MineStamp { incarnation: self.incarnation, counter: self.next };
-            self.next += 1;
+            let stamp = MineStamp { incarnation: self.incarnation, counter: self.next_counter };
+            self.next_counter += 1;
             stamps.insert(function.clone(), stamp);
-            self.pending.insert(function, Pending { value, stamp, in_flight: false });
+            self.pending.insert(function, PendingMineValue { value, stamp, in_flight: false });
         }
 
         Ok(stamps)
     }
 
     /// Writes `file` to the data directory if it differs from the stored contents.
-    fn keep(&mut self, file: MineFile) -> Result<(), DirectoryError> {
+    fn store(&mut self, file: MineFile) -> Result<(), DataDirError> {
         if file != self.file {
-            self.dir.keep_record(FILE, &file)?;
+            self.dir.store_record(FILE, &file)?;
             self.file = file;
         }
         Ok(())
@@ -231,7 +231,7 @@ impl MineValues {
 
     /// Records that the masters have committed the reports with these function names and stamps,
     /// and notifies the callers that waited for them.
-    pub fn handle_done(&mut self, stamps: &[(String, MineStamp)]) {
+    pub fn handle_committed(&mut self, stamps: &[(String, MineStamp)]) {
         // Remove the reports from the queue, except where a newer value has replaced one.
         let mut file = self.file.clone();
         for (function, stamp) in stamps {
@@ -251,7 +251,7 @@ impl MineValues {
             self.pending.remove(function);
         }
 
-        if let Err(error) = self.keep(file) {
+        if let Err(error) = self.store(file) {
             tracing::warn!(%error, "the names of deleted mine values are kept for now");
         }
 
@@ -264,7 +264,7 @@ impl MineValues {
             });
         }
 
-        self.answer();
+        self.notify_waiters();
     }
 
     /// Queues the reports with these function names and stamps again, after their call failed
@@ -303,7 +303,7 @@ impl MineValues {
 
     /// Notifies the callers whose reports are all committed, and forgets callers that have stopped
     /// waiting.
-    fn answer(&mut self) {
+    fn notify_waiters(&mut self) {
         for (awaited, waiter) in std::mem::take(&mut self.waiters) {
             if awaited.is_empty() {
                 // The caller may have stopped waiting.
@@ -316,7 +316,7 @@ impl MineValues {
 }
 
 /// Returns the size in bytes of the message that reports `grains` to the master.
-pub fn facts_len(grains: &saltern_wire::Map) -> usize {
+pub fn grains_report_len(grains: &saltern_wire::Map) -> usize {
     encode(&saltern_wire::session::ToMaster::Call {
         sequence: 0,
         deadline_ms: 0,
@@ -332,8 +332,8 @@ mod tests {
     use serde_json::json;
     use std::sync::Arc;
 
-    fn values(disk: &Arc<MemoryDisk>) -> MineValues {
-        let dir = Directory::open(disk.clone(), "/m").expect("opens");
+    fn open_values(disk: &Arc<MemoryDisk>) -> MineValues {
+        let dir = MinionDataDir::open(disk.clone(), "/m").expect("opens");
         MineValues::open(dir, 7).expect("opens")
     }
 
@@ -346,7 +346,7 @@ mod tests {
         let disk = Arc::new(MemoryDisk::default());
         let mut newest = None;
         for _ in 0..5 {
-            let mut values = values(&disk);
+            let mut values = open_values(&disk);
             for round in 0..700 {
                 values.report(vec![("f".into(), Some(json!(round)))], None);
                 let reports = values.next_call().expect("waits");
@@ -358,22 +358,22 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_value_takes_the_place_and_answers_both_askers() {
+    fn a_newer_value_replaces_the_queued_one_and_both_callers_are_notified() {
         let disk = Arc::new(MemoryDisk::default());
-        let mut values = values(&disk);
+        let mut values = open_values(&disk);
         let (first, mut first_done) = oneshot::channel();
         let (second, mut second_done) = oneshot::channel();
         values.report(vec![("f".into(), Some(json!(1)))], Some(first));
         let old = values.next_call().expect("waits");
         values.report(vec![("f".into(), Some(json!(2)))], Some(second));
-        values.handle_done(&stamps(&old));
+        values.handle_committed(&stamps(&old));
         assert!(matches!(first_done.try_recv(), Ok(Ok(()))));
         assert!(second_done.try_recv().is_err(), "the newer value is not committed yet");
         assert!(values.is_current("f", &json!(2)) && !values.is_current("f", &json!(1)));
 
         let new = values.next_call().expect("waits");
         assert_eq!(new[0].value, Some(json!(2)));
-        values.handle_done(&stamps(&new));
+        values.handle_committed(&stamps(&new));
         assert!(matches!(second_done.try_recv(), Ok(Ok(()))));
         assert!(values.next_call().is_none());
     }
@@ -381,25 +381,25 @@ mod tests {
     #[test]
     fn names_outlive_a_restart_until_they_are_deleted() {
         let disk = Arc::new(MemoryDisk::default());
-        values(&disk).report(vec![("f".into(), Some(json!(1)))], None);
-        let mut values = values(&disk);
+        open_values(&disk).report(vec![("f".into(), Some(json!(1)))], None);
+        let mut values = open_values(&disk);
         assert_eq!(values.names(), ["f"]);
 
         values.report(vec![("f".into(), None)], None);
         let reports = values.next_call().expect("waits");
         assert_eq!(reports[0].value, None);
 
-        values.handle_done(&stamps(&reports));
+        values.handle_committed(&stamps(&reports));
         assert!(values.names().is_empty());
     }
 
     #[test]
     fn an_oversized_value_is_refused_at_once() {
-        let mut values = values(&Arc::new(MemoryDisk::default()));
+        let mut values = open_values(&Arc::new(MemoryDisk::default()));
         let large = json!("x".repeat(MINE_VALUE_BYTES_MAX + 1));
         let (waiter, mut done) = oneshot::channel();
         values.report(vec![("f".into(), Some(large))], Some(waiter));
-        assert!(matches!(done.try_recv(), Ok(Err(MineError::Large { .. }))));
+        assert!(matches!(done.try_recv(), Ok(Err(MineError::TooLarge { .. }))));
         assert!(values.next_call().is_none());
     }
 }

@@ -99,7 +99,7 @@ impl Outbox {
         let names = disk.list(&dir).map_err(|source| OutboxError { path: dir.clone(), source })?;
         let mut outbox = Self { disk, dir, files: BTreeMap::new(), bytes: 0 };
         for jid in names.iter().filter_map(|name| name.parse().ok()) {
-            outbox.notice(jid)?;
+            outbox.discover(jid)?;
         }
         Ok(outbox)
     }
@@ -108,7 +108,7 @@ impl Outbox {
     /// This is how the agent picks up files that a job's supervisor process has written.
     ///
     /// Fails if the file exists but cannot be read.
-    pub fn notice(&mut self, jid: JobId) -> Result<bool, OutboxError> {
+    pub fn discover(&mut self, jid: JobId) -> Result<bool, OutboxError> {
         if self.files.contains_key(&jid) {
             return Ok(true);
         }
@@ -127,12 +127,12 @@ impl Outbox {
     /// Fails if the file cannot be written or read back.
     pub fn put(&mut self, jid: JobId, outcome: &Outcome) -> Result<(), OutboxError> {
         write(self.disk.as_ref(), &self.dir, jid, outcome)?;
-        self.notice(jid).map(drop)
+        self.discover(jid).map(drop)
     }
 
     /// Returns whether the first part of job `jid`'s outcome has at most `bytes_max` bytes, judging
     /// by the length of its file.
-    pub fn fits(&self, jid: JobId, bytes_max: usize) -> bool {
+    pub fn first_part_fits(&self, jid: JobId, bytes_max: usize) -> bool {
         let body_len = self.files.get(&jid).map_or(0, |len| len.saturating_sub(DIGEST_BYTES));
         body_len.min(RETURN_PART_BYTES_MAX as u64) <= bytes_max as u64
     }
@@ -246,13 +246,13 @@ mod tests {
         }
     }
 
-    fn value_of(parts: &[ReturnPart]) -> Outcome {
+    fn join_parts(parts: &[ReturnPart]) -> Outcome {
         let body: Vec<u8> = parts.iter().flat_map(|part| part.body.clone()).collect();
         decode(&body).expect("an outcome")
     }
 
     #[test]
-    fn outcomes_outlive_the_process_and_go_when_told() {
+    fn outcomes_survive_a_restart_until_they_are_removed() {
         let disk = Arc::new(MemoryDisk::default());
         let dir = Path::new("/outbox");
         write(disk.as_ref(), dir, jid(1), &outcome("a")).expect("written");
@@ -260,7 +260,7 @@ mod tests {
         disk.replace(&dir.join("half.tmp"), b"x").expect("written");
         let mut outbox = Outbox::open(disk.clone(), dir.into()).expect("opens");
         assert_eq!(outbox.jobs().collect::<Vec<_>>(), [jid(1), jid(2)]);
-        assert_eq!(value_of(&outbox.load(jid(2)).expect("read")), outcome("b"));
+        assert_eq!(join_parts(&outbox.load(jid(2)).expect("read")), outcome("b"));
 
         let bytes = outbox.bytes();
         outbox.remove(jid(1)).expect("removed");
@@ -283,18 +283,18 @@ mod tests {
         let last = bytes.len() - 1;
         bytes[last] ^= 1;
         disk.replace(&path, &bytes).expect("bent");
-        assert_eq!(value_of(&outbox.load(jid(1)).expect("read")).kind, OutcomeKind::Interrupted);
+        assert_eq!(join_parts(&outbox.load(jid(1)).expect("read")).kind, OutcomeKind::Interrupted);
 
         let aside = disk.read(&path.with_extension("aside"), 1 << 20).expect("read");
         assert_eq!(aside, Some(bytes), "kept for people");
     }
 
     #[test]
-    fn a_return_that_is_too_large_says_so() {
+    fn an_oversized_return_becomes_a_failure_that_names_the_limit() {
         let disk = Arc::new(MemoryDisk::default());
         let mut outbox = Outbox::open(disk, "/outbox".into()).expect("opens");
         outbox.put(jid(1), &outcome(&"x".repeat(RETURN_BYTES_MAX))).expect("written");
-        let outcome = value_of(&outbox.load(jid(1)).expect("read"));
+        let outcome = join_parts(&outbox.load(jid(1)).expect("read"));
         assert!(!outcome.success);
         assert!(
             outcome.value.as_str().is_some_and(|text| text.contains("16777")),

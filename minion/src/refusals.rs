@@ -6,29 +6,29 @@
 //! attacker who sends a million forged jobs causes only six lines a minute. This module takes the
 //! time as an argument.
 
-use crate::rules::Ignored;
+use crate::rules::IgnoreReason;
 use crate::trust::{JobRefusal, MasterListError};
 use saltern_pubsub::subscriber::RefusedFrames;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The minimum time between two log lines for the same reason of refusal.
-pub const QUIET: Duration = Duration::from_secs(10);
+pub const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The minion's counters of refused jobs and messages, by reason, with a rate limit for logging.
 #[derive(Debug, Clone, Default)]
 pub struct Refusals {
-    rows: BTreeMap<&'static str, Row>,
+    rows: BTreeMap<&'static str, ReasonCounter>,
 }
 
 /// The count and logging status of one reason of refusal.
 #[derive(Debug, Clone, Copy, Default)]
-struct Row {
+struct ReasonCounter {
     count: u64,
     /// The number of refusals since the last log line.
-    untold: u64,
+    suppressed: u64,
     /// The time of the last log line.
-    told: Option<Duration>,
+    logged_at: Option<Duration>,
 }
 
 impl Refusals {
@@ -39,13 +39,13 @@ impl Refusals {
     pub fn count(&mut self, reason: &'static str, now: Duration) -> Option<u64> {
         let row = self.rows.entry(reason).or_default();
         row.count += 1;
-        if row.told.is_some_and(|told| now.saturating_sub(told) < QUIET) {
-            row.untold += 1;
+        if row.logged_at.is_some_and(|told| now.saturating_sub(told) < REFUSAL_LOG_INTERVAL) {
+            row.suppressed += 1;
             return None;
         }
 
-        row.told = Some(now);
-        Some(std::mem::take(&mut row.untold))
+        row.logged_at = Some(now);
+        Some(std::mem::take(&mut row.suppressed))
     }
 
     /// Returns each reason that has occurred, with its count.
@@ -54,29 +54,29 @@ impl Refusals {
     }
 
     /// Returns the number of refusals for `reason`.
-    pub fn of(&self, reason: &str) -> u64 {
+    pub fn count_of(&self, reason: &str) -> u64 {
         self.rows.get(reason).map_or(0, |row| row.count)
     }
 }
 
 /// Returns the name of the refusal counter for an ignored job. Returns `None` if ignoring the job
 /// is normal, because it is a repeat or targets other minions.
-pub fn reason_of_job(ignored: &Ignored) -> Option<&'static str> {
+pub fn reason_of_job(ignored: &IgnoreReason) -> Option<&'static str> {
     match ignored {
-        Ignored::Refused(refusal) => Some(match refusal {
+        IgnoreReason::Refused(refusal) => Some(match refusal {
             JobRefusal::NoMasterList => "job_without_master_list",
             JobRefusal::Malformed(_) => "job_malformed",
-            JobRefusal::Signer(_) => "job_of_unknown_master",
+            JobRefusal::UnknownSigner(_) => "job_of_unknown_master",
             JobRefusal::Forged(_) => "job_signature",
             JobRefusal::Cluster(_) => "job_of_other_cluster",
             JobRefusal::Generation { .. } => "job_of_old_generation",
         }),
-        Ignored::NotAccepted => Some("job_before_acceptance"),
-        Ignored::TooOld => Some("job_too_old_to_know"),
-        Ignored::JournalLost => Some("job_while_journal_lost"),
-        Ignored::Expired => Some("job_expired"),
-        Ignored::Busy(_) => Some("job_while_busy"),
-        Ignored::ForOthers | Ignored::Known => None,
+        IgnoreReason::NotAccepted => Some("job_before_acceptance"),
+        IgnoreReason::TooOld => Some("job_too_old_to_know"),
+        IgnoreReason::JournalLost => Some("job_while_journal_lost"),
+        IgnoreReason::Expired => Some("job_expired"),
+        IgnoreReason::Busy(_) => Some("job_while_busy"),
+        IgnoreReason::ForOthers | IgnoreReason::AlreadyOffered => None,
     }
 }
 
@@ -92,14 +92,14 @@ pub fn reason_of_master_list(error: &MasterListError) -> &'static str {
 /// The counts of broadcast frames that the minion has rejected, in its current subscription to a
 /// master's fan-out and in all earlier ones.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Frames {
+pub struct RefusedFrameTotals {
     ended: RefusedFrames,
     current: RefusedFrames,
 }
 
-impl Frames {
+impl RefusedFrameTotals {
     /// Updates the counts of rejected frames for the current subscription.
-    pub fn handle_current(&mut self, refused: RefusedFrames) {
+    pub fn set_current(&mut self, refused: RefusedFrames) {
         self.current = refused;
     }
 
@@ -115,7 +115,7 @@ impl Frames {
     }
 
     /// Returns each reason for rejecting frames that has occurred, with its total count.
-    pub fn rows(&self) -> impl Iterator<Item = (&'static str, u64)> {
+    pub fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let ended = self.ended;
         let current = self.current;
         let rows = [
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_is_counted_and_little_is_told() {
+    fn every_refusal_is_counted_but_logging_is_rate_limited() {
         let mut refusals = Refusals::default();
         let mut logged = Vec::new();
         for millis in 0..25_000 {

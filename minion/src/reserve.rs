@@ -9,7 +9,7 @@
 //! free space. It cannot help on a read-only disk. There, the minion refuses jobs with side
 //! effects, because without a journal it could start them twice.
 
-use crate::dir::Directory;
+use crate::dir::MinionDataDir;
 use rustix::fs::{Access, access, statvfs};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_wire::io::Disk;
@@ -33,7 +33,7 @@ const WRITE_BYTES_MAX: usize = FILES * FILE_BYTES / 4;
 
 /// A problem that prevents the minion from writing to its data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Trouble {
+pub struct DataDirProblem {
     /// A description of the problem for operators.
     pub text: String,
     /// Whether the minion must refuse jobs with side effects, because it could record neither their
@@ -59,7 +59,11 @@ impl Reserve {
     ///
     /// Fails with the last error of `write` if that error is not about a full disk, `len` is too
     /// large for the reserve, or the reserve is used up.
-    pub fn spend_on<T>(&self, len: usize, mut write: impl FnMut() -> Result<T>) -> Result<T> {
+    pub fn write_using_reserve<T>(
+        &self,
+        len: usize,
+        mut write: impl FnMut() -> Result<T>,
+    ) -> Result<T> {
         let mut files = self.files();
         loop {
             let result = write();
@@ -79,7 +83,7 @@ impl Reserve {
     /// Returns the problem if the data directory is still not writable.
     ///
     /// Writes nothing if everything is in place.
-    pub fn repair(&self, dir: &Directory) -> Option<Trouble> {
+    pub fn repair(&self, dir: &MinionDataDir) -> Option<DataDirProblem> {
         let error = self.refill(dir).err()?;
         let refuses_jobs =
             !is_full(&error) || self.files().filter(|file| file.exists()).count() < FILES_PER_JOB;
@@ -92,12 +96,12 @@ impl Reserve {
             "its data directory {} cannot be written ({error}): {consequence}",
             dir.root().display()
         );
-        Some(Trouble { text, refuses_jobs })
+        Some(DataDirProblem { text, refuses_jobs })
     }
 
     /// Recreates missing directories and reserve files. Fails if any of them is not writable, or if
     /// the disk has no free space left for a job.
-    fn refill(&self, dir: &Directory) -> Result<()> {
+    fn refill(&self, dir: &MinionDataDir) -> Result<()> {
         // Do not recreate the data directory itself. If it is gone, so are the key and the journal.
         access(dir.root(), Access::WRITE_OK)?;
 
@@ -146,7 +150,7 @@ impl Disk for Reserve {
     }
 
     fn replace(&self, path: &Path, bytes: &[u8]) -> Result<()> {
-        self.spend_on(bytes.len(), || SystemDisk.replace(path, bytes))
+        self.write_using_reserve(bytes.len(), || SystemDisk.replace(path, bytes))
     }
 
     fn replace_after(
@@ -155,12 +159,14 @@ impl Disk for Reserve {
         bytes: &[u8],
         before_rename: &mut dyn FnMut() -> Result<()>,
     ) -> Result<()> {
-        self.spend_on(bytes.len(), || SystemDisk.replace_after(path, bytes, before_rename))
+        self.write_using_reserve(bytes.len(), || {
+            SystemDisk.replace_after(path, bytes, before_rename)
+        })
     }
 
     fn append(&self, path: &Path, bytes: &[u8]) -> Result<()> {
         let Ok(before) = std::fs::metadata(path) else { return SystemDisk.append(path, bytes) };
-        self.spend_on(bytes.len(), || match SystemDisk.append(path, bytes) {
+        self.write_using_reserve(bytes.len(), || match SystemDisk.append(path, bytes) {
             Err(error) if is_full(&error) => {
                 // Truncate the partial write before the retry. If that fails, return a different
                 // kind of error, which prevents the retry.
@@ -183,7 +189,7 @@ impl Disk for Reserve {
     }
 
     fn make_dir(&self, dir: &Path) -> Result<()> {
-        self.spend_on(0, || SystemDisk.make_dir(dir))
+        self.write_using_reserve(0, || SystemDisk.make_dir(dir))
     }
 }
 
@@ -199,10 +205,10 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn the_reserve_goes_to_short_writes_that_lack_room_and_comes_back() {
+    fn the_reserve_is_used_only_for_small_writes_on_a_full_disk_and_is_refilled() {
         let root = tempfile::tempdir().expect("a directory");
         let reserve = Reserve::of(root.path());
-        let dir = Directory::at(Arc::new(SystemDisk), root.path());
+        let dir = MinionDataDir::at(Arc::new(SystemDisk), root.path());
         let left = || reserve.files().filter(|file| file.exists()).count();
 
         // In each case, the write fails with `errno` until two reserve files are gone.
@@ -213,8 +219,9 @@ mod tests {
             (Errno::NOSPC, usize::MAX, 0),
         ] {
             assert_eq!((reserve.repair(&dir), left()), (None, FILES));
-            let written = reserve
-                .spend_on(len, || if left() > FILES - 2 { Err(errno.into()) } else { Ok(()) });
+            let written = reserve.write_using_reserve(len, || {
+                if left() > FILES - 2 { Err(errno.into()) } else { Ok(()) }
+            });
             assert_eq!((written.is_ok(), FILES - left()), (spent > 0, spent), "{errno}");
         }
     }

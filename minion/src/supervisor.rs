@@ -16,17 +16,17 @@
 //! The agent kills that command (see [`crate::modules::remains`]) before it reports the job as
 //! interrupted.
 
-use crate::dir::Directory;
-use crate::executor::{Executor, Work, killed};
+use crate::dir::MinionDataDir;
+use crate::executor::{Executor, JobSpec, killed_outcome};
 use crate::modules::remains::{self, JOB_VARIABLE};
 use crate::modules::{self, Context, FunctionError};
-use crate::reserve::{Reserve, Trouble};
+use crate::reserve::{DataDirProblem, Reserve};
 use crate::{grains, outbox};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
-use saltern_states::masters::Socket;
-use saltern_states::{KnownSecrets, Site};
+use saltern_states::masters::SocketMasters;
+use saltern_states::{KnownSecrets, RunLocation};
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use saltern_wire::job::Outcome;
@@ -49,35 +49,35 @@ use tokio_util::task::TaskTracker;
 const WORK_BYTES_MAX: usize = 2 * JOB_BYTES_MAX + (4 << 20);
 
 /// The pause before the first retry of writing a job's outcome. It doubles with each retry.
-const KEEP_AGAIN_FIRST: Duration = Duration::from_millis(100);
+const WRITE_RETRY_PAUSE_FIRST: Duration = Duration::from_millis(100);
 
 /// The longest pause between two attempts to write a job's outcome. It is short enough to use freed
 /// disk space soon, and long enough that endless retries cost almost nothing.
-const KEEP_AGAIN_MAX: Duration = Duration::from_secs(5);
+const WRITE_RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The production executor, which runs each job in a separate supervisor process.
-pub struct Supervised {
+pub struct SupervisedExecutor {
     program: PathBuf,
-    dir: Directory,
+    dir: MinionDataDir,
     tasks: TaskTracker,
 }
 
-impl Supervised {
+impl SupervisedExecutor {
     /// Creates an executor that starts each supervisor as `<program> supervise`.
     ///
     /// Pass `/proc/self/exe` to run the agent's own binary, even after an upgrade has replaced its
     /// file.
-    pub fn new(program: impl Into<PathBuf>, dir: Directory) -> Self {
+    pub fn new(program: impl Into<PathBuf>, dir: MinionDataDir) -> Self {
         Self { program: program.into(), dir, tasks: TaskTracker::new() }
     }
 
     /// Takes the lock of job `jid`. Returns `None` if a live supervisor holds it.
-    fn free_lock(&self, jid: JobId) -> io::Result<Option<File>> {
+    fn try_lock_job(&self, jid: JobId) -> io::Result<Option<File>> {
         try_lock(&self.dir, jid)
     }
 }
 
-impl Executor for Supervised {
+impl Executor for SupervisedExecutor {
     fn facts(&self) -> Map {
         grains::facts_with_tree(&self.dir)
     }
@@ -94,11 +94,11 @@ impl Executor for Supervised {
         })
     }
 
-    fn check_dir(&self) -> Option<Trouble> {
+    fn check_dir(&self) -> Option<DataDirProblem> {
         Reserve::of(self.dir.root()).repair(&self.dir)
     }
 
-    fn start(&self, work: Work, _: Context, ended: UnboundedSender<JobId>) -> io::Result<()> {
+    fn start(&self, work: JobSpec, _: Context, ended: UnboundedSender<JobId>) -> io::Result<()> {
         let jid = work.jid;
         let mut command = tokio::process::Command::new(&self.program);
         command.arg("supervise").arg("--data-dir").arg(self.dir.root());
@@ -128,8 +128,8 @@ impl Executor for Supervised {
         Ok(())
     }
 
-    fn is_living(&self, jid: JobId) -> io::Result<bool> {
-        let Some(lock) = self.free_lock(jid)? else { return Ok(true) };
+    fn is_running(&self, jid: JobId) -> io::Result<bool> {
+        let Some(lock) = self.try_lock_job(jid)? else { return Ok(true) };
         let path = self.dir.job_started(jid);
         if self.dir.disk().read(&path, WORK_BYTES_MAX as u64)?.is_none() {
             // Write a placeholder start marker, so that a late supervisor does not run the job.
@@ -144,26 +144,27 @@ impl Executor for Supervised {
         saltern_states::progress(self.dir.root(), jid)
     }
 
-    fn started(&self, jid: JobId) -> Option<Work> {
+    fn started_job(&self, jid: JobId) -> Option<JobSpec> {
         let read = self.dir.disk().read(&self.dir.job_started(jid), WORK_BYTES_MAX as u64);
         decode(&read.ok()??).ok()
     }
 
-    fn end_remains(&self, jid: JobId) -> io::Result<usize> {
-        match self.started(jid) {
-            Some(work) if work.pid != 0 => remains::end(jid, work.pid),
+    fn kill_leftover_processes(&self, jid: JobId) -> io::Result<usize> {
+        match self.started_job(jid) {
+            Some(work) if work.pid != 0 => remains::kill_job_processes(jid, work.pid),
             // The supervisor never started the job, so there are no processes.
             Some(_) | None => Ok(0),
         }
     }
 
-    fn end(&self, jid: JobId) -> io::Result<bool> {
-        if self.free_lock(jid)?.is_some() {
+    fn kill(&self, jid: JobId) -> io::Result<bool> {
+        if self.try_lock_job(jid)?.is_some() {
             return Ok(false);
         }
 
         // The lock is held, so the pid in the start marker belongs to the live supervisor.
-        let pid = self.started(jid).and_then(|work| Pid::from_raw(i32::try_from(work.pid).ok()?));
+        let pid =
+            self.started_job(jid).and_then(|work| Pid::from_raw(i32::try_from(work.pid).ok()?));
         let Some(pid) = pid else { return Ok(false) };
         match kill_process(pid, Signal::TERM) {
             Ok(()) => Ok(true),
@@ -175,10 +176,11 @@ impl Executor for Supervised {
 
 /// Takes the lock of job `jid`, creating the lock file if necessary. Returns `None` if another
 /// process holds the lock.
-fn try_lock(dir: &Directory, jid: JobId) -> io::Result<Option<File>> {
+fn try_lock(dir: &MinionDataDir, jid: JobId) -> io::Result<Option<File>> {
     let mut options = File::options();
     options.read(true).write(true).create(true).truncate(false).mode(0o600);
-    let file = Reserve::of(dir.root()).spend_on(0, || options.open(dir.job_lock(jid)))?;
+    let file =
+        Reserve::of(dir.root()).write_using_reserve(0, || options.open(dir.job_lock(jid)))?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(Some(file)),
         Err(Errno::WOULDBLOCK) => Ok(None),
@@ -199,10 +201,10 @@ pub enum SuperviseError {
     },
     /// Standard input did not contain a valid job.
     #[error("no work on standard input: {0}; supervisors are started by the minion, not by hand")]
-    Work(String),
+    InvalidInput(String),
     /// Another supervisor is running this job or has already run it.
     #[error("job {0} was started before")]
-    Started(JobId),
+    AlreadyStarted(JobId),
     /// The job's outcome could not be written to the outbox.
     #[error(transparent)]
     Outbox(#[from] outbox::OutboxError),
@@ -213,26 +215,26 @@ pub enum SuperviseError {
 ///
 /// Fails if the input is invalid, the job was started before, its lock or start marker cannot be
 /// accessed, or the data directory disappears before the outcome is written.
-pub async fn supervise(dir: Directory, clock: Arc<dyn Clock>) -> Result<(), SuperviseError> {
+pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), SuperviseError> {
     // Start a new Unix session, so that a closing terminal or a Ctrl-C for the agent does not reach
     // the job. This fails only for a process group leader, which means that the supervisor was
     // started by hand and may keep its terminal.
     let _ = rustix::process::setsid();
 
-    let mut work = read_work()?;
+    let mut work = read_job_spec()?;
     let jid = work.jid;
     let disk_error = |path: PathBuf| move |source| SuperviseError::Disk { path, source };
 
     // Make sure that no other supervisor is running this job or has already started it.
     let path = dir.job_lock(jid);
     let Some(lock) = try_lock(&dir, jid).map_err(disk_error(path.clone()))? else {
-        return Err(SuperviseError::Started(jid));
+        return Err(SuperviseError::AlreadyStarted(jid));
     };
 
     let path = dir.job_started(jid);
     let marker = dir.disk().read(&path, WORK_BYTES_MAX as u64).map_err(disk_error(path.clone()))?;
     if marker.is_some() {
-        return Err(SuperviseError::Started(jid));
+        return Err(SuperviseError::AlreadyStarted(jid));
     }
 
     // Handle SIGTERM before writing the start marker, because every started job must get an
@@ -245,7 +247,7 @@ pub async fn supervise(dir: Directory, clock: Arc<dyn Clock>) -> Result<(), Supe
     if let Err(error) = dir.disk().replace(&path, &encode(&work)) {
         let text = format!("the job was not started, because its mark cannot be written: {error}");
         let outcome = modules::outcome(&work.function, Err(FunctionError::Failed(text)), 0);
-        keep(&dir, jid, &outcome).await?;
+        write_outcome_with_retries(&dir, jid, &outcome).await?;
         return Ok(());
     }
 
@@ -257,11 +259,11 @@ pub async fn supervise(dir: Directory, clock: Arc<dyn Clock>) -> Result<(), Supe
         output_bytes_max: cast::saturating::<usize>(work.output_bytes_max),
     };
 
-    let masters = Arc::new(Socket::of(dir.root()));
-    let location = Site {
+    let masters = Arc::new(SocketMasters::new(dir.root()));
+    let location = RunLocation {
         masters: Some(masters),
         revisions: work.revisions.clone(),
-        ..Site::local(dir.root().into())
+        ..RunLocation::local(dir.root().into())
     };
     fault_point!("job.run.before");
 
@@ -269,14 +271,14 @@ pub async fn supervise(dir: Directory, clock: Arc<dyn Clock>) -> Result<(), Supe
     let outcome = tokio::select! {
         biased;
         _ = sigterm.recv() => {
-            let outcome = killed(&work.function, &remains::end_own(&jid.to_string()));
+            let outcome = killed_outcome(&work.function, &remains::kill_in_own_session(&jid.to_string()));
             KnownSecrets::load(dir.root()).masked(outcome)
         }
         outcome = saltern_states::run(context, settings, location, work.invocation()) => outcome,
     };
 
     fault_point!("job.run.after");
-    keep(&dir, jid, &outcome).await?;
+    write_outcome_with_retries(&dir, jid, &outcome).await?;
     drop(lock);
     Ok(())
 }
@@ -284,8 +286,12 @@ pub async fn supervise(dir: Directory, clock: Arc<dyn Clock>) -> Result<(), Supe
 /// Writes a job's outcome to the outbox, and retries with growing pauses while that fails.
 ///
 /// Gives up only if the data directory is gone, because then no agent will look for the outcome.
-async fn keep(dir: &Directory, jid: JobId, outcome: &Outcome) -> Result<(), SuperviseError> {
-    let mut pause = KEEP_AGAIN_FIRST;
+async fn write_outcome_with_retries(
+    dir: &MinionDataDir,
+    jid: JobId,
+    outcome: &Outcome,
+) -> Result<(), SuperviseError> {
+    let mut pause = WRITE_RETRY_PAUSE_FIRST;
     loop {
         let Err(error) = outbox::write(dir.disk().as_ref(), &dir.outbox(), jid, outcome) else {
             return Ok(());
@@ -301,20 +307,22 @@ async fn keep(dir: &Directory, jid: JobId, outcome: &Outcome) -> Result<(), Supe
             pause.as_millis()
         );
         tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(KEEP_AGAIN_MAX);
+        pause = (pause * 2).min(WRITE_RETRY_PAUSE_MAX);
     }
 }
 
 /// Reads and decodes the job that the agent has written to standard input.
-fn read_work() -> Result<Work, SuperviseError> {
+fn read_job_spec() -> Result<JobSpec, SuperviseError> {
     let mut bytes = Vec::new();
     let limit = WORK_BYTES_MAX as u64 + 1;
     io::stdin()
         .take(limit)
         .read_to_end(&mut bytes)
-        .map_err(|error| SuperviseError::Work(error.to_string()))?;
+        .map_err(|error| SuperviseError::InvalidInput(error.to_string()))?;
     if bytes.len() > WORK_BYTES_MAX {
-        return Err(SuperviseError::Work(format!("it is longer than {WORK_BYTES_MAX} bytes")));
+        return Err(SuperviseError::InvalidInput(format!(
+            "it is longer than {WORK_BYTES_MAX} bytes"
+        )));
     }
-    decode(&bytes).map_err(|error| SuperviseError::Work(error.to_string()))
+    decode(&bytes).map_err(|error| SuperviseError::InvalidInput(error.to_string()))
 }

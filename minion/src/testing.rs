@@ -33,7 +33,7 @@ impl MemoryDisk {
         *self.tear.lock() = true;
     }
 
-    fn tears(&self) -> bool {
+    fn take_tear(&self) -> bool {
         std::mem::take(&mut self.tear.lock())
     }
 }
@@ -49,7 +49,7 @@ impl Disk for MemoryDisk {
     }
 
     fn replace(&self, path: &Path, bytes: &[u8]) -> Result<()> {
-        if self.tears() {
+        if self.take_tear() {
             return Err(Error::other("the disk is gone"));
         }
         self.files.lock().insert(path.into(), bytes.into());
@@ -57,7 +57,7 @@ impl Disk for MemoryDisk {
     }
 
     fn append(&self, path: &Path, bytes: &[u8]) -> Result<()> {
-        let torn = self.tears();
+        let torn = self.take_tear();
         let kept = if torn { &bytes[..bytes.len() / 2] } else { bytes };
         self.files.lock().entry(path.into()).or_default().extend_from_slice(kept);
         if torn { Err(Error::other("the disk is gone")) } else { Ok(()) }

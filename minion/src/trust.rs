@@ -9,9 +9,9 @@
 //! a removed master cannot add itself again, and a fenced generation stays fenced. A job runs only
 //! if a master in the list has signed exactly the bytes that are run.
 
-use crate::dir::KeptMasterList;
+use crate::dir::StoredMasterList;
 use saltern_wire::crypto::{Fingerprint, PublicKey, SignatureError, Signed, Verified};
-use saltern_wire::handshake::Expectation;
+use saltern_wire::handshake::MasterRequirements;
 use saltern_wire::job::Job;
 use saltern_wire::master::{Certificate, MasterList, MasterRecord};
 use saltern_wire::{ClusterId, MasterId};
@@ -51,7 +51,7 @@ pub enum JobRefusal {
     Malformed(String),
     /// The master named as the job's signer is not in the master list.
     #[error("it names master {0} as its signer, which is not in the master list")]
-    Signer(MasterId),
+    UnknownSigner(MasterId),
     /// The signature does not match the key of the master named as the job's signer.
     #[error("its signature is not that of master {0}")]
     Forged(MasterId),
@@ -71,7 +71,7 @@ pub enum JobRefusal {
 
 /// Whether a master with a valid certificate is in the minion's master list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum MasterListing {
     /// The master is in the list, with the same key as in its certificate.
     Listed,
     /// The minion has no master list yet, so it can rely only on the master's certificate.
@@ -97,8 +97,8 @@ impl Trust {
     }
 
     /// Returns the CA, cluster and minimum generation that a master must prove in the handshake.
-    pub fn expectation(&self) -> Expectation {
-        Expectation {
+    pub fn expectation(&self) -> MasterRequirements {
+        MasterRequirements {
             ca: self.pinned,
             cluster: self.master_list.as_ref().map(|master_list| master_list.cluster),
             generation_min: self.generation(),
@@ -124,7 +124,7 @@ impl Trust {
         &mut self,
         ca: PublicKey,
         signed: &Signed<MasterList>,
-    ) -> Result<Option<KeptMasterList>, MasterListError> {
+    ) -> Result<Option<StoredMasterList>, MasterListError> {
         let found = ca.fingerprint();
         if found != self.pinned {
             return Err(MasterListError::Ca { found, pinned: self.pinned });
@@ -142,16 +142,16 @@ impl Trust {
 
         self.ca = Some(ca);
         self.master_list = Some(new);
-        Ok(Some(KeptMasterList { ca, master_list: signed.clone() }))
+        Ok(Some(StoredMasterList { ca, master_list: signed.clone() }))
     }
 
     /// Looks up a master in the master list. The handshake must already have verified
     /// `certificate`.
-    pub fn place(&self, certificate: &Certificate) -> Place {
-        let Some(master_list) = &self.master_list else { return Place::FirstContact };
+    pub fn listing_of(&self, certificate: &Certificate) -> MasterListing {
+        let Some(master_list) = &self.master_list else { return MasterListing::FirstContact };
         match master_list.master(certificate.master) {
-            Some(record) if record.public_key == certificate.public_key => Place::Listed,
-            Some(_) | None => Place::Absent,
+            Some(record) if record.public_key == certificate.public_key => MasterListing::Listed,
+            Some(_) | None => MasterListing::Absent,
         }
     }
 
@@ -175,11 +175,13 @@ impl Trust {
         // A retired master is still a valid signer, for the jobs that it created before it left.
         // Those jobs reach this minion through a current master.
         let Some(signer) = master_list.signer(peeked.master) else {
-            return Err(JobRefusal::Signer(peeked.master));
+            return Err(JobRefusal::UnknownSigner(peeked.master));
         };
 
         let job = signed.verify(signer).map_err(|error| match error {
-            SignatureError::Key | SignatureError::Forged => JobRefusal::Forged(peeked.master),
+            SignatureError::InvalidKey | SignatureError::Forged => {
+                JobRefusal::Forged(peeked.master)
+            }
             SignatureError::Codec(error) => JobRefusal::Malformed(error.to_string()),
         })?;
         if job.cluster != master_list.cluster {

@@ -6,7 +6,7 @@ use saltern_wire::MinionId;
 use saltern_wire::cast;
 use saltern_wire::crypto::{Identity, PublicKey, Verified};
 use saltern_wire::handshake::slot::{Slot, Ticket};
-use saltern_wire::handshake::{Expectation, Initiator};
+use saltern_wire::handshake::{Initiator, MasterRequirements};
 use saltern_wire::io::{Entropy, Link, TransportError};
 use saltern_wire::master::Certificate;
 use saltern_wire::session::{ToMaster, ToMinion};
@@ -26,7 +26,7 @@ pub struct MinionCredentials {
     /// The minion's id.
     pub minion: MinionId,
     /// The CA, cluster and generation that a master must have.
-    pub expectation: Expectation,
+    pub expectation: MasterRequirements,
 }
 
 /// A minion's open session with an authenticated master. Dropping both `sender` and `receiver`

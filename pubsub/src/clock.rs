@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn two_draws_differ() {
+    fn two_random_values_differ() {
         assert_ne!(draw::<32>(&SystemEntropy), draw::<32>(&SystemEntropy));
     }
 }

@@ -31,12 +31,12 @@ const NAME_BYTES_MAX: usize = 15;
 pub struct Congestion {
     /// The algorithm's name, or `None` to leave the choice to the kernel.
     algorithm: Option<String>,
-    outcome: Arc<Mutex<Outcome>>,
+    outcome: Arc<Mutex<SelectionOutcome>>,
 }
 
 /// The result of the most recent attempt to select the algorithm.
 #[derive(Debug, Default)]
-struct Outcome {
+struct SelectionOutcome {
     /// The reason why the kernel refused the algorithm, or `None` if it did not.
     refusal: Option<String>,
     /// Whether a refusal has been logged already.

@@ -23,7 +23,7 @@ pub struct SystemDisk;
 const TEMPORARY_SUFFIX: &str = ".tmp~";
 
 /// Returns a function that prefixes an I/O error's message with `path`.
-fn at(path: &Path) -> impl FnOnce(Error) -> Error {
+fn with_path(path: &Path) -> impl FnOnce(Error) -> Error {
     move |error| Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
@@ -34,11 +34,11 @@ fn dir_of(path: &Path) -> &Path {
 
 /// Syncs `dir`, so that changes to its entries survive a power cut.
 fn sync_dir(dir: &Path) -> Result<()> {
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(at(dir))
+    File::open(dir).and_then(|dir| dir.sync_all()).map_err(with_path(dir))
 }
 
 /// Returns the path of the temporary file that is written and then renamed to `path`.
-fn temporary(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(TEMPORARY_SUFFIX);
     name.into()
@@ -49,12 +49,12 @@ impl Disk for SystemDisk {
         let file = match File::open(path) {
             Ok(file) => file,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(at(path)(error)),
+            Err(error) => return Err(with_path(path)(error)),
         };
 
         // Read one byte more than the limit, to detect a file that is too long.
         let mut bytes = Vec::new();
-        file.take(bytes_max.saturating_add(1)).read_to_end(&mut bytes).map_err(at(path))?;
+        file.take(bytes_max.saturating_add(1)).read_to_end(&mut bytes).map_err(with_path(path))?;
         if bytes.len() as u64 > bytes_max {
             let cause =
                 format!("{}: longer than the {bytes_max} bytes that fit here", path.display());
@@ -73,13 +73,15 @@ impl Disk for SystemDisk {
         bytes: &[u8],
         before_rename: &mut dyn FnMut() -> Result<()>,
     ) -> Result<()> {
-        let temporary = temporary(path);
+        let temporary = temporary_path(path);
 
         // Remove any file that an interrupted write left, and then create a new one without
         // following links. The directory's owner may have fewer privileges than this process, and
         // must not be able to make it overwrite another file.
         match std::fs::remove_file(&temporary) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(at(&temporary)(error)),
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                return Err(with_path(&temporary)(error));
+            }
             Ok(()) | Err(_) => {}
         }
 
@@ -89,17 +91,17 @@ impl Disk for SystemDisk {
             .create_new(true)
             .mode(0o600)
             .open(&temporary)
-            .map_err(at(&temporary))?;
+            .map_err(with_path(&temporary))?;
         let written = file.write_all(bytes).and_then(|()| file.sync_all());
 
         // If the write failed, remove the partial file, which could occupy the last free space.
         if let Err(error) = written {
             drop(std::fs::remove_file(&temporary));
-            return Err(at(&temporary)(error));
+            return Err(with_path(&temporary)(error));
         }
 
         before_rename()?;
-        std::fs::rename(&temporary, path).map_err(at(path))?;
+        std::fs::rename(&temporary, path).map_err(with_path(path))?;
         if planted::is(Planted::RenameWithoutDirsync) { Ok(()) } else { sync_dir(dir_of(path)) }
     }
 
@@ -110,14 +112,14 @@ impl Disk for SystemDisk {
         let (mut file, created) = match options.open(path) {
             Ok(file) => (file, false),
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                (options.create(true).open(path).map_err(at(path))?, true)
+                (options.create(true).open(path).map_err(with_path(path))?, true)
             }
-            Err(error) => return Err(at(path)(error)),
+            Err(error) => return Err(with_path(path)(error)),
         };
 
-        file.write_all(bytes).map_err(at(path))?;
+        file.write_all(bytes).map_err(with_path(path))?;
         if !planted::is(Planted::JournalNotFsynced) {
-            file.sync_data().map_err(at(path))?;
+            file.sync_data().map_err(with_path(path))?;
         }
 
         // A new file is only durable once its directory entry is synced too.
@@ -128,7 +130,7 @@ impl Disk for SystemDisk {
         match std::fs::remove_file(path) {
             Ok(()) => sync_dir(dir_of(path)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(at(path)(error)),
+            Err(error) => Err(with_path(path)(error)),
         }
     }
 
@@ -136,13 +138,13 @@ impl Disk for SystemDisk {
         let entries = match std::fs::read_dir(dir) {
             Ok(entries) => entries,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(at(dir)(error)),
+            Err(error) => return Err(with_path(dir)(error)),
         };
 
         let mut names = Vec::new();
         for entry in entries {
-            let entry = entry.map_err(at(dir))?;
-            if !entry.file_type().map_err(at(&entry.path()))?.is_file() {
+            let entry = entry.map_err(with_path(dir))?;
+            if !entry.file_type().map_err(with_path(&entry.path()))?.is_file() {
                 continue;
             }
             let Ok(name) = entry.file_name().into_string() else { continue };
@@ -165,7 +167,7 @@ impl Disk for SystemDisk {
         match DirBuilder::new().mode(0o700).create(dir) {
             Ok(()) => sync_dir(parent),
             Err(error) if error.kind() == ErrorKind::AlreadyExists && dir.is_dir() => Ok(()),
-            Err(error) => Err(at(dir)(error)),
+            Err(error) => Err(with_path(dir)(error)),
         }
     }
 }
@@ -201,7 +203,7 @@ mod tests {
         assert_eq!(disk.read(&file, 8).expect_err("too long").kind(), ErrorKind::FileTooLarge);
 
         // A temporary file that a crash left behind is not listed.
-        std::fs::write(temporary(&file), b"torn").expect("a crash left this");
+        std::fs::write(temporary_path(&file), b"torn").expect("a crash left this");
         assert_eq!(disk.list(&dir).expect("list"), ["log", "x"]);
         disk.remove(&file).expect("remove");
         disk.remove(&file).expect("remove what is gone");

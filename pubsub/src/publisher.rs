@@ -42,8 +42,8 @@ impl Publisher {
     }
 
     /// Returns the number of frames encrypted under the current key.
-    pub fn sealed(&self) -> u64 {
-        self.sealer.sealed()
+    pub fn frames_sealed(&self) -> u64 {
+        self.sealer.frames_sealed()
     }
 
     /// Encrypts `broadcast` and sends it to every subscriber, without waiting for delivery.

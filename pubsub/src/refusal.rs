@@ -2,7 +2,7 @@
 //! and modified messages, and a minion rejects peers that pose as a master.
 //!
 //! The reasons are a small fixed set of strings, suitable as a metrics label. Fan-out frames have
-//! their own counters in [`crate::subscriber::RefusedFrames`].
+//! their own counters in [`crate::subscriber::RefusedRefusedFrameTotals`].
 
 use crate::channel::SessionError;
 use parking_lot::Mutex;
@@ -15,7 +15,7 @@ impl SessionError {
     #[must_use]
     pub fn refusal(&self) -> Option<&'static str> {
         Some(match self {
-            Self::Transport(_) | Self::Torn { .. } | Self::Slot { .. } => return None,
+            Self::Transport(_) | Self::SendInterrupted { .. } | Self::Slot { .. } => return None,
             Self::Handshake { source, .. } => match source {
                 HandshakeError::Version { .. } => "version",
                 HandshakeError::WrongCa { .. } => "wrong_ca",
@@ -40,7 +40,7 @@ pub struct Refusals(Mutex<BTreeMap<&'static str, u64>>);
 
 impl Refusals {
     /// Counts `error` if it means that a peer or a message was rejected. Other errors are ignored.
-    pub fn note(&self, error: &SessionError) {
+    pub fn record(&self, error: &SessionError) {
         if let Some(reason) = error.refusal() {
             *self.0.lock().entry(reason).or_default() += 1;
         }

@@ -4,7 +4,7 @@
 //! looked up in the replicated state. An [`UnauthenticatedPeer`] has sent its hello but proved
 //! nothing yet. A busy master can tell it to come back later without doing any cryptography.
 
-use crate::channel::{MessageReceiver, MessageSender, SessionError, in_time};
+use crate::channel::{MessageReceiver, MessageSender, SessionError, with_timeout};
 use crate::clock::SystemClock;
 use bytes::Bytes;
 use saltern_wire::MinionId;
@@ -35,7 +35,7 @@ pub struct MasterCredentials {
 
 /// A peer that has sent its first handshake message, on which the master has not spent any
 /// cryptography yet.
-pub struct Caller {
+pub struct UnauthenticatedPeer {
     link: Link,
     hello: Bytes,
 }
@@ -52,19 +52,19 @@ pub struct ServedSession {
     /// The half that receives messages from the minion.
     pub receiver: ServedReceiver,
     /// The time that the master spent on the handshake's cryptography.
-    pub worked: Duration,
+    pub crypto_time: Duration,
     /// The time that the master waited for the minion's final handshake message. It includes the
     /// round trip, the minion's cryptography and any other load on the minion.
-    pub waited: Duration,
+    pub wait_time: Duration,
 }
 
-impl Caller {
+impl UnauthenticatedPeer {
     /// Waits for a minion's first handshake message on `link`.
     ///
     /// Fails if the link breaks or no message arrives within `timeout`.
     pub async fn listen(mut link: Link, timeout: Duration) -> Result<Self, SessionError> {
         let peer = link.peer.clone();
-        let hello = in_time(&peer, timeout, async { Ok(link.receiver.recv().await?) }).await?;
+        let hello = with_timeout(&peer, timeout, async { Ok(link.receiver.recv().await?) }).await?;
         Ok(Self { link, hello })
     }
 
@@ -88,7 +88,7 @@ impl Caller {
     pub async fn turn_away(mut self, slot: Slot, timeout: Duration) -> Result<(), SessionError> {
         let peer = self.link.peer.clone();
         let slot = Bytes::copy_from_slice(&slot.to_bytes());
-        in_time(&peer, timeout, async { Ok(self.link.sender.send(slot).await?) }).await
+        with_timeout(&peer, timeout, async { Ok(self.link.sender.send(slot).await?) }).await
     }
 
     /// Completes the handshake and returns the open session.
@@ -103,7 +103,7 @@ impl Caller {
         timeout: Duration,
     ) -> Result<ServedSession, SessionError> {
         let peer = self.link.peer.clone();
-        in_time(&peer, timeout, self.handshake(credentials, entropy, clock)).await
+        with_timeout(&peer, timeout, self.handshake(credentials, entropy, clock)).await
     }
 
     /// Runs the master's side of the three-message handshake, and measures the time spent computing
@@ -138,8 +138,8 @@ impl Caller {
             public_key: established.peer.public_key,
             sender: MessageSender::new(link.sender, established.sender, peer.clone()),
             receiver: MessageReceiver::new(link.receiver, established.receiver, peer),
-            worked: reply_time + verify_time,
-            waited: received_at.saturating_sub(sent_at),
+            crypto_time: reply_time + verify_time,
+            wait_time: received_at.saturating_sub(sent_at),
         })
     }
 }
@@ -157,9 +157,9 @@ impl ServedSession {
     ) -> Result<Self, SessionError> {
         let peer = link.peer.clone();
         let serving = async {
-            let caller = Caller::listen(link, timeout).await?;
+            let caller = UnauthenticatedPeer::listen(link, timeout).await?;
             caller.serve(credentials, entropy, &SystemClock::new(), timeout).await
         };
-        in_time(&peer, timeout, serving).await
+        with_timeout(&peer, timeout, serving).await
     }
 }

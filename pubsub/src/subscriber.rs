@@ -12,7 +12,7 @@ use saltern_wire::fanout::frame::{FrameOpener, OpenError};
 use saltern_wire::fanout::{Broadcast, FanoutKey};
 use saltern_wire::io::{Clock, LinkReceiver, Transport, TransportError};
 use saltern_wire::limits::FANOUT_FRAME_BYTES_MAX;
-use saltern_wire::session::Grant;
+use saltern_wire::session::FanoutGrant;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -69,7 +69,7 @@ impl Subscriber {
     /// Fails if the transport cannot subscribe at that address.
     pub async fn open(
         transport: &dyn Transport,
-        grant: &Grant,
+        grant: &FanoutGrant,
         public_key: PublicKey,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, TransportError> {
@@ -150,12 +150,14 @@ impl Subscriber {
                 return;
             }
             OpenError::UnknownEpoch { .. } => self.refused.unknown_epoch += 1,
-            OpenError::Short { .. }
-            | OpenError::Large { .. }
+            OpenError::TooShort { .. }
+            | OpenError::TooLarge { .. }
             | OpenError::Version { .. }
             | OpenError::Codec(_) => self.refused.malformed += 1,
             OpenError::WrongMaster { .. } => self.refused.wrong_master += 1,
-            OpenError::Forged { .. } | OpenError::Sealed { .. } => self.refused.forged += 1,
+            OpenError::Forged { .. } | OpenError::DecryptionFailed { .. } => {
+                self.refused.forged += 1
+            }
             OpenError::Replayed { .. } => self.refused.replayed += 1,
         }
 

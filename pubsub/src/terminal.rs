@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 /// `/dev/tty`, so it works even if stdin and stdout are redirected.
 ///
 /// Fails if the process has no terminal, or if the terminal cannot be configured, written or read.
-pub fn ask_secret(prompt: &str) -> io::Result<Zeroizing<String>> {
+pub fn prompt_secret(prompt: &str) -> io::Result<Zeroizing<String>> {
     let terminal = OpenOptions::new().read(true).write(true).open("/dev/tty")?;
     if !isatty(&terminal) {
         return Err(io::Error::new(io::ErrorKind::Unsupported, "there is no terminal to ask on"));

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// Polls `condition` until it is true. Panics after 20 seconds, naming `what`.
-async fn until(what: &str, mut condition: impl FnMut() -> bool) {
+async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let wait = async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -22,16 +22,16 @@ async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     );
 }
 
-fn descriptors() -> usize {
+fn open_descriptors() -> usize {
     std::fs::read_dir("/proc/self/fd").expect("proc").count()
 }
 
 /// Waits until the number of open file descriptors has been the same for ten polls, and returns it.
-async fn settled() -> usize {
-    let mut previous = descriptors();
+async fn stable_descriptor_count() -> usize {
+    let mut previous = open_descriptors();
     let mut unchanged_polls = 0;
-    until("descriptors settle", || {
-        let current = descriptors();
+    wait_until("descriptors settle", || {
+        let current = open_descriptors();
         unchanged_polls = if current == previous { unchanged_polls + 1 } else { 0 };
         previous = current;
         unchanged_polls == 10
@@ -41,7 +41,9 @@ async fn settled() -> usize {
 }
 
 /// Opens a master's session port and fan-out port, and returns them with their transport.
-async fn ports(limits: ConnectionLimits) -> (ZmqTransport, Box<dyn Listener>, Arc<dyn Fanout>) {
+async fn open_ports(
+    limits: ConnectionLimits,
+) -> (ZmqTransport, Box<dyn Listener>, Arc<dyn Fanout>) {
     let transport = ZmqTransport::new(limits).expect("a private directory");
     let anywhere = Address::new("127.0.0.1", 0);
     let listener = transport.listen(&anywhere).await.expect("listen");
@@ -50,7 +52,7 @@ async fn ports(limits: ConnectionLimits) -> (ZmqTransport, Box<dyn Listener>, Ar
 }
 
 /// Opens a link to `listener` and checks that one message gets through.
-async fn serve_one(transport: &ZmqTransport, listener: &mut dyn Listener) {
+async fn assert_link_works(transport: &ZmqTransport, listener: &mut dyn Listener) {
     let address = listener.address();
     let (ours, theirs) = tokio::join!(transport.dial(&address), listener.accept());
     let mut ours = ours.expect("dial");
@@ -60,7 +62,7 @@ async fn serve_one(transport: &ZmqTransport, listener: &mut dyn Listener) {
 }
 
 /// Returns the ZMTP greeting and READY command that a peer of type `socket_type` sends first.
-fn hello(socket_type: &str) -> Vec<u8> {
+fn handshake_bytes(socket_type: &str) -> Vec<u8> {
     let mut bytes = vec![0; 64];
     (bytes[0], bytes[9], bytes[10]) = (0xff, 0x7f, 3);
     bytes[12..16].copy_from_slice(b"NULL");
@@ -84,25 +86,28 @@ async fn connect(address: &Address, bytes: &[u8]) -> TcpStream {
 #[tokio::test]
 async fn a_connection_costs_a_master_one_descriptor() {
     const EACH: usize = 40;
-    let (_transport, mut listener, fanout) = ports(ConnectionLimits::default()).await;
-    let before = settled().await;
+    let (_transport, mut listener, fanout) = open_ports(ConnectionLimits::default()).await;
+    let before = stable_descriptor_count().await;
 
     // Open raw connections to both ports, and keep them open.
     let mut held = Vec::new();
     for number in 0..EACH {
         held.push((
-            connect(&listener.address(), &hello("DEALER")).await,
+            connect(&listener.address(), &handshake_bytes("DEALER")).await,
             Some(listener.accept().await.expect("a link")),
         ));
         let capability = Capability([number as u8; 16]);
         fanout.admit(capability);
         let subscription = [&[0, 17, 1], &capability.0[..]].concat();
-        held.push((connect(&fanout.address(), &[hello("SUB"), subscription].concat()).await, None));
+        held.push((
+            connect(&fanout.address(), &[handshake_bytes("SUB"), subscription].concat()).await,
+            None,
+        ));
     }
 
-    until("all are welcome", || fanout.subscribers() == EACH).await;
+    wait_until("all are welcome", || fanout.subscribers() == EACH).await;
     let connections = 2 * EACH;
-    let added = settled().await - before;
+    let added = stable_descriptor_count().await - before;
 
     // Each connection counts twice, because the clients are in this process too.
     assert_eq!(added, 2 * connections, "{connections} connections");
@@ -113,7 +118,7 @@ async fn a_connection_costs_a_master_one_descriptor() {
 #[tokio::test]
 async fn a_connection_costs_a_minion_one_descriptor() {
     const EACH: usize = 40;
-    let (transport, mut listener, fanout) = ports(ConnectionLimits::default()).await;
+    let (transport, mut listener, fanout) = open_ports(ConnectionLimits::default()).await;
     let mut links = Vec::new();
     let mut subscriptions = Vec::new();
     let mut before = 0;
@@ -128,12 +133,12 @@ async fn a_connection_costs_a_minion_one_descriptor() {
         subscriptions
             .push(transport.subscribe(&fanout.address(), capability).await.expect("subscribe"));
         if number == 0 {
-            before = settled().await;
+            before = stable_descriptor_count().await;
         }
     }
 
     let connections = 2 * EACH;
-    let added = settled().await - before;
+    let added = stable_descriptor_count().await - before;
 
     // Each connection counts twice, because the master is in this process too.
     assert_eq!(added, 2 * connections, "{connections} connections");
@@ -141,7 +146,7 @@ async fn a_connection_costs_a_minion_one_descriptor() {
 
 /// Sends a valid greeting and a frame header that announces a terabyte, then waits until the master
 /// closes the connection.
-async fn attack(address: &Address) {
+async fn send_oversized_frame(address: &Address) {
     let mut bytes = vec![0; 64];
     (bytes[0], bytes[9], bytes[10]) = (0xff, 0x7f, 3);
     bytes[12..16].copy_from_slice(b"NULL");
@@ -154,29 +159,29 @@ async fn attack(address: &Address) {
 }
 
 #[tokio::test]
-async fn descriptors_come_back_and_their_lack_is_survived() {
+async fn descriptors_are_released_and_running_out_is_survived() {
     let limits = ConnectionLimits {
         handshake_timeout: Duration::from_secs(2),
         ..ConnectionLimits::default()
     };
 
-    let (transport, mut listener, fanout) = ports(limits).await;
+    let (transport, mut listener, fanout) = open_ports(limits).await;
 
     // Open and close many good and hostile connections, twice. The second round must not leave
     // more descriptors open than the first.
     let mut before = 0;
     for round in 0..2 {
         for number in 0..30 {
-            serve_one(&transport, &mut *listener).await;
+            assert_link_works(&transport, &mut *listener).await;
             let capability = Capability([number; 16]);
             fanout.admit(capability);
             drop(transport.subscribe(&fanout.address(), capability).await.expect("subscribe"));
-            attack(&listener.address()).await;
-            attack(&fanout.address()).await;
+            send_oversized_frame(&listener.address()).await;
+            send_oversized_frame(&fanout.address()).await;
         }
 
-        until("subscribers leave", || fanout.subscribers() == 0).await;
-        let now = settled().await;
+        wait_until("subscribers leave", || fanout.subscribers() == 0).await;
+        let now = stable_descriptor_count().await;
         if round == 1 {
             assert!(
                 now <= before,
@@ -208,13 +213,13 @@ async fn descriptors_come_back_and_their_lack_is_survived() {
 
     // Accepting fails, but backs off instead of spinning.
     let counters = transport.counters();
-    until("accepting fails", || counters.accept_failed.load(Relaxed) > 0).await;
+    wait_until("accepting fails", || counters.accept_failed.load(Relaxed) > 0).await;
     assert!(counters.accept_failed.load(Relaxed) < 100, "accepting rests between failures");
 
     // Once descriptors are available again, the master serves links and has leaked nothing.
     drop(connected);
     rustix::process::setrlimit(rustix::process::Resource::Nofile, original_limit)
         .expect("the old limit");
-    serve_one(&transport, &mut *listener).await;
-    assert!(settled().await <= before, "the flood left descriptors behind");
+    assert_link_works(&transport, &mut *listener).await;
+    assert!(stable_descriptor_count().await <= before, "the flood left descriptors behind");
 }

@@ -21,7 +21,7 @@ use saltern_wire::job::ReturnPart;
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::{JobId, LogicalTime, MasterId, Ordinal, RequestId, Value};
 use std::sync::mpsc;
-use world::{Bench, World};
+use world::{TestReplica, TestStorage};
 
 /// The size of each payload, in bytes.
 const PAYLOAD_BYTES: usize = 256;
@@ -64,16 +64,16 @@ fn append(bencher: Bencher<'_, '_>, engine: &str) {
 #[divan::bench(args = ["memory", "rocks"])]
 fn apply_returns(bencher: Bencher<'_, '_>, engine: &str) {
     let storage = engine_named(engine);
-    let mut replica = World::new(&storage);
+    let mut replica = TestReplica::new(&storage);
     replica.run(world::bootstrap()).expect("a fresh state");
     let names: Vec<String> = (0..RETURNS).map(|number| format!("minion-{number}")).collect();
     replica.enrol(&names.iter().map(String::as_str).collect::<Vec<_>>());
     let ordinals: Vec<u32> = (1..=RETURNS).collect();
-    let tables = replica.state.clone();
+    let tables = replica.tables.clone();
     let bencher = bencher.counter(ItemsCount::new(RETURNS)).with_inputs(|| {
-        replica.pass(1);
-        let jid = replica.open(1, &ordinals);
-        replica.item(record(jid))
+        replica.advance_seconds(1);
+        let jid = replica.open_job(1, &ordinals);
+        replica.command_entry(record_returns(jid))
     });
     bencher.bench_local_values(|item| tables.apply(&[item]).expect("it follows"));
 }
@@ -82,18 +82,18 @@ fn apply_returns(bencher: Bencher<'_, '_>, engine: &str) {
 #[divan::bench(args = ["memory", "rocks"])]
 fn apply_single(bencher: Bencher<'_, '_>, engine: &str) {
     let storage = engine_named(engine);
-    let mut replica = World::new(&storage);
+    let mut replica = TestReplica::new(&storage);
     replica.run(world::bootstrap()).expect("a fresh state");
     let names: Vec<String> = (0..GROUP).map(|number| format!("minion-{number}")).collect();
     replica.enrol(&names.iter().map(String::as_str).collect::<Vec<_>>());
-    let tables = replica.state.clone();
+    let tables = replica.tables.clone();
 
     let mut counter = 0;
     let bencher = bencher.counter(ItemsCount::new(GROUP)).with_inputs(|| {
         counter += 1;
         let items = (1..=GROUP).map(|minion| {
-            let command = note(Ordinal(u32::try_from(minion).expect("few")), counter);
-            replica.item_as(Some(request(counter * GROUP + minion)), command)
+            let command = mine_report(Ordinal(u32::try_from(minion).expect("few")), counter);
+            replica.request_entry(Some(request_id(counter * GROUP + minion)), command)
         });
         items.collect::<Vec<_>>()
     });
@@ -103,12 +103,12 @@ fn apply_single(bencher: Bencher<'_, '_>, engine: &str) {
 /// Measures decoding a log entry that is full of returns, as a follower does.
 #[divan::bench]
 fn decode(bencher: Bencher<'_, '_>) {
-    let jid = JobId::mint(LogicalTime::from_unix_micros(world::BEGIN), 0);
+    let jid = JobId::mint(LogicalTime::from_unix_micros(world::START_MICROS), 0);
     let proposal = Proposal {
         request: None,
         by: MasterId(1),
         stamp: LogicalTime::ZERO,
-        command: record(jid),
+        command: record_returns(jid),
         actor: None,
     };
 
@@ -118,11 +118,11 @@ fn decode(bencher: Bencher<'_, '_>) {
         .bench(|| saltern_wire::decode::<Proposal>(black_box(&bytes)).expect("it was encoded"));
 }
 
-fn engine_named(name: &str) -> Bench {
-    if name == "rocks" { Bench::rocks() } else { Bench::memory() }
+fn engine_named(name: &str) -> TestStorage {
+    if name == "rocks" { TestStorage::rocks() } else { TestStorage::memory() }
 }
 
-fn record(jid: JobId) -> Command {
+fn record_returns(jid: JobId) -> Command {
     let outcome = world::outcome(&"x".repeat(PAYLOAD_BYTES), true);
     let parts: Vec<ReturnPart> = ReturnPart::split(jid, &outcome).expect("it is small");
     let returns = (1..=RETURNS)
@@ -130,11 +130,11 @@ fn record(jid: JobId) -> Command {
     Command::Job(JobCommand::Record { returns: returns.collect() })
 }
 
-fn request(number: u64) -> RequestId {
+fn request_id(number: u64) -> RequestId {
     RequestId::from_bytes((u128::from(number) << 64).to_be_bytes())
 }
 
-fn note(minion: Ordinal, counter: u64) -> Command {
+fn mine_report(minion: Ordinal, counter: u64) -> Command {
     let value = Some(Value::String("x".repeat(PAYLOAD_BYTES)));
     let stamp = MineStamp { incarnation: 1, counter };
     Command::Mine(MineCommand::Report {

@@ -14,9 +14,9 @@
 use crate::error::StoreError;
 use crate::health::StoreHealth;
 use crate::index::Index;
-use crate::kv::{Batch, Direction, Engine, Kind, Kv, Span, Table};
+use crate::kv::{Batch, Direction, Engine, InstanceKind, KeyRange, Kv, Table};
 use crate::table;
-use crate::tables::{CURRENT, FIRST, Tables, current_text, dir_name};
+use crate::tables::{CURRENT, FIRST_INSTANCE, Tables, current_text, dir_name};
 use saltern_wire::crypto::Signed;
 use saltern_wire::files::{ObjectId, TreeKind};
 use saltern_wire::key::KeyState;
@@ -53,7 +53,7 @@ impl Export {
     /// store's health.
     pub fn begin(engine: Arc<dyn Engine>, tables: &Tables, dir: &Path) -> Result<Self, StoreError> {
         let health = tables.health().clone();
-        let (index, kv) = health.noted(Self::open(engine.as_ref(), tables, dir))?;
+        let (index, kv) = health.inspect_result(Self::open(engine.as_ref(), tables, dir))?;
         Ok(Self { engine, dir: dir.into(), kv: Some(kv), index, health })
     }
 
@@ -63,12 +63,12 @@ impl Export {
         tables: &Tables,
         dir: &Path,
     ) -> Result<(Index, Arc<dyn Kv>), StoreError> {
-        remove(engine, dir)?;
+        remove_checkpoint(engine, dir)?;
         if let Some(parent) = dir.parent() {
             engine.make_dir(parent)?;
         }
         tables.checkpoint(dir)?;
-        let kv = engine.open_read_only(dir, Kind::State)?;
+        let kv = engine.open_read_only(dir, InstanceKind::State)?;
         Ok((Index::load(&kv)?, kv))
     }
 
@@ -89,8 +89,8 @@ impl Export {
 
     /// Returns the git commits of `tree` (files or pillar) that jobs could still use at the time of
     /// the export.
-    pub fn usable(&self, tree: TreeKind) -> BTreeSet<ObjectId> {
-        self.index.usable(tree).collect()
+    pub fn usable_revisions(&self, tree: TreeKind) -> BTreeSet<ObjectId> {
+        self.index.usable_revisions(tree).collect()
     }
 
     /// Calls `visit` with the table name, key and value of every row, table by table and in key
@@ -100,7 +100,7 @@ impl Export {
     /// Returns `None` if `visit` stopped early.
     ///
     /// Fails if a row cannot be read or decoded. Corruption is also recorded in the store's health.
-    pub fn rows(
+    pub fn visit_rows(
         &self,
         visit: &mut ExportVisitor<'_>,
     ) -> Result<Option<BTreeMap<String, u64>>, StoreError> {
@@ -109,21 +109,22 @@ impl Export {
         for table in Table::OF_STATE {
             let mut invalid_row = None;
             let mut stopped_early = false;
-            let visited = kv.visit(table, &Span::all(), Direction::Forward, &mut |key, value| {
-                if let Err(error) = table::check(table, key, value) {
-                    invalid_row = Some(error);
-                    return ControlFlow::Break(());
-                }
+            let visited =
+                kv.visit(table, &KeyRange::all(), Direction::Forward, &mut |key, value| {
+                    if let Err(error) = table::check(table, key, value) {
+                        invalid_row = Some(error);
+                        return ControlFlow::Break(());
+                    }
 
-                *row_counts.entry(table).or_default() += 1;
-                let flow = visit(table.name(), key, value);
-                stopped_early = flow.is_break();
-                flow
-            });
+                    *row_counts.entry(table).or_default() += 1;
+                    let flow = visit(table.name(), key, value);
+                    stopped_early = flow.is_break();
+                    flow
+                });
 
-            self.health.noted(visited)?;
+            self.health.inspect_result(visited)?;
             if let Some(error) = invalid_row {
-                return self.health.noted(Err(error));
+                return self.health.inspect_result(Err(error));
             }
             if stopped_early {
                 return Ok(None);
@@ -157,7 +158,7 @@ impl Export {
 impl Drop for Export {
     fn drop(&mut self) {
         self.kv = None;
-        if let Err(error) = remove(self.engine.as_ref(), &self.dir) {
+        if let Err(error) = remove_checkpoint(self.engine.as_ref(), &self.dir) {
             tracing::warn!(
                 %error,
                 "cannot remove a backup's checkpoint; the next backup removes it"
@@ -167,7 +168,7 @@ impl Drop for Export {
 }
 
 /// Removes the checkpoint in `dir`, and the temporary directory of an unfinished one.
-fn remove(engine: &dyn Engine, dir: &Path) -> Result<(), StoreError> {
+fn remove_checkpoint(engine: &dyn Engine, dir: &Path) -> Result<(), StoreError> {
     engine.remove(dir)?;
     engine.remove(&dir.with_extension("tmp"))
 }
@@ -176,15 +177,15 @@ fn remove(engine: &dyn Engine, dir: &Path) -> Result<(), StoreError> {
 /// already in `dir` is removed. The caller removes `dir` afterwards.
 ///
 /// Fails if the copy cannot be written or opened.
-pub fn scratch(
+pub fn scratch_copy(
     engine: Arc<dyn Engine>,
     tables: &Tables,
     dir: &Path,
 ) -> Result<Arc<Tables>, StoreError> {
     engine.remove(dir)?;
     engine.make_dir(dir)?;
-    tables.checkpoint(&dir.join(dir_name(FIRST)))?;
-    engine.replace_file(&dir.join(CURRENT), current_text(FIRST).as_bytes())?;
+    tables.checkpoint(&dir.join(dir_name(FIRST_INSTANCE)))?;
+    engine.replace_file(&dir.join(CURRENT), current_text(FIRST_INSTANCE).as_bytes())?;
     Tables::open(engine, dir, StoreHealth::new())
 }
 
@@ -194,7 +195,7 @@ pub struct Import {
     dir: PathBuf,
     kv: Arc<dyn Kv>,
     batch: Batch,
-    bytes: usize,
+    batch_bytes: usize,
 }
 
 impl Import {
@@ -207,23 +208,23 @@ impl Import {
             let cause = format!("{name} is there already");
             return Err(StoreError::Engine { doing: "restoring a state", path: dir.into(), cause });
         }
-        let kv = engine.open_state(&dir.join(dir_name(FIRST)))?;
-        Ok(Self { engine, dir: dir.into(), kv, batch: Batch::default(), bytes: 0 })
+        let kv = engine.open_state(&dir.join(dir_name(FIRST_INSTANCE)))?;
+        Ok(Self { engine, dir: dir.into(), kv, batch: Batch::default(), batch_bytes: 0 })
     }
 
     /// Adds one row to the table named `table`.
     ///
     /// Fails if this build does not know the table or cannot decode the row, or if a write fails.
-    pub fn row(&mut self, table: &str, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        let table = known(table)?;
+    pub fn add_row(&mut self, table: &str, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        let table = table_by_name(table)?;
         table::check(table, key, value)?;
         self.batch.put(table, key, value);
-        self.bytes += key.len() + value.len();
-        if self.bytes >= BATCH_BYTES { self.write() } else { Ok(()) }
+        self.batch_bytes += key.len() + value.len();
+        if self.batch_bytes >= BATCH_BYTES { self.write_batch() } else { Ok(()) }
     }
 
-    fn write(&mut self) -> Result<(), StoreError> {
-        self.bytes = 0;
+    fn write_batch(&mut self) -> Result<(), StoreError> {
+        self.batch_bytes = 0;
         self.kv.write(std::mem::take(&mut self.batch))
     }
 
@@ -231,11 +232,11 @@ impl Import {
     ///
     /// Fails if a write fails or the imported tables cannot be loaded.
     pub fn finish(mut self) -> Result<Arc<Tables>, StoreError> {
-        self.write()?;
+        self.write_batch()?;
         let Self { engine, dir, kv, .. } = self;
         kv.flush()?;
         drop(kv);
-        engine.replace_file(&dir.join(CURRENT), current_text(FIRST).as_bytes())?;
+        engine.replace_file(&dir.join(CURRENT), current_text(FIRST_INSTANCE).as_bytes())?;
         Tables::open(engine, &dir, StoreHealth::new())
     }
 }
@@ -244,11 +245,11 @@ impl Import {
 ///
 /// Fails if the table is unknown or the row does not decode.
 pub fn check_row(table: &str, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-    table::check(known(table)?, key, value)
+    table::check(table_by_name(table)?, key, value)
 }
 
 /// Returns the table with the given name. Fails if this build does not know it.
-fn known(table: &str) -> Result<Table, StoreError> {
+fn table_by_name(table: &str) -> Result<Table, StoreError> {
     let unknown = || {
         StoreError::corrupt(
             format!("the table {table:?}"),

@@ -8,10 +8,10 @@
 //! The check refuses a directory that a master has open, because its findings would be out of date
 //! immediately.
 
-use crate::dir::{Ends, LOG, SNAPSHOTS, STATE};
+use crate::dir::{LOG, SNAPSHOTS, STATE, StorePositions};
 use crate::error::StoreError;
 use crate::index::Index;
-use crate::kv::{Engine, Kind};
+use crate::kv::{Engine, InstanceKind};
 use crate::log::{LogEntry, Tail};
 use crate::mark::{self, MarkRow};
 use crate::{snapshot, tables};
@@ -30,16 +30,16 @@ pub struct CheckItem {
     /// The name of the part, such as `the log`.
     pub name: String,
     /// The condition of the part.
-    pub verdict: Verdict,
+    pub verdict: CheckVerdict,
     /// A description of the part's contents, or of its defect.
     pub detail: String,
 }
 
 /// The condition in which an offline check found one part of a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum CheckVerdict {
     /// The part was read completely and is undamaged.
-    Sound,
+    Intact,
     /// The part does not exist, and does not need to.
     Absent,
     /// The part is left over from an interrupted operation. The next start resumes or removes it.
@@ -52,11 +52,11 @@ pub enum Verdict {
     Unreadable,
 }
 
-impl Verdict {
+impl CheckVerdict {
     /// Returns the verdict as one lowercase word, for display.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
-            Self::Sound => "sound",
+            Self::Intact => "sound",
             Self::Absent => "absent",
             Self::Unfinished => "unfinished",
             Self::Corrupt => "corrupt",
@@ -69,34 +69,37 @@ impl Verdict {
 impl CheckReport {
     /// Returns whether any part of the directory was written by a newer build.
     pub fn is_newer(&self) -> bool {
-        self.items.iter().any(|item| item.verdict == Verdict::Newer)
+        self.items.iter().any(|item| item.verdict == CheckVerdict::Newer)
     }
 
     /// Returns whether a master may start on this directory, which requires that no part is
     /// corrupt, unreadable or from a newer build.
-    pub fn is_sound(&self) -> bool {
+    pub fn is_usable(&self) -> bool {
         self.items.iter().all(|item| {
-            !matches!(item.verdict, Verdict::Corrupt | Verdict::Newer | Verdict::Unreadable)
+            !matches!(
+                item.verdict,
+                CheckVerdict::Corrupt | CheckVerdict::Newer | CheckVerdict::Unreadable
+            )
         })
     }
 
     /// Returns a one-line description of the first corrupt part, or `None` if no part is corrupt.
-    pub fn cause(&self) -> Option<String> {
-        let corrupt = self.items.iter().find(|item| item.verdict == Verdict::Corrupt)?;
+    pub fn first_corruption(&self) -> Option<String> {
+        let corrupt = self.items.iter().find(|item| item.verdict == CheckVerdict::Corrupt)?;
         Some(format!("{}: {}", corrupt.name, corrupt.detail))
     }
 
-    fn add(&mut self, name: impl Into<String>, verdict: Verdict, detail: impl Into<String>) {
+    fn add(&mut self, name: impl Into<String>, verdict: CheckVerdict, detail: impl Into<String>) {
         self.items.push(CheckItem { name: name.into(), verdict, detail: detail.into() });
     }
 
     /// Adds an item called `name` to the report. On success, `result` holds a value, which is
     /// returned, with the item's verdict and detail. An error is added as a finding, and `None` is
     /// returned.
-    fn take<T>(
+    fn record<T>(
         &mut self,
         name: &str,
-        result: Result<(T, Verdict, String), StoreError>,
+        result: Result<(T, CheckVerdict, String), StoreError>,
     ) -> Option<T> {
         match result {
             Ok((value, verdict, detail)) => {
@@ -105,8 +108,8 @@ impl CheckReport {
             }
             Err(error) => {
                 let verdict = match error {
-                    StoreError::Corrupt { .. } => Verdict::Corrupt,
-                    StoreError::Newer(_) => Verdict::Newer,
+                    StoreError::Corrupt { .. } => CheckVerdict::Corrupt,
+                    StoreError::Newer(_) => CheckVerdict::Newer,
                     StoreError::Directory { .. }
                     | StoreError::Locked { .. }
                     | StoreError::Full { .. }
@@ -115,7 +118,7 @@ impl CheckReport {
                     | StoreError::Engine { .. }
                     | StoreError::Order { .. }
                     | StoreError::Snapshot { .. }
-                    | StoreError::Broken => Verdict::Unreadable,
+                    | StoreError::Broken => CheckVerdict::Unreadable,
                 };
                 self.add(name, verdict, error.finding());
                 None
@@ -130,7 +133,7 @@ impl CheckReport {
 /// Fails if the directory cannot be examined at all, because a master has it open or it cannot be
 /// listed.
 pub fn check<E: LogEntry>(engine: &dyn Engine, data_dir: &Path) -> Result<CheckReport, StoreError> {
-    let _lock = engine.hold(&data_dir.join(LOG))?;
+    let _lock = engine.lock_instance(&data_dir.join(LOG))?;
 
     let mut report = CheckReport { items: Vec::new() };
     let mark_row = check_mark(engine, data_dir, &mut report);
@@ -141,7 +144,7 @@ pub fn check<E: LogEntry>(engine: &dyn Engine, data_dir: &Path) -> Result<CheckR
 
     // If both the log and the tables are readable, check that no entries are missing between them.
     if let (Some(log_position), Some(applied)) = (log, applied) {
-        let positions = Ends {
+        let positions = StorePositions {
             log_is_empty: log_position.last.is_none()
                 && log_position.purged.is_none()
                 && log_position.vote.is_none(),
@@ -152,8 +155,8 @@ pub fn check<E: LogEntry>(engine: &dyn Engine, data_dir: &Path) -> Result<CheckR
 
         let consistency = positions
             .check()
-            .map(|()| ((), Verdict::Sound, "no entry is missing between them".to_owned()));
-        report.take("log, state and snapshots together", consistency);
+            .map(|()| ((), CheckVerdict::Intact, "no entry is missing between them".to_owned()));
+        report.record("log, state and snapshots together", consistency);
     }
 
     Ok(report)
@@ -172,21 +175,21 @@ fn check_mark(
     let path = data_dir.join(mark::FILE);
     let read = || -> Result<_, StoreError> {
         if engine.file_len(&path)?.is_none() {
-            return Ok((None, Verdict::Absent, "no log was ever made here".to_owned()));
+            return Ok((None, CheckVerdict::Absent, "no log was ever made here".to_owned()));
         }
 
-        let contents = mark::read(&path, &engine.read_file(&path, 0, mark::BYTES + 1)?)?;
+        let contents = mark::decode(&path, &engine.read_file(&path, 0, mark::FILE_BYTES + 1)?)?;
         let summary =
             format!("it says that the log had come to synced group {}", contents.row.generation);
-        let detail = match &contents.torn {
+        let detail = match &contents.torn_slot {
             None => summary,
             Some((slot, cause)) => {
                 format!("{summary}; its slot {slot} is unreadable ({cause}), the other one counts")
             }
         };
-        Ok((Some(contents.row), Verdict::Sound, detail))
+        Ok((Some(contents.row), CheckVerdict::Intact, detail))
     };
-    report.take("the durable mark", read())
+    report.record("the durable mark", read())
 }
 
 /// Reads the whole log, compares it with the durable mark, and adds the finding to `report`.
@@ -204,16 +207,16 @@ fn check_log<E: LogEntry>(
         let (first_index, position) = if !engine.has_instance(&dir)? {
             (None, MarkRow::default())
         } else {
-            let kv = engine.open_read_only(&dir, Kind::Log)?;
+            let kv = engine.open_read_only(&dir, InstanceKind::Log)?;
             let (tail, position) = Tail::<E>::load(kv.as_ref())?;
-            (tail.begin(), position)
+            (tail.first_index(), position)
         };
 
         // The log must have come at least as far as the mark records.
         match mark_row {
             Some(Some(row)) => row.check(&position)?,
             Some(None) if !position.is_empty() => {
-                return Err(mark::missing(&data_dir.join(mark::FILE)));
+                return Err(mark::missing_error(&data_dir.join(mark::FILE)));
             }
             // An empty log needs no mark, and an unreadable mark has already been reported.
             Some(None) | None => {}
@@ -226,11 +229,11 @@ fn check_log<E: LogEntry>(
             _ => format!("no entries, synced group {}", position.generation),
         };
 
-        let verdict = if position.is_empty() { Verdict::Absent } else { Verdict::Sound };
+        let verdict = if position.is_empty() { CheckVerdict::Absent } else { CheckVerdict::Intact };
         Ok((position, verdict, detail))
     };
 
-    report.take("the log", read())
+    report.record("the log", read())
 }
 
 /// Verifies every row of the tables, and adds the findings to `report`. Returns the index of the
@@ -244,33 +247,36 @@ fn check_state(
 ) -> Result<Option<u64>, StoreError> {
     // The tables live in numbered subdirectories, and a pointer file names the current one.
     let dir = data_dir.join(STATE);
-    let number = match tables::current(engine, &dir) {
+    let number = match tables::read_current(engine, &dir) {
         Ok(number) => number,
-        Err(error) => return Ok(report.take::<u64>("the state", Err(error))),
+        Err(error) => return Ok(report.record::<u64>("the state", Err(error))),
     };
 
-    let dirs: Vec<String> =
-        engine.list(&dir)?.into_iter().filter(|name| name.starts_with(tables::DIR)).collect();
+    let dirs: Vec<String> = engine
+        .list(&dir)?
+        .into_iter()
+        .filter(|name| name.starts_with(tables::INSTANCE_DIR_PREFIX))
+        .collect();
     let current_dir = number.map(tables::dir_name);
     let read = || -> Result<_, StoreError> {
         let Some(current_dir) = &current_dir else {
             return match dirs.first() {
-                Some(subdir) => Err(tables::headless(&dir, subdir)),
-                None => Ok((0, Verdict::Absent, "no state was ever made here".to_owned())),
+                Some(subdir) => Err(tables::missing_current_error(&dir, subdir)),
+                None => Ok((0, CheckVerdict::Absent, "no state was ever made here".to_owned())),
             };
         };
 
         // Only the very first subdirectory may be named before it has been created.
         if !dirs.contains(current_dir) {
             return match number {
-                Some(tables::FIRST) => {
-                    Ok((0, Verdict::Absent, format!("{current_dir} is not made yet")))
+                Some(tables::FIRST_INSTANCE) => {
+                    Ok((0, CheckVerdict::Absent, format!("{current_dir} is not made yet")))
                 }
-                _ => Err(tables::missing(&dir, current_dir)),
+                _ => Err(tables::missing_instance_error(&dir, current_dir)),
             };
         }
 
-        let kv = engine.open_read_only(&dir.join(current_dir), Kind::State)?;
+        let kv = engine.open_read_only(&dir.join(current_dir), InstanceKind::State)?;
 
         // Load the index first. It rejects a newer feature level, whose rows must not be reported
         // as corrupt.
@@ -278,18 +284,18 @@ fn check_state(
         let rows = tables::verify(kv.as_ref())?;
         Ok((
             index.applied,
-            Verdict::Sound,
+            CheckVerdict::Intact,
             format!("{rows} rows in {current_dir}, applied up to entry {}", index.applied),
         ))
     };
 
-    let applied = report.take("the state", read());
+    let applied = report.record("the state", read());
 
     // Any other subdirectory is left over from an interrupted snapshot install.
     for subdir in dirs.iter().filter(|dir| current_dir.as_ref() != Some(*dir)) {
         report.add(
             format!("the state's directory {subdir}"),
-            Verdict::Unfinished,
+            CheckVerdict::Unfinished,
             "an interrupted install has left it",
         );
     }
@@ -321,10 +327,10 @@ fn check_snapshots(
                 "{files} files with {bytes} bytes, applied up to entry {}",
                 manifest.applied
             );
-            (manifest.applied, Verdict::Sound, detail)
+            (manifest.applied, CheckVerdict::Intact, detail)
         });
 
-        if let Some(applied) = report.take(&format!("the snapshot {id}"), verified) {
+        if let Some(applied) = report.record(&format!("the snapshot {id}"), verified) {
             newest = newest.max(applied);
         }
         snapshot_ids.push(id);
@@ -338,7 +344,7 @@ fn check_snapshots(
         if !belongs_to_snapshot {
             report.add(
                 format!("the snapshots' {name}"),
-                Verdict::Unfinished,
+                CheckVerdict::Unfinished,
                 "it never became a snapshot",
             );
         }

@@ -500,7 +500,7 @@ pub enum Reply {
         minions: Vec<MinionId>,
     },
     /// The outcome for each submitted part of a return, in the order of submission.
-    Recorded(Vec<saltern_wire::job::Recorded>),
+    Recorded(Vec<saltern_wire::job::ReturnVerdict>),
     /// A joining master was assigned an id.
     Joined {
         /// The assigned master id.
@@ -595,11 +595,11 @@ pub enum Effect {
     },
     /// A job's status changed. An operator paused, resumed or ended the job, or it ended because a
     /// minion failed, or paused because a minion was lost.
-    JobStands {
+    JobStatusChanged {
         /// The job's id.
         jid: JobId,
         /// The job's new status.
-        stand: JobStatus,
+        status: JobStatus,
         /// The name of the operator, or `None` if the job's own policy paused or ended it.
         by: Option<String>,
     },
@@ -641,7 +641,7 @@ pub enum Effect {
     },
     /// A snapshot replaced all tables. Anything may have changed, and no other effects report the
     /// details, so subscribers must read the tables again.
-    Replaced,
+    SnapshotInstalled,
 }
 
 impl From<CommandError> for ApiError {

@@ -37,7 +37,7 @@ pub struct Stores<E: LogEntry> {
     /// The replicated log.
     pub log: Log<E>,
     /// The tables that result from applying the log.
-    pub state: Arc<Tables>,
+    pub tables: Arc<Tables>,
     /// The snapshots of the tables.
     pub snapshots: Snapshots,
     /// The record of corruption and failed writes, which all three stores share.
@@ -61,7 +61,7 @@ impl<E: LogEntry> Stores<E> {
         let snapshots = Snapshots::open(engine, &data_dir.join(SNAPSHOTS), health.clone())?;
 
         // Check that no acknowledged entry is missing between the three stores.
-        let positions = Ends {
+        let positions = StorePositions {
             log_is_empty: log.last_index().is_none()
                 && log.purged().is_none()
                 && log.vote().is_none(),
@@ -70,10 +70,10 @@ impl<E: LogEntry> Stores<E> {
             snapshot: snapshots.current().map_or(0, |snapshot| snapshot.manifest.applied),
         };
 
-        health.noted(positions.check())?;
+        health.inspect_result(positions.check())?;
 
         // Raft needs a snapshot for the entries that only the tables contain.
-        if positions.lacks_snapshot(log.last_index()) {
+        if positions.needs_snapshot(log.last_index()) {
             tracing::info!(
                 applied = positions.applied,
                 "the state is ahead of the log: a snapshot of it is made"
@@ -81,12 +81,12 @@ impl<E: LogEntry> Stores<E> {
             snapshots.create(&tables)?;
         }
 
-        Ok(Self { log, state: tables, snapshots, health })
+        Ok(Self { log, tables, snapshots, health })
     }
 }
 
 /// The log positions that the log, the tables and the newest snapshot have reached.
-pub(crate) struct Ends {
+pub(crate) struct StorePositions {
     /// Whether nothing was ever written to the log, not even a vote.
     pub(crate) log_is_empty: bool,
     /// The index of the last entry that was purged from the log, or 0 if none was.
@@ -97,10 +97,10 @@ pub(crate) struct Ends {
     pub(crate) snapshot: u64,
 }
 
-impl Ends {
+impl StorePositions {
     /// Returns whether the tables contain entries that are neither in the log nor in a snapshot.
     /// `last_index` is the index of the log's last entry, or `None` if the log has no entries.
-    fn lacks_snapshot(&self, last_index: Option<u64>) -> bool {
+    fn needs_snapshot(&self, last_index: Option<u64>) -> bool {
         let log_end = last_index.unwrap_or(self.purged);
 
         // If the tables are ahead of the log, Raft restarts the log after the last applied entry.
@@ -144,14 +144,18 @@ mod tests {
 
     #[test]
     fn a_state_ahead_of_the_log_needs_a_snapshot() {
-        let positions =
-            |purged, applied, snapshot| Ends { log_is_empty: false, purged, applied, snapshot };
+        let positions = |purged, applied, snapshot| StorePositions {
+            log_is_empty: false,
+            purged,
+            applied,
+            snapshot,
+        };
         for (positions, last) in [
             (positions(0, 7, 0), Some(6)),
             (positions(8, 8, 5), None),
             (positions(8, 9, 5), Some(12)),
         ] {
-            assert!(positions.lacks_snapshot(last));
+            assert!(positions.needs_snapshot(last));
         }
 
         for (positions, last) in [
@@ -160,13 +164,13 @@ mod tests {
             (positions(0, 7, 7), Some(6)),
             (positions(0, 0, 0), None),
         ] {
-            assert!(!positions.lacks_snapshot(last));
+            assert!(!positions.needs_snapshot(last));
         }
     }
 
     #[test]
     fn a_gap_before_the_log_is_refused() {
-        let positions = |log_is_empty, purged, applied, snapshot| Ends {
+        let positions = |log_is_empty, purged, applied, snapshot| StorePositions {
             log_is_empty,
             purged,
             applied,

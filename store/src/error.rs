@@ -5,7 +5,7 @@
 
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::codec::CodecError;
-use saltern_wire::level::Newer;
+use saltern_wire::level::NewerVersionError;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -46,7 +46,7 @@ pub enum StoreError {
     /// A newer build wrote the stored data. The data is not corrupt, but this build must not use or
     /// change it.
     #[error(transparent)]
-    Newer(#[from] Newer),
+    Newer(#[from] NewerVersionError),
     /// The disk is full, or a quota is exhausted.
     #[error(
         "the disk is full: {doing} in {} failed ({cause}); free some space there, or raise the \
@@ -126,7 +126,7 @@ pub enum StoreError {
 impl StoreError {
     /// Returns whether the error message `cause` reports a full disk or an exhausted quota. The
     /// storage engine and Raft pass on the system's error only as text.
-    pub fn says_full(cause: &str) -> bool {
+    pub fn is_full_message(cause: &str) -> bool {
         cause.contains("No space left on device") || cause.contains("Disk quota exceeded")
     }
 
@@ -141,7 +141,9 @@ impl StoreError {
             Self::Full { .. } => true,
             Self::Directory { source, .. } => Self::is_full_io(source),
             // The cause is the engine's message, which quotes the system's error.
-            Self::Corrupt { cause, .. } | Self::Snapshot { cause, .. } => Self::says_full(cause),
+            Self::Corrupt { cause, .. } | Self::Snapshot { cause, .. } => {
+                Self::is_full_message(cause)
+            }
             Self::Locked { .. }
             | Self::Newer(_)
             | Self::ReadOnly { .. }
@@ -165,7 +167,7 @@ impl StoreError {
     pub(crate) fn engine(doing: &'static str, path: &Path, cause: String) -> Self {
         let path = path.to_path_buf();
         let mentions = |phrases: [&str; 2]| phrases.iter().any(|phrase| cause.contains(phrase));
-        if Self::says_full(&cause) {
+        if Self::is_full_message(&cause) {
             Self::Full { doing, path, cause }
         } else if mentions(["Read-only file system", "read-only file system"]) {
             Self::ReadOnly { doing, path, cause }
@@ -178,7 +180,7 @@ impl StoreError {
 
     /// Returns whether this error is a failure of the local disk or storage engine, as opposed to a
     /// problem with the data itself.
-    pub(crate) fn is_of_the_disk(&self) -> bool {
+    pub(crate) fn is_local_io_failure(&self) -> bool {
         match self {
             Self::Full { .. }
             | Self::ReadOnly { .. }
@@ -205,9 +207,11 @@ impl StoreError {
 
     /// Converts the decoding error of the stored record `what`. The result is `Newer` if a newer
     /// build wrote the record, and `Corrupt` otherwise.
-    pub(crate) fn undecoded(what: impl Into<String>, error: &CodecError) -> Self {
+    pub(crate) fn from_decode_error(what: impl Into<String>, error: &CodecError) -> Self {
         match error {
-            CodecError::Newer { found, known } => Newer::format(what, *found, *known).into(),
+            CodecError::Newer { found, known } => {
+                NewerVersionError::format(what, *found, *known).into()
+            }
             CodecError::Short
             | CodecError::Kind { .. }
             | CodecError::Body { .. }
@@ -241,7 +245,7 @@ mod tests {
     use crate::kv::rocks::RocksEngine;
 
     #[test]
-    fn what_an_operator_can_put_right_is_named_with_what_to_do() {
+    fn errors_that_an_operator_can_fix_include_the_remedy() {
         for (cause, expected) in [
             (
                 "IO error: No space left on device: While appending to file: /d/000004.log",
@@ -264,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_without_room_is_full() {
+    fn writing_to_a_full_device_gives_a_full_error() {
         let refused =
             RocksEngine.append_file(Path::new("/dev/full"), b"x").expect_err("it takes nothing");
         assert!(matches!(refused, StoreError::Full { .. }), "{refused}");

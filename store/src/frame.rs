@@ -2,7 +2,7 @@
 //! a 4-byte CRC32C and the body. The checksum covers the version and the body.
 
 use crate::error::StoreError;
-use saltern_wire::level::Newer;
+use saltern_wire::level::NewerVersionError;
 
 /// The format version that this build writes, which is also the newest that it can read.
 const VERSION: u8 = 1;
@@ -39,12 +39,12 @@ pub(crate) fn open(bytes: &[u8]) -> Result<&[u8], String> {
 ///
 /// Fails with `Newer` if the record is intact but has a newer format version, and with `Corrupt`
 /// otherwise.
-pub(crate) fn open_of(what: impl Into<String>, bytes: &[u8]) -> Result<&[u8], StoreError> {
+pub(crate) fn open_named(what: impl Into<String>, bytes: &[u8]) -> Result<&[u8], StoreError> {
     open(bytes).map_err(|cause| match bytes.split_first_chunk::<HEADER_BYTES>() {
         Some((&[version, a, b, c, d], body))
             if version > VERSION && u32::from_be_bytes([a, b, c, d]) == checksum(version, body) =>
         {
-            Newer::format(what, version, VERSION).into()
+            NewerVersionError::format(what, version, VERSION).into()
         }
         Some(_) | None => StoreError::corrupt(what, cause),
     })
@@ -52,7 +52,7 @@ pub(crate) fn open_of(what: impl Into<String>, bytes: &[u8]) -> Result<&[u8], St
 
 /// Returns the checksum from the header of a record that [`seal`] wrote, or 0 if `sealed` is
 /// shorter than a header.
-pub(crate) fn checksum_of(sealed: &[u8]) -> u32 {
+pub(crate) fn stored_checksum(sealed: &[u8]) -> u32 {
     match sealed.split_first_chunk::<HEADER_BYTES>() {
         Some((&[_, a, b, c, d], _)) => u32::from_be_bytes([a, b, c, d]),
         None => 0,
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn a_newer_record_is_named_and_not_called_corrupt() {
         let newer = [[2].as_slice(), &checksum(2, b"entry").to_be_bytes(), b"entry"].concat();
-        let error = open_of("log entry 7", &newer).expect_err("of a newer build");
+        let error = open_named("log entry 7", &newer).expect_err("of a newer build");
         assert!(matches!(error, StoreError::Newer(_)), "{error}");
 
         let text = error.to_string();
@@ -83,7 +83,7 @@ mod tests {
         let mut corrupted = newer;
         corrupted[6] ^= 1;
         assert!(
-            matches!(open_of("log entry 7", &corrupted), Err(StoreError::Corrupt { .. })),
+            matches!(open_named("log entry 7", &corrupted), Err(StoreError::Corrupt { .. })),
             "a bit is flipped as well"
         );
     }

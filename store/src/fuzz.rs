@@ -6,7 +6,7 @@
 
 use crate::command::Proposal;
 use crate::kv::memory::MemoryEngine;
-use crate::kv::{Direction, Engine, Kind, Span, Table};
+use crate::kv::{Direction, Engine, InstanceKind, KeyRange, Table};
 use crate::mark::{self, MarkRow, SLOT_BYTES};
 use crate::snapshot::{FileEntry, Manifest};
 use crate::tables::Position;
@@ -25,7 +25,7 @@ fn fixture(name: &str) -> Vec<u8> {
 
 /// Returns whether `bytes` decode as a `T`. If they do, asserts that the value survives a round
 /// trip through the encoder.
-fn same_again<T: Encoded>(bytes: &[u8]) -> bool {
+fn decodes_and_round_trips<T: Encoded>(bytes: &[u8]) -> bool {
     let Ok(value) = saltern_wire::decode::<T>(bytes) else { return false };
     let once = saltern_wire::encode(&value);
     let again = saltern_wire::decode::<T>(&once).expect("what was encoded is decoded");
@@ -68,8 +68,8 @@ fn fuzz_log_record() {
         // The log's two internal records, its generation and its purge position, are parsed by
         // length alone.
         assert_eq!(log::parse_generation(bytes).is_ok(), bytes.len() == 8);
-        assert_eq!(log::split_purged(bytes).is_ok(), bytes.len() >= 8);
-        same_again::<Proposal>(bytes)
+        assert_eq!(log::decode_purge_point(bytes).is_ok(), bytes.len() >= 8);
+        decodes_and_round_trips::<Proposal>(bytes)
     });
 }
 
@@ -95,10 +95,11 @@ fn fuzz_state_row() {
     let dir = Path::new("state");
     disk.append_file(&dir.join("tables"), &fixture("state-1.bin")).expect("in memory");
 
-    let kv = disk.open_read_only(dir, Kind::State).expect("a fixture");
+    let kv = disk.open_read_only(dir, InstanceKind::State).expect("a fixture");
     for state_table in Table::OF_STATE {
-        let rows =
-            kv.scan(state_table, &Span::all(), Direction::Forward, usize::MAX).expect("in memory");
+        let rows = kv
+            .scan(state_table, &KeyRange::all(), Direction::Forward, usize::MAX)
+            .expect("in memory");
 
         // Seed the corpus with small rows, which exercise the decoder as well as large ones.
         let small = rows.iter().filter(|(_, row)| row.len() < 8192).take(ROWS_PER_TABLE);
@@ -138,8 +139,8 @@ fn fuzz_durable_mark() {
     saltern_wire::fuzz!("durable_mark", |record: &[u8]| {
         // Used as a whole mark file, the input has no valid checksum and must be rejected.
         let mut file = record.to_vec();
-        file.resize(mark::BYTES, 0);
-        assert!(mark::read(Path::new("mark"), &file).is_err());
+        file.resize(mark::FILE_BYTES, 0);
+        assert!(mark::decode(Path::new("mark"), &file).is_err());
         // Now put the input into a slot with a valid checksum. First its own first two bytes serve
         // as the length, and then the correct length is put in front.
         let open_as_slot = |mut body: Vec<u8>| {

@@ -13,12 +13,12 @@ use std::sync::{Arc, OnceLock};
 /// newer build. Clones share the same record.
 #[derive(Debug, Clone, Default)]
 pub struct StoreHealth {
-    shared: Arc<Shared>,
+    shared: Arc<FatalErrors>,
 }
 
 /// The message of the first error of each fatal kind.
 #[derive(Debug, Default)]
-struct Shared {
+struct FatalErrors {
     corrupt: OnceLock<String>,
     failed: OnceLock<String>,
     newer: OnceLock<String>,
@@ -32,7 +32,7 @@ impl StoreHealth {
 
     /// Records `error` if it reports corrupt data or data from a newer build, and ignores any other
     /// error. Only the first error of each kind is retained.
-    pub fn doubt(&self, error: &StoreError) {
+    pub fn record_bad_data(&self, error: &StoreError) {
         if matches!(error, StoreError::Newer(_)) && self.shared.newer.set(error.to_string()).is_ok()
         {
             tracing::error!(%error, "this master's program is too old for its cluster: it stops");
@@ -49,9 +49,9 @@ impl StoreHealth {
 
     /// Records that a write or sync failed, which leaves the disk's content unknown. Only the first
     /// failure is retained. If `error` reports corrupt data, it is recorded as corruption instead.
-    pub fn fail(&self, error: &StoreError) {
+    pub fn record_write_failure(&self, error: &StoreError) {
         if matches!(error, StoreError::Corrupt { .. }) {
-            self.doubt(error);
+            self.record_bad_data(error);
             return;
         }
         if self.shared.failed.set(error.to_string()).is_ok() {
@@ -61,25 +61,25 @@ impl StoreHealth {
 
     /// Returns the first corruption error, or `None` if there was none. A master with corrupt data
     /// has to rejoin the cluster.
-    pub fn cause(&self) -> Option<String> {
+    pub fn corruption(&self) -> Option<String> {
         self.shared.corrupt.get().cloned()
     }
 
     /// Returns the error of the first failed write, or `None` if there was none. The master can be
     /// restarted once the reported problem is fixed.
-    pub fn failure(&self) -> Option<String> {
+    pub fn write_failure(&self) -> Option<String> {
         self.shared.failed.get().cloned()
     }
 
     /// Returns the first error about data that only a newer build understands, or `None` if there
     /// was none. After an upgrade, the master continues with all of its data.
-    pub fn newer(&self) -> Option<String> {
+    pub fn newer_build_error(&self) -> Option<String> {
         self.shared.newer.get().cloned()
     }
 
     /// Returns whether corruption, a failed write or data from a newer build has been recorded. The
     /// master must then stop.
-    pub fn is_lost(&self) -> bool {
+    pub fn has_fatal_error(&self) -> bool {
         self.shared.newer.get().is_some()
             || self.shared.corrupt.get().is_some()
             || self.shared.failed.get().is_some()
@@ -87,8 +87,8 @@ impl StoreHealth {
 
     /// Returns `result` unchanged, after recording its error if that reports corrupt data or data
     /// from a newer build.
-    pub(crate) fn noted<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
-        result.inspect_err(|error| self.doubt(error))
+    pub(crate) fn inspect_result<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
+        result.inspect_err(|error| self.record_bad_data(error))
     }
 }
 
@@ -97,22 +97,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_cause_stays_and_only_corruption_is_one() {
+    fn only_the_first_corruption_error_is_recorded_as_corruption() {
         let health = StoreHealth::new();
-        health.doubt(&StoreError::Broken);
-        assert_eq!((health.cause(), health.is_lost()), (None, false));
+        health.record_bad_data(&StoreError::Broken);
+        assert_eq!((health.corruption(), health.has_fatal_error()), (None, false));
 
-        let noted: Result<(), _> = health.noted(Err(StoreError::corrupt("log entry 7", "a bit")));
+        let noted: Result<(), _> =
+            health.inspect_result(Err(StoreError::corrupt("log entry 7", "a bit")));
         assert!(noted.is_err());
-        health.clone().doubt(&StoreError::corrupt("log entry 8", "another bit"));
+        health.clone().record_bad_data(&StoreError::corrupt("log entry 8", "another bit"));
         assert!(
-            health.cause().is_some_and(|cause| cause.contains("log entry 7")),
+            health.corruption().is_some_and(|cause| cause.contains("log entry 7")),
             "{:?}",
-            health.cause()
+            health.corruption()
         );
-        assert_eq!(health.failure(), None);
+        assert_eq!(health.write_failure(), None);
 
-        health.fail(&StoreError::Broken);
-        assert!(health.failure().is_some() && health.is_lost());
+        health.record_write_failure(&StoreError::Broken);
+        assert!(health.write_failure().is_some() && health.has_fatal_error());
     }
 }

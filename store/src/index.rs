@@ -7,12 +7,12 @@
 use crate::error::StoreError;
 use crate::kv::Kv;
 use crate::level;
-use crate::shares::Shares;
-use crate::table::access::{self, AccessRow};
+use crate::shares::FairLimit;
+use crate::table::access::{self, ApiTokenRow};
 use crate::table::chain::Chain;
 use crate::table::environment::{self, Environments};
 use crate::table::meta::{self, CaRow};
-use crate::table::timeline::{self, Due, Horizons};
+use crate::table::timeline::{self, Horizons, TimerKind};
 use crate::table::{audit, job, key, minion, returns};
 use roaring::RoaringBitmap;
 use saltern_wire::access::TokenId;
@@ -52,12 +52,12 @@ pub(crate) struct OpenJob {
     pub(crate) returned: u32,
     /// The minions that are queued and may not accept the job yet. It is empty unless the job is a
     /// batch job or a deployment.
-    pub(crate) held: RoaringBitmap,
+    pub(crate) queued: RoaringBitmap,
     /// Whether the job is paused, and why it was ended, if it was.
-    pub(crate) stand: JobStatus,
+    pub(crate) status: JobStatus,
     /// The time at which remaining work on this job was deferred to the next tick, because one
     /// command could not finish it. It is `None` if no work is deferred.
-    pub(crate) more: Option<LogicalTime>,
+    pub(crate) deferred_at: Option<LogicalTime>,
     pub(crate) batch: Option<Box<BatchProgress>>,
     /// The scope that the job deploys, or `None` if the job is not a deployment.
     pub(crate) scope: Option<String>,
@@ -68,12 +68,12 @@ pub(crate) struct OpenJob {
 pub(crate) struct BatchProgress {
     pub(crate) policy: BatchPolicy,
     /// The number of slots, which is the number of minions that may have the job at the same time.
-    pub(crate) width: u64,
+    pub(crate) size: u64,
     /// The deadline for accepting the job, for each minion that was offered a slot, by ordinal.
-    pub(crate) turns: BTreeMap<u32, LogicalTime>,
+    pub(crate) slot_deadlines: BTreeMap<u32, LogicalTime>,
     /// The time until which a finished minion's slot stays unused because of `batch_wait`, by
     /// ordinal.
-    pub(crate) rests: BTreeMap<u32, LogicalTime>,
+    pub(crate) cooldowns: BTreeMap<u32, LogicalTime>,
 }
 
 impl BatchProgress {
@@ -81,15 +81,15 @@ impl BatchProgress {
     pub(crate) fn new(policy: BatchPolicy, expected: u64) -> Self {
         Self {
             policy,
-            width: policy.size.of(expected),
-            turns: BTreeMap::new(),
-            rests: BTreeMap::new(),
+            size: policy.size.slot_count(expected),
+            slot_deadlines: BTreeMap::new(),
+            cooldowns: BTreeMap::new(),
         }
     }
 
     /// Returns the deadline for accepting the job for a minion that is offered a slot at `time`.
     /// The deadline is never later than `expires`, the job's expiry.
-    pub(crate) fn turn_ends(&self, time: LogicalTime, expires: LogicalTime) -> LogicalTime {
+    pub(crate) fn slot_deadline(&self, time: LogicalTime, expires: LogicalTime) -> LogicalTime {
         time.plus(Duration::from_millis(self.policy.slot_timeout_ms)).min(expires)
     }
 }
@@ -106,8 +106,8 @@ impl OpenJob {
 
     /// Returns whether the job still expects a return from the minion `ordinal`. This includes a
     /// minion that is queued for a slot.
-    pub(crate) fn is_owed_by(&self, ordinal: Ordinal) -> bool {
-        [&self.waiting, &self.accepted, &self.held]
+    pub(crate) fn expects_return_from(&self, ordinal: Ordinal) -> bool {
+        [&self.waiting, &self.accepted, &self.queued]
             .iter()
             .any(|minions| minions.contains(ordinal.0))
     }
@@ -120,12 +120,12 @@ impl OpenJob {
 
     /// Returns whether every minion has returned or reached another final status.
     pub(crate) fn is_done(&self) -> bool {
-        self.waiting.is_empty() && self.accepted.is_empty() && self.held.is_empty()
+        self.waiting.is_empty() && self.accepted.is_empty() && self.queued.is_empty()
     }
 
     /// Returns whether an operator ended the job, so that it is no longer offered to any minion.
     pub(crate) fn is_killed(&self) -> bool {
-        self.stand.end_reason == Some(EndReason::Killed)
+        self.status.end_reason == Some(EndReason::Killed)
     }
 
     /// Returns the number of minions that have accepted the job and not returned, or that may
@@ -163,7 +163,7 @@ pub(crate) struct Index {
     /// All minion keys except the denied ones.
     pub(crate) keys: BTreeMap<MinionId, KeyRecord>,
     /// The number of pending keys, by the network address from which they were submitted.
-    pub(crate) pending: Shares<String>,
+    pub(crate) pending: FairLimit<String>,
     /// The minion id of every ordinal (dense minion number) that was ever assigned.
     pub(crate) names: BTreeMap<Ordinal, MinionId>,
     /// The ordinals of the minions whose keys are accepted.
@@ -172,9 +172,9 @@ pub(crate) struct Index {
     /// which maintain the counts per token. An open job's fields may be changed directly.
     pub(crate) open: BTreeMap<JobId, OpenJob>,
     /// The number of open jobs, by the API token with which they were opened.
-    pub(crate) open_by: Shares<TokenId>,
+    pub(crate) open_jobs_by_token: FairLimit<TokenId>,
     /// The API tokens.
-    pub(crate) access: BTreeMap<TokenId, AccessRow>,
+    pub(crate) access: BTreeMap<TokenId, ApiTokenRow>,
     /// A lower bound on the earliest timer of each kind, which speeds up searches of the timeline
     /// table.
     pub(crate) horizons: Horizons,
@@ -214,11 +214,11 @@ impl Index {
             orphans_bytes_by: returns::orphans_bytes_by(kv)?,
             newest_job: meta::newest_job(kv)?,
             keys: BTreeMap::new(),
-            pending: Shares::default(),
+            pending: FairLimit::default(),
             names: minion::all(kv)?.into_iter().collect(),
             accepted: RoaringBitmap::new(),
             open: BTreeMap::new(),
-            open_by: Shares::default(),
+            open_jobs_by_token: FairLimit::default(),
             access: access::all(kv)?.into_iter().collect(),
             horizons: Horizons::default(),
             audit: audit::head(kv)?,
@@ -230,27 +230,27 @@ impl Index {
             index.put_key(record);
         }
 
-        for (jid, status) in job::open(kv)? {
-            index.put_open(jid, load_open(kv, jid, status)?);
+        for (jid, status) in job::open_jobs(kv)? {
+            index.put_open(jid, load_open_job(kv, jid, status)?);
         }
 
-        index.load_places(kv)?;
+        index.load_job_timers(kv)?;
         Ok(index)
     }
 
     /// Restores the parts of the open jobs that only the timeline table stores: slot cooldowns and
     /// deferred work.
-    fn load_places(&mut self, kv: &Arc<dyn Kv>) -> Result<(), StoreError> {
-        for (time, subject) in timeline::all(kv, Due::Rest)? {
-            let (jid, ordinal) = job::parse_place(&subject)?;
+    fn load_job_timers(&mut self, kv: &Arc<dyn Kv>) -> Result<(), StoreError> {
+        for (time, subject) in timeline::all(kv, TimerKind::SlotCooldown)? {
+            let (jid, ordinal) = job::parse_slot_subject(&subject)?;
             if let Some(batch) = self.open.get_mut(&jid).and_then(|open| open.batch.as_mut()) {
-                batch.rests.insert(ordinal.0, time);
+                batch.cooldowns.insert(ordinal.0, time);
             }
         }
 
-        for (time, subject) in timeline::all(kv, Due::More)? {
+        for (time, subject) in timeline::all(kv, TimerKind::DeferredStep)? {
             if let Some(open) = self.open.get_mut(&job::parse_jid(&subject)?) {
-                open.more = Some(time);
+                open.deferred_at = Some(time);
             }
         }
         Ok(())
@@ -258,14 +258,14 @@ impl Index {
 
     /// Returns the git commits of `tree` (files or pillar) that jobs may still use. A commit may
     /// appear more than once.
-    pub(crate) fn usable(&self, tree: TreeKind) -> impl Iterator<Item = ObjectId> {
+    pub(crate) fn usable_revisions(&self, tree: TreeKind) -> impl Iterator<Item = ObjectId> {
         let rows = self.environments.values().filter(move |row| row.tree == tree);
         rows.flat_map(|row| &row.revisions).map(|revision| revision.commit)
     }
 
     /// Adds an open job, and counts it against the token that opened it.
     pub(crate) fn put_open(&mut self, jid: JobId, open: OpenJob) {
-        self.open_by.take(open.token.as_ref());
+        self.open_jobs_by_token.take(open.token.as_ref());
         self.open.insert(jid, open);
     }
 
@@ -273,7 +273,7 @@ impl Index {
     /// was not open.
     pub(crate) fn remove_open(&mut self, jid: JobId) -> Option<OpenJob> {
         let open = self.open.remove(&jid)?;
-        self.open_by.give_back(open.token.as_ref());
+        self.open_jobs_by_token.release(open.token.as_ref());
         Some(open)
     }
 
@@ -295,7 +295,7 @@ impl Index {
     pub(crate) fn remove_key(&mut self, minion: &MinionId) -> Option<KeyRecord> {
         let record = self.keys.remove(minion)?;
         if record.state == KeyState::Pending {
-            self.pending.give_back(record.source.as_ref());
+            self.pending.release(record.source.as_ref());
         }
         if let Some(ordinal) = record.ordinal {
             self.accepted.remove(ordinal.0);
@@ -306,12 +306,14 @@ impl Index {
 
 /// Rebuilds the in-memory state of the open job `jid` from its record and its minions' progress
 /// rows. Fails if the record is missing or a row is corrupt.
-fn load_open(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<OpenJob, StoreError> {
+fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<OpenJob, StoreError> {
     let absent = || StoreError::corrupt(format!("the open job {jid}"), "it has no record");
     let row = job::get(kv, jid)?.ok_or_else(absent)?;
-    let spec =
-        row.job.peek().map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))?;
-    let starts_queued = row.holds();
+    let spec = row
+        .job
+        .decode_unverified()
+        .map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))?;
+    let starts_queued = row.queues_minions();
 
     let mut open = OpenJob {
         opened: row.opened,
@@ -322,9 +324,9 @@ fn load_open(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<OpenJob,
         partial: returns::incomplete(kv, jid)?,
         returned: 0,
         waiting: RoaringBitmap::new(),
-        held: RoaringBitmap::new(),
-        stand: status,
-        more: None,
+        queued: RoaringBitmap::new(),
+        status,
+        deferred_at: None,
         batch: row
             .batch_policy
             .map(|policy| Box::new(BatchProgress::new(policy, row.expected.len()))),
@@ -340,7 +342,9 @@ fn load_open(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<OpenJob,
             Progress::Waiting => {
                 open.waiting.insert(ordinal.0);
                 if let Some(batch) = &mut open.batch {
-                    batch.turns.insert(ordinal.0, batch.turn_ends(row.since, open.expires));
+                    batch
+                        .slot_deadlines
+                        .insert(ordinal.0, batch.slot_deadline(row.since, open.expires));
                 }
             }
             Progress::Accepted => {
@@ -362,7 +366,7 @@ fn load_open(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<OpenJob,
 
     // A minion without a progress row is still in the job's initial state.
     if starts_queued {
-        open.held |= without_progress;
+        open.queued |= without_progress;
     } else {
         open.waiting |= without_progress;
     }

@@ -4,7 +4,7 @@
 use crate::error::StoreError;
 use crate::kv::Kv;
 use crate::table::meta;
-use saltern_wire::level::{LEVEL, LEVEL_NOT_BOOTSTRAPPED, Newer};
+use saltern_wire::level::{LEVEL, LEVEL_NOT_BOOTSTRAPPED, NewerVersionError};
 use std::sync::Arc;
 
 /// Returns the feature level that is stored in `kv`.
@@ -22,5 +22,5 @@ pub(crate) fn read(kv: &Arc<dyn Kv>) -> Result<u32, StoreError> {
 /// Fails with `Newer` if `level` is higher than this build supports. `what` names the data that has
 /// this level, for the error message.
 pub(crate) fn require_known(what: &str, level: u32) -> Result<(), StoreError> {
-    if level > LEVEL { Err(Newer::level(what, level).into()) } else { Ok(()) }
+    if level > LEVEL { Err(NewerVersionError::level(what, level).into()) } else { Ok(()) }
 }

@@ -59,12 +59,12 @@ mod table;
 pub mod tables;
 pub mod view;
 
-pub use check::{CheckItem, CheckReport, Verdict, check};
+pub use check::{CheckItem, CheckReport, CheckVerdict, check};
 pub use dir::Stores;
 pub use error::StoreError;
 pub use health::StoreHealth;
 pub use log::{FlushBy, Log, LogEntry};
 pub use priority::raise_priority;
-pub use snapshot::{Manifest, Receiving, Snapshot, Snapshots};
-pub use table::chain::Check;
-pub use tables::{AppliedEntry, Item, Payload, Tables};
+pub use snapshot::{IncomingSnapshot, Manifest, Snapshot, Snapshots};
+pub use table::chain::HashSample;
+pub use tables::{AppliedEntry, CommittedEntry, Payload, Tables};

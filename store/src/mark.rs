@@ -40,7 +40,7 @@ pub(crate) const SLOT_BYTES: usize = 4096;
 /// The number of slots in the mark file.
 const SLOTS: usize = 2;
 /// The size of the mark file, in bytes.
-pub(crate) const BYTES: usize = SLOT_BYTES * SLOTS;
+pub(crate) const FILE_BYTES: usize = SLOT_BYTES * SLOTS;
 /// The number of bytes before the record in a slot: the header that [`frame::seal`] adds, and the
 /// record's 2-byte length.
 const HEADER_BYTES: usize = 5 + 2;
@@ -148,41 +148,45 @@ pub(crate) struct Mark {
     file: Box<dyn FixedFile>,
     path: PathBuf,
     /// The slot that the next write overwrites. It is never the slot that was synced last.
-    next: usize,
+    next_slot: usize,
     /// The number of records written since the last sync.
     unsynced: u32,
 }
 
 /// The decoded contents of a mark file.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct MarkContents {
     /// The newest record among the intact slots.
     pub(crate) row: MarkRow,
     /// The index of a slot that is unreadable, with the reason. An interrupted write leaves such a
     /// slot.
-    pub(crate) torn: Option<(usize, String)>,
+    pub(crate) torn_slot: Option<(usize, String)>,
     /// The index of the slot that holds `row`.
-    newest: usize,
+    newest_slot: usize,
 }
 
 /// Decodes `bytes`, the contents of the mark file at `path`, and picks the newest intact slot.
 ///
 /// Fails with `Corrupt` if the file has the wrong size or both slots are unreadable.
-pub(crate) fn read(path: &Path, bytes: &[u8]) -> Result<Found, StoreError> {
+pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<MarkContents, StoreError> {
     let corrupt =
         |cause: String| StoreError::corrupt(format!("the durable mark {}", path.display()), cause);
-    if bytes.len() != BYTES {
-        return Err(corrupt(format!("it has {} bytes, it must have {BYTES}", bytes.len())));
+    if bytes.len() != FILE_BYTES {
+        return Err(corrupt(format!("it has {} bytes, it must have {FILE_BYTES}", bytes.len())));
     }
 
     let (first, second) = bytes.split_at(SLOT_BYTES);
     match (MarkRow::open(first), MarkRow::open(second)) {
         (Ok(a), Ok(b)) if a.generation >= b.generation => {
-            Ok(Found { row: a, torn: None, newest: 0 })
+            Ok(MarkContents { row: a, torn_slot: None, newest_slot: 0 })
         }
-        (Ok(_), Ok(b)) => Ok(Found { row: b, torn: None, newest: 1 }),
-        (Ok(a), Err(cause)) => Ok(Found { row: a, torn: Some((1, cause)), newest: 0 }),
-        (Err(cause), Ok(b)) => Ok(Found { row: b, torn: Some((0, cause)), newest: 1 }),
+        (Ok(_), Ok(b)) => Ok(MarkContents { row: b, torn_slot: None, newest_slot: 1 }),
+        (Ok(a), Err(cause)) => {
+            Ok(MarkContents { row: a, torn_slot: Some((1, cause)), newest_slot: 0 })
+        }
+        (Err(cause), Ok(b)) => {
+            Ok(MarkContents { row: b, torn_slot: Some((0, cause)), newest_slot: 1 })
+        }
         (Err(a), Err(b)) => Err(corrupt(format!("both slots are unreadable: {a}; {b}"))),
     }
 }
@@ -195,14 +199,14 @@ impl Mark {
     pub(crate) fn open(
         engine: &dyn Engine,
         path: &Path,
-    ) -> Result<Option<(Self, Found)>, StoreError> {
+    ) -> Result<Option<(Self, MarkContents)>, StoreError> {
         let Some(file) = engine.open_fixed(path)? else { return Ok(None) };
-        let contents = read(path, &file.read()?)?;
+        let contents = decode(path, &file.read()?)?;
 
         // Sync now, because the newest slot may exist only in the page cache, and the other slot is
         // about to be overwritten.
         file.sync()?;
-        if let Some((slot, cause)) = &contents.torn {
+        if let Some((slot, cause)) = &contents.torn_slot {
             tracing::warn!(
                 path = %path.display(),
                 slot,
@@ -212,7 +216,7 @@ impl Mark {
         }
 
         Ok(Some((
-            Self { file, path: path.into(), next: 1 - contents.newest, unsynced: 0 },
+            Self { file, path: path.into(), next_slot: 1 - contents.newest_slot, unsynced: 0 },
             contents,
         )))
     }
@@ -220,11 +224,11 @@ impl Mark {
     /// Durably creates the mark file of an empty log, and opens it. Fails if the file cannot be
     /// written.
     pub(crate) fn create(engine: &dyn Engine, path: &Path) -> Result<Self, StoreError> {
-        let slot = MarkRow::default().seal().map_err(|cause| unwritable(path, cause))?;
+        let slot = MarkRow::default().seal().map_err(|cause| write_error(path, cause))?;
         engine.replace_file(path, &[slot.as_slice(), &slot].concat())?;
         match Self::open(engine, path)? {
             Some((mark, _)) => Ok(mark),
-            None => Err(unwritable(path, "it is gone right after it was made".into())),
+            None => Err(write_error(path, "it is gone right after it was made".into())),
         }
     }
 
@@ -233,9 +237,9 @@ impl Mark {
     ///
     /// Fails if the record does not fit a slot or the write fails.
     pub(crate) fn write(&mut self, row: &MarkRow) -> Result<(), StoreError> {
-        fault_point!("mark.write.before", cause => return Err(unwritable(&self.path, cause)));
-        let slot = row.seal().map_err(|cause| unwritable(&self.path, cause))?;
-        self.file.write((self.next * SLOT_BYTES) as u64, &slot)?;
+        fault_point!("mark.write.before", cause => return Err(write_error(&self.path, cause)));
+        let slot = row.seal().map_err(|cause| write_error(&self.path, cause))?;
+        self.file.write((self.next_slot * SLOT_BYTES) as u64, &slot)?;
         self.unsynced += 1;
         fault_point!("mark.write.after");
         Ok(())
@@ -248,7 +252,7 @@ impl Mark {
     pub(crate) fn sync(&mut self) -> Result<(), StoreError> {
         if self.unsynced > 0 {
             self.file.sync()?;
-            self.next = 1 - self.next;
+            self.next_slot = 1 - self.next_slot;
             self.unsynced = 0;
         }
         Ok(())
@@ -261,14 +265,14 @@ impl Mark {
 }
 
 /// Returns the corruption error for a non-empty log whose mark file at `path` is missing.
-pub(crate) fn missing(path: &Path) -> StoreError {
+pub(crate) fn missing_error(path: &Path) -> StoreError {
     StoreError::corrupt(
         format!("the durable mark {}", path.display()),
         "it is missing, and the log is not empty",
     )
 }
 
-fn unwritable(path: &Path, cause: String) -> StoreError {
+fn write_error(path: &Path, cause: String) -> StoreError {
     StoreError::Engine { doing: "writing the durable mark", path: path.into(), cause }
 }
 
@@ -314,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_must_have_come_as_far_and_say_the_same() {
+    fn a_log_must_match_the_mark_or_be_ahead_of_it() {
         let mark = row(3);
         assert!(mark.check(&row(3)).is_ok());
         assert!(mark.check(&MarkRow { committed: None, ..row(3) }).is_ok());
@@ -332,23 +336,26 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_sound_slot_counts() {
+    fn the_newest_intact_slot_is_used() {
         let path = Path::new("mark");
         let file = |a: &MarkRow, b: &MarkRow| {
             [a.seal().expect("it fits"), b.seal().expect("it fits")].concat()
         };
         for bytes in [file(&row(3), &row(4)), file(&row(4), &row(3))] {
-            let found = read(path, &bytes).expect("sound");
-            assert_eq!((found.row, found.torn), (row(4), None));
+            let found = decode(path, &bytes).expect("sound");
+            assert_eq!((found.row, found.torn_slot), (row(4), None));
         }
 
         let mut bytes = file(&row(3), &row(4));
         bytes[SLOT_BYTES + 100] ^= 1;
-        let found = read(path, &bytes).expect("one is sound");
-        assert_eq!((found.row, found.newest, found.torn.map(|torn| torn.0)), (row(3), 0, Some(1)));
+        let found = decode(path, &bytes).expect("one is sound");
+        assert_eq!(
+            (found.row, found.newest_slot, found.torn_slot.map(|torn| torn.0)),
+            (row(3), 0, Some(1))
+        );
 
         bytes[100] ^= 1;
-        assert!(matches!(read(path, &bytes), Err(StoreError::Corrupt { .. })));
-        assert!(matches!(read(path, &bytes[1..]), Err(StoreError::Corrupt { .. })));
+        assert!(matches!(decode(path, &bytes), Err(StoreError::Corrupt { .. })));
+        assert!(matches!(decode(path, &bytes[1..]), Err(StoreError::Corrupt { .. })));
     }
 }

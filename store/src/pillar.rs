@@ -7,7 +7,7 @@
 use saltern_wire::MinionId;
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::pillar::{LabelChange, Readers, SecretRecord};
+use saltern_wire::pillar::{LabelChange, SecretReaders, SecretRecord};
 use serde::{Deserialize, Serialize};
 
 /// A command that changes minion labels or pillar secrets.
@@ -29,7 +29,7 @@ pub enum PillarCommand {
         /// The new encrypted value, or `None` to retain the current value.
         value: Option<SealedValue>,
         /// The minions that may read the secret, or `None` to retain the current readers.
-        readers: Option<Readers>,
+        readers: Option<SecretReaders>,
     },
     /// Deletes a pillar secret.
     DeleteSecret {

@@ -10,27 +10,27 @@ use std::collections::BTreeMap;
 /// The usage of a fairly shared limit: the number of slots taken, in total and by each owner of
 /// type `K`. Slots without an owner count only towards the total.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Shares<K> {
+pub(crate) struct FairLimit<K> {
     taken: u32,
-    by: BTreeMap<K, u32>,
+    by_owner: BTreeMap<K, u32>,
 }
 
 /// The reason why a fairly shared limit has no slot for a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Full {
+pub(crate) enum FairLimitError {
     /// All slots are taken.
-    All,
+    AllTaken,
     /// The client already holds this many slots, which is at least as many as are still free.
-    Own(u32),
+    ShareExhausted(u32),
 }
 
-impl<K> Default for Shares<K> {
+impl<K> Default for FairLimit<K> {
     fn default() -> Self {
-        Self { taken: 0, by: BTreeMap::new() }
+        Self { taken: 0, by_owner: BTreeMap::new() }
     }
 }
 
-impl<K: Ord + Clone> Shares<K> {
+impl<K: Ord + Clone> FairLimit<K> {
     /// Returns the total number of slots that are taken.
     pub(crate) fn taken(&self) -> u32 {
         self.taken
@@ -40,31 +40,31 @@ impl<K: Ord + Clone> Shares<K> {
     /// take even the last slot.
     ///
     /// Fails if all slots are taken, or if `owner` already holds at least as many as are free.
-    pub(crate) fn check(&self, owner: Option<&K>, max: u32) -> Result<(), Full> {
+    pub(crate) fn check(&self, owner: Option<&K>, max: u32) -> Result<(), FairLimitError> {
         let free = max.saturating_sub(self.taken);
         if free == 0 {
-            return Err(Full::All);
+            return Err(FairLimitError::AllTaken);
         }
-        let held = owner.and_then(|owner| self.by.get(owner)).copied().unwrap_or(0);
-        if held < free { Ok(()) } else { Err(Full::Own(held)) }
+        let held = owner.and_then(|owner| self.by_owner.get(owner)).copied().unwrap_or(0);
+        if held < free { Ok(()) } else { Err(FairLimitError::ShareExhausted(held)) }
     }
 
     /// Counts one more slot as taken by `owner`, without checking the limit.
     pub(crate) fn take(&mut self, owner: Option<&K>) {
         self.taken += 1;
         if let Some(owner) = owner {
-            *self.by.entry(owner.clone()).or_default() += 1;
+            *self.by_owner.entry(owner.clone()).or_default() += 1;
         }
     }
 
     /// Counts one slot of `owner` as free again.
-    pub(crate) fn give_back(&mut self, owner: Option<&K>) {
+    pub(crate) fn release(&mut self, owner: Option<&K>) {
         self.taken = self.taken.saturating_sub(1);
         let Some(owner) = owner else { return };
-        if let Some(held) = self.by.get_mut(owner) {
+        if let Some(held) = self.by_owner.get_mut(owner) {
             *held -= 1;
             if *held == 0 {
-                self.by.remove(owner);
+                self.by_owner.remove(owner);
             }
         }
     }
@@ -75,8 +75,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_greedy_client_leaves_places_for_the_others() {
-        let mut shares = Shares::default();
+    fn a_greedy_client_leaves_slots_for_the_others() {
+        let mut shares = FairLimit::default();
         let mut fill = |owner: Option<&'static str>| {
             let mut got = 0;
             while shares.check(owner.as_ref(), 60).is_ok() {
@@ -88,17 +88,21 @@ mod tests {
 
         assert_eq!(["a", "b", "a", "c"].map(|owner| fill(Some(owner))), [30, 15, 0, 8]);
         assert_eq!(fill(None), 7, "a request without an owner is not held back");
-        assert_eq!(shares.check(Some(&"d"), 60), Err(Full::All));
+        assert_eq!(shares.check(Some(&"d"), 60), Err(FairLimitError::AllTaken));
 
-        shares.give_back(Some(&"a"));
+        shares.release(Some(&"a"));
         assert_eq!(
             (shares.check(Some(&"a"), 60), shares.check(Some(&"d"), 60)),
-            (Err(Full::Own(29)), Ok(()))
+            (Err(FairLimitError::ShareExhausted(29)), Ok(()))
         );
         for _ in 0..29 {
-            shares.give_back(Some(&"a"));
+            shares.release(Some(&"a"));
         }
 
-        assert_eq!((shares.taken(), shares.by.len()), (30, 2), "who has nothing is not remembered");
+        assert_eq!(
+            (shares.taken(), shares.by_owner.len()),
+            (30, 2),
+            "who has nothing is not remembered"
+        );
     }
 }

@@ -19,15 +19,15 @@ use saltern_store::{FlushBy, Log, Snapshots, StoreError, StoreHealth};
 use saltern_wire::testing::fault;
 use std::path::Path;
 use std::sync::mpsc::channel;
-use world::{Bench, World, digest};
+use world::{TestReplica, TestStorage, digest};
 
 /// A lock that lets only one test run at a time, because armed faults apply to the whole process.
-static ALONE: Mutex<()> = Mutex::new(());
+static TEST_LOCK: Mutex<()> = Mutex::new(());
 
 /// Arms only the faults in `spec`, and returns a guard that keeps other tests from running.
 /// `point=error@2` fails the second call of `point`.
-fn armed(spec: &str) -> MutexGuard<'static, ()> {
-    let guard = ALONE.lock();
+fn arm_faults(spec: &str) -> MutexGuard<'static, ()> {
+    let guard = TEST_LOCK.lock();
     fault::clear();
     fault::arm(fault::parse(spec).unwrap());
     guard
@@ -41,9 +41,9 @@ fn append(log: &Log<Entry>, new: Vec<Entry>) -> Result<(), String> {
 }
 
 #[test]
-fn a_group_that_fails_is_not_acknowledged() {
+fn a_failed_append_is_not_acknowledged() {
     for point in ["log.append.before", "log.sync.before"] {
-        let _guard = armed(&format!("{point}=error@2"));
+        let _guard = arm_faults(&format!("{point}=error@2"));
         let disk = MemoryEngine::new();
         let dir = Path::new("m/log");
         let log = Log::<Entry>::open(&disk, dir, FlushBy::Caller, StoreHealth::new()).unwrap();
@@ -58,62 +58,62 @@ fn a_group_that_fails_is_not_acknowledged() {
 }
 
 #[test]
-fn a_snapshot_that_gets_no_name_leaves_the_one_before_it() {
-    let _guard = armed("snapshot.rename.before=error@2");
-    for storage in Bench::both() {
+fn a_failed_snapshot_rename_keeps_the_previous_snapshot() {
+    let _guard = arm_faults("snapshot.rename.before=error@2");
+    for storage in TestStorage::both() {
         fault::arm(fault::parse("snapshot.rename.before=error@2").unwrap());
-        let mut replica = World::new(&storage);
+        let mut replica = TestReplica::new(&storage);
         let open = || {
             Snapshots::open(storage.engine.clone(), &storage.dir("snapshots"), StoreHealth::new())
                 .unwrap()
         };
         let snapshots = open();
         replica.enrol(&["a"]);
-        let first = snapshots.create(&replica.state).unwrap();
+        let first = snapshots.create(&replica.tables).unwrap();
 
         replica.run(Command::Tick).unwrap();
-        let refused = snapshots.create(&replica.state).unwrap_err();
+        let refused = snapshots.create(&replica.tables).unwrap_err();
         assert!(matches!(refused, StoreError::Engine { .. }), "{refused}");
 
         assert_eq!(snapshots.current(), Some(first.clone()), "{}", storage.name);
         assert_eq!(open().current(), Some(first), "{}", storage.name);
         assert_eq!(
-            open().create(&replica.state).unwrap().manifest.applied,
-            replica.state.applied_index()
+            open().create(&replica.tables).unwrap().manifest.applied,
+            replica.tables.applied_index()
         );
     }
 }
 
 #[test]
 fn an_install_that_fails_leaves_the_old_state_and_can_be_repeated() {
-    let _guard = armed("snapshot.install.before=error");
-    for storage in Bench::both() {
+    let _guard = arm_faults("snapshot.install.before=error");
+    for storage in TestStorage::both() {
         fault::arm(fault::parse("snapshot.install.before=error").unwrap());
-        let mut replica = World::new(&storage);
+        let mut replica = TestReplica::new(&storage);
         let snapshots =
             Snapshots::open(storage.engine.clone(), &storage.dir("snapshots"), StoreHealth::new())
                 .unwrap();
         replica.enrol(&["a"]);
-        let snapshot = snapshots.create(&replica.state).unwrap();
-        let snapshot_digest = digest(&replica.state);
+        let snapshot = snapshots.create(&replica.tables).unwrap();
+        let snapshot_digest = digest(&replica.tables);
         replica.enrol(&["b"]);
-        let current_digest = digest(&replica.state);
+        let current_digest = digest(&replica.tables);
 
-        assert!(snapshots.install(&replica.state, &snapshot).is_err());
-        assert_eq!(digest(&replica.state), current_digest, "{}", storage.name);
+        assert!(snapshots.install(&replica.tables, &snapshot).is_err());
+        assert_eq!(digest(&replica.tables), current_digest, "{}", storage.name);
 
-        snapshots.install(&replica.state, &snapshot).unwrap();
-        assert_eq!(digest(&replica.state), snapshot_digest, "{}", storage.name);
+        snapshots.install(&replica.tables, &snapshot).unwrap();
+        assert_eq!(digest(&replica.tables), snapshot_digest, "{}", storage.name);
     }
 }
 
 /// Checks that the log refuses votes and entries after it failed to write its mark (the record of
 /// how far the log is durable). As after a failed append, the disk can no longer be trusted.
 #[test]
-fn a_mark_that_cannot_be_written_ends_the_log() {
+fn a_failed_mark_write_stops_the_log() {
     for flush in [FlushBy::Caller, FlushBy::Thread] {
-        let _guard = armed("mark.write.before=error@2");
-        let storage = Bench::rocks();
+        let _guard = arm_faults("mark.write.before=error@2");
+        let storage = TestStorage::rocks();
         let health = StoreHealth::new();
         let log =
             Log::<Entry>::open(storage.engine.as_ref(), &storage.dir("log"), flush, health.clone())
@@ -123,9 +123,9 @@ fn a_mark_that_cannot_be_written_ends_the_log() {
         append(&log, vec![entry(1)]).unwrap();
         append(&log, vec![entry(2)]).expect("a group is answered before it is marked");
         append(&log, vec![entry(3)]).expect_err("the next group is refused");
-        let failure = health.failure().expect("it is noted");
+        let failure = health.write_failure().expect("it is noted");
         assert!(failure.contains("mark.write.before"), "{failure}");
-        assert_eq!(health.cause(), None, "a write that failed is no corruption");
+        assert_eq!(health.corruption(), None, "a write that failed is no corruption");
 
         let (sender, refused) = channel();
         log.save_vote(
@@ -149,10 +149,10 @@ fn a_mark_that_cannot_be_written_ends_the_log() {
 }
 
 #[test]
-fn a_thread_whose_write_fails_tells_every_caller_and_ends() {
+fn a_failed_write_stops_the_flush_thread_and_fails_later_appends() {
     for point in ["log.append.before", "log.sync.before"] {
-        let _guard = armed(&format!("{point}=error@2"));
-        let storage = Bench::rocks();
+        let _guard = arm_faults(&format!("{point}=error@2"));
+        let storage = TestStorage::rocks();
         let health = StoreHealth::new();
         let log = Log::<Entry>::open(
             storage.engine.as_ref(),
@@ -165,7 +165,7 @@ fn a_thread_whose_write_fails_tells_every_caller_and_ends() {
         append(&log, entries(1..=3)).unwrap();
         assert!(append(&log, vec![entry(4)]).unwrap_err().contains(point));
         assert!(append(&log, vec![entry(5)]).unwrap_err().contains("restart this master"));
-        assert!(health.failure().is_some_and(|failure| failure.contains(point)));
+        assert!(health.write_failure().is_some_and(|failure| failure.contains(point)));
         drop(log);
 
         let log = Log::<Entry>::open(

@@ -26,12 +26,12 @@ const SUFFIX: &str = ".json";
 
 /// The drill reports on one master's disk. All methods do blocking I/O.
 #[derive(Clone)]
-pub struct Reports {
+pub struct DrillReports {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
 }
 
-impl Reports {
+impl DrillReports {
     /// Returns the report store inside the data directory `data_dir`.
     pub fn in_dir(disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
         Self { disk, dir: data_dir.join(DIR) }
@@ -41,7 +41,7 @@ impl Reports {
     /// reports beyond the limit.
     ///
     /// Fails if a disk operation fails.
-    pub fn keep(&self, name: &ReportName, report: &Value) -> std::io::Result<()> {
+    pub fn save(&self, name: &ReportName, report: &Value) -> std::io::Result<()> {
         self.disk.make_dir(&self.dir)?;
         self.disk.replace(&self.path(name), &serde_json::to_vec(report)?)?;
         let names = self.names()?;
@@ -100,16 +100,16 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_newest_reports_are_kept_and_nothing_else_is_taken_for_one() {
+    fn only_the_newest_reports_are_retained_and_other_files_are_ignored() {
         let home = tempfile::tempdir().expect("a directory");
-        let reports = Reports::in_dir(Arc::new(SystemDisk), home.path());
+        let reports = DrillReports::in_dir(Arc::new(SystemDisk), home.path());
         assert_eq!(reports.list(10).expect("none"), []);
 
         let name =
             |at: usize| format!("20261123-{at:06}-leader").parse::<ReportName>().expect("a name");
         for at in 0..REPORTS_MAX + 5 {
             reports
-                .keep(&name(at), &json!({ "scenario": "leader", "verdict": "pass", "at": at }))
+                .save(&name(at), &json!({ "scenario": "leader", "verdict": "pass", "at": at }))
                 .expect("kept");
         }
 

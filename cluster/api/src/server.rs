@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio_util::sync::CancellationToken;
 
 /// The interval for collecting the violations that the ZMTP proxy has recorded.
-const VIOLATIONS_EVERY: Duration = Duration::from_secs(1);
+const VIOLATIONS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Spawns the tasks that serve the API and the web UI on both listeners, until `node` stops.
 /// `browser_certificate` is the TLS certificate that is presented to browsers.
@@ -28,7 +28,7 @@ pub fn serve(
     browser_certificate: Arc<CertifiedKey>,
     node: &Node,
 ) -> Result<(), PkiError> {
-    let tls = Arc::new(tls::page_server(&api.credentials, browser_certificate)?);
+    let tls = Arc::new(tls::api_and_browser_server(&api.credentials, browser_certificate)?);
     let router = router(Arc::clone(api), crate::dashboard::router);
     let tasks = node.tasks();
     let stop = node.stopping();
@@ -56,15 +56,15 @@ async fn report_violations(violations: Arc<Violations>, api: Arc<Api>, stop: Can
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = api.consensus.next_period(VIOLATIONS_EVERY) => {}
+            () = api.consensus.next_period(VIOLATIONS_POLL_INTERVAL) => {}
         }
-        for violation in violations.take().violations {
+        for violation in violations.take_new().violations {
             let data = serde_json::json!({
                 "port": violation.port,
                 "reason": violation.reason,
                 "count": violation.count,
             });
-            api.rejections().tell("zmtp_proxy", &violation.address.to_string(), data);
+            api.rejections().report("zmtp_proxy", &violation.address.to_string(), data);
         }
     }
 }

@@ -3,7 +3,7 @@
 //! The doc comment and the `key` attribute of each key become its entry in
 //! `ops/docs/reference/configuration.md`. The module `resolve` applies the defaults.
 
-use crate::pillar::{External, Vault};
+use crate::pillar::{ExtPillar, Vault};
 use crate::sources::{Backend, RemoteEntry, Roots};
 use crate::values::{Host, HostAndPort, Interface, LogFormat, LogLevel, Name, Port};
 use saltern_config_loader::Schema;
@@ -344,7 +344,7 @@ saltern_config_loader::keys! {
             /// `cmd_yaml`, `http_json`, `http_yaml` and `vault` are built in. Other modules need
             /// `salt_bridge`.
             #[key(List, default = "[]", example = "[{cmd_json: /usr/local/bin/inventory}]")]
-            ext_pillar: Vec<External>,
+            ext_pillar: Vec<ExtPillar>,
 
             /// Whether `ext_pillar` is read before the pillar tree. If so, templates can use the
             /// external data, and the tree's values override it.

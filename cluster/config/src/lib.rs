@@ -71,7 +71,7 @@ pub struct Config {
     pub timing: Timing,
     /// Whether the configuration sets the Raft timing explicitly. If so, this master uses that
     /// timing regardless of the cluster's profile.
-    pub is_own_timing: bool,
+    pub has_explicit_timing: bool,
     /// The number of log entries between two snapshots.
     pub snapshot_entries: u64,
     /// The number of log entries that are retained before a snapshot, so that a master that was

@@ -11,7 +11,7 @@ pub struct PillarConfig {
     /// The options for merging, Jinja and node groups, as templates see them in `opts`.
     pub options: Map,
     /// The `ext_pillar` sources, in the order in which they are merged.
-    pub external: Vec<External>,
+    pub external: Vec<ExtPillar>,
     /// Whether external sources are read before the pillar tree (`ext_pillar_first`). Templates
     /// then see the external data and override it.
     pub external_first: bool,
@@ -111,20 +111,20 @@ impl PillarConfig {
 /// One entry of `ext_pillar`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Map")]
-pub struct External {
+pub struct ExtPillar {
     /// The name of the source's module, such as `cmd_json`.
     pub name: String,
     /// The kind of source, with its arguments.
-    pub source: Source,
+    pub source: ExtPillarSource,
 }
 
 /// Returns the pillar keys that the Vault paths in `sources` refer to with `{pillar[key]}`. For a
 /// nested key, only the innermost name is returned.
-pub fn path_keys(sources: &[External]) -> Vec<String> {
+pub fn path_keys(sources: &[ExtPillar]) -> Vec<String> {
     let mut keys = Vec::new();
-    for External { source, .. } in sources {
-        if let Source::Vault(VaultPath { path, .. }) = source {
-            let names = names_in(path, ['{', '}'])
+    for ExtPillar { source, .. } in sources {
+        if let ExtPillarSource::Vault(VaultPath { path, .. }) = source {
+            let names = placeholder_names(path, ['{', '}'])
                 .filter_map(|name| name.strip_suffix(']')?.rsplit('[').next());
             keys.extend(names.map(str::to_owned));
         }
@@ -134,13 +134,13 @@ pub fn path_keys(sources: &[External]) -> Vec<String> {
 
 /// Returns the names of the placeholders in `pattern`, each of which is enclosed by `open` and
 /// `close`.
-pub fn names_in(pattern: &str, [open, close]: [char; 2]) -> impl Iterator<Item = &str> {
+pub fn placeholder_names(pattern: &str, [open, close]: [char; 2]) -> impl Iterator<Item = &str> {
     pattern.split(open).skip(1).filter_map(move |rest| Some(rest.split_once(close)?.0))
 }
 
 /// The kind of an `ext_pillar` source, with its arguments.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub enum Source {
+pub enum ExtPillarSource {
     /// A shell command that prints JSON or YAML.
     Command(String),
     /// A URL that returns JSON or YAML.
@@ -194,7 +194,7 @@ pub struct Vault {
     pub verify: Option<String>,
 }
 
-impl TryFrom<Map> for External {
+impl TryFrom<Map> for ExtPillar {
     type Error = String;
 
     fn try_from(entry: Map) -> Result<Self, String> {
@@ -204,16 +204,20 @@ impl TryFrom<Map> for External {
         };
 
         let source = match (name.as_str(), arguments) {
-            ("cmd_yaml" | "cmd_json", line) => serde_json::from_value(line).map(Source::Command),
-            ("http_yaml" | "http_json", http) => serde_json::from_value(http).map(Source::Http),
-            ("vault", Value::String(path)) => {
-                Ok(Source::Vault(VaultPath { path, nesting_key: None }))
+            ("cmd_yaml" | "cmd_json", line) => {
+                serde_json::from_value(line).map(ExtPillarSource::Command)
             }
-            ("vault", path) => serde_json::from_value(path).map(Source::Vault),
+            ("http_yaml" | "http_json", http) => {
+                serde_json::from_value(http).map(ExtPillarSource::Http)
+            }
+            ("vault", Value::String(path)) => {
+                Ok(ExtPillarSource::Vault(VaultPath { path, nesting_key: None }))
+            }
+            ("vault", path) => serde_json::from_value(path).map(ExtPillarSource::Vault),
             ("git", _) => {
                 return Err("ext_pillar git: list these remotes under the key `git_pillar`".into());
             }
-            (_, arguments) => Ok(Source::Module(arguments)),
+            (_, arguments) => Ok(ExtPillarSource::Module(arguments)),
         };
         Ok(Self { source: source.map_err(|error| format!("ext_pillar {name}: {error}"))?, name })
     }

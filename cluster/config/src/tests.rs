@@ -25,7 +25,7 @@ fn refused(yaml: &str) -> String {
 }
 
 #[test]
-fn nothing_at_all_is_a_configuration() {
+fn an_empty_file_gives_the_defaults() {
     let config = load("# only a comment\n").expect("defaults");
     assert_eq!(config.id, "m1.example.org");
     assert_eq!(config.advertise, "M1.Example.org");
@@ -40,7 +40,7 @@ fn nothing_at_all_is_a_configuration() {
 }
 
 #[test]
-fn salts_keys_mean_what_they_mean_there() {
+fn salt_keys_have_the_same_meaning_as_in_salt() {
     let yaml = "id: m1\n\
                 interface: 127.0.0.1\n\
                 publish_port: 5505\n\
@@ -77,7 +77,7 @@ fn tcp_congestion_is_bbr_unless_it_names_another_algorithm() {
 }
 
 #[test]
-fn a_directory_makes_a_plan_of_backups_and_nothing_else_does() {
+fn backups_are_scheduled_only_if_backup_dir_is_set() {
     let plan = |dir: &str, seconds, keep| {
         Some(BackupPlan { dir: dir.into(), every: Duration::from_secs(seconds), keep })
     };
@@ -98,7 +98,7 @@ fn a_directory_makes_a_plan_of_backups_and_nothing_else_does() {
 }
 
 #[test]
-fn other_masters_may_be_told_another_way() {
+fn mesh_advertise_overrides_only_the_mesh_address() {
     let mesh = |lines: &str| {
         load(&format!("id: m1\nadvertise: m1.net\n{lines}")).expect("good").endpoints().mesh
     };
@@ -158,7 +158,7 @@ fn contradictions_are_refused() {
 }
 
 #[test]
-fn flags_win_over_environment_over_drop_ins_over_the_file() {
+fn precedence_is_flags_then_environment_then_drop_ins_then_file() {
     let dir = tempfile::tempdir().expect("a directory");
     let config = dir.path().join("master.yaml");
 
@@ -192,7 +192,7 @@ fn flags_win_over_environment_over_drop_ins_over_the_file() {
 }
 
 #[test]
-fn every_place_is_named_when_it_is_wrong() {
+fn errors_name_the_file_variable_or_flag_at_fault() {
     // A missing file.
     let absent = Flags { config: Some("/nowhere/master.yaml".into()), ..Flags::default() };
     let error = Config::load(&absent, [], "host").expect_err("no such file");
@@ -230,7 +230,7 @@ fn every_place_is_named_when_it_is_wrong() {
 }
 
 #[test]
-fn a_remedy_repeats_the_flags_as_they_were_given() {
+fn a_suggested_command_repeats_the_given_flags() {
     let flags = Flags {
         config: Some("/etc/m.yaml".into()),
         data_dir: Some("/srv/m".into()),
@@ -244,7 +244,7 @@ fn a_remedy_repeats_the_flags_as_they_were_given() {
 }
 
 #[test]
-fn keys_of_salt_are_named_all_at_once_each_with_what_to_do() {
+fn all_unsupported_salt_keys_are_reported_with_advice() {
     let read = parse_file::<MasterKeys>(
         Path::new("master.yaml"),
         "worker_threads: 8\nid: m1\npublisher_acl: {}\n",
@@ -280,7 +280,7 @@ fn a_cluster_setting_without_a_key_is_refused_with_its_command() {
 }
 
 #[test]
-fn a_heartbeat_that_the_clusters_profile_would_replace_is_refused() {
+fn explicit_timing_that_equals_a_profile_is_refused() {
     let text = refused("id: m1\nheartbeat_ms: 50\n");
     assert!(
         text.contains(
@@ -289,6 +289,6 @@ fn a_heartbeat_that_the_clusters_profile_would_replace_is_refused() {
         "{text}"
     );
 
-    assert!(load("id: m1\nheartbeat_ms: 60\n").expect("valid").is_own_timing);
-    assert!(!load("id: m1\nprofile: lan\n").expect("valid").is_own_timing);
+    assert!(load("id: m1\nheartbeat_ms: 60\n").expect("valid").has_explicit_timing);
+    assert!(!load("id: m1\nprofile: lan\n").expect("valid").has_explicit_timing);
 }

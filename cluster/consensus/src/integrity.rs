@@ -16,7 +16,7 @@
 //! Learners and masters that do not respond do not count toward a majority.
 
 use crate::handle::Consensus;
-use saltern_store::Check;
+use saltern_store::HashSample;
 use saltern_wire::MasterId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,11 +26,11 @@ const COMPARE_EVERY: Duration = Duration::from_secs(1);
 
 /// The result of comparing this master's state hashes with those of its peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Finding {
+pub enum HashComparison {
     /// No peer differs, or the majority is on this master's side.
     Agrees,
     /// A majority of the voters shares a different hash, so this master has diverged.
-    Odd {
+    Outvoted {
         /// The index of the log entry at which the hashes differ.
         index: u64,
         /// The masters that agree on the other hash.
@@ -49,26 +49,26 @@ pub enum Finding {
 ///
 /// If a majority disagrees with this master, marks the tables as corrupt and returns. A
 /// disagreement without a majority is logged and recorded once for each log entry.
-pub async fn compare_all(consensus: Consensus) {
+pub async fn run_hash_comparison(consensus: Consensus) {
     let mut last_logged_split = None;
     loop {
         consensus.next_period(COMPARE_EVERY).await;
         let voters = consensus.group().leader_state().voters;
-        let own_checks = consensus.tables().checks();
+        let own_checks = consensus.tables().hash_samples();
 
-        match find(consensus.id(), &own_checks, &consensus.checks_of_others(), &voters) {
-            Finding::Agrees => {}
-            Finding::Odd { index, majority } => {
+        match compare_hashes(consensus.id(), &own_checks, &consensus.peer_state_hashes(), &voters) {
+            HashComparison::Agrees => {}
+            HashComparison::Outvoted { index, majority } => {
                 let names: Vec<String> = majority.iter().map(|master| master.to_string()).collect();
                 let cause = format!(
                     "its hash at entry {index} differs from the one on which a majority agrees \
                      (masters {})",
                     names.join(", ")
                 );
-                consensus.tables().differs(&cause);
+                consensus.tables().mark_diverged(&cause);
                 return;
             }
-            Finding::Split { index, others } if last_logged_split != Some(index) => {
+            HashComparison::Split { index, others } if last_logged_split != Some(index) => {
                 last_logged_split = Some(index);
                 let others: Vec<String> = others.iter().map(|master| master.to_string()).collect();
                 tracing::error!(
@@ -78,9 +78,9 @@ pub async fn compare_all(consensus: Consensus) {
                      no master stops. Save a snapshot, and have one of them rejoin \
                      (`saltern-master rejoin --force`) once you know which"
                 );
-                consensus.note_split(index);
+                consensus.record_hash_split(index);
             }
-            Finding::Split { .. } => {}
+            HashComparison::Split { .. } => {}
         }
     }
 }
@@ -91,15 +91,15 @@ pub async fn compare_all(consensus: Consensus) {
 /// Returns `Outvoted` for the newest log entry at which a majority shares another hash. Otherwise
 /// returns `Split` for the newest entry with a disagreement that no majority resolves, or else
 /// `Agrees`.
-pub fn find(
+pub fn compare_hashes(
     own_id: MasterId,
-    own_checks: &[Check],
-    others: &BTreeMap<MasterId, Vec<Check>>,
+    own_checks: &[HashSample],
+    others: &BTreeMap<MasterId, Vec<HashSample>>,
     voters: &BTreeSet<MasterId>,
-) -> Finding {
+) -> HashComparison {
     let mut split = None;
-    for Check { index, hash } in own_checks.iter().rev() {
-        let hash_at_index = |checks: &Vec<Check>| {
+    for HashSample { index, hash } in own_checks.iter().rev() {
+        let hash_at_index = |checks: &Vec<HashSample>| {
             checks.iter().find(|check| check.index == *index).map(|check| check.hash)
         };
 
@@ -116,7 +116,7 @@ pub fn find(
         if let Some(majority) =
             dissenters_by_hash.values().find(|masters| masters.len() > voters.len() / 2)
         {
-            return Finding::Odd { index: *index, majority: majority.clone() };
+            return HashComparison::Outvoted { index: *index, majority: majority.clone() };
         }
 
         let differing: Vec<MasterId> = dissenters_by_hash.into_values().flatten().collect();
@@ -128,45 +128,56 @@ pub fn find(
         });
         let agreeing_count = agreeing.count() + usize::from(voters.contains(&own_id));
         if !differing.is_empty() && agreeing_count <= voters.len() / 2 && split.is_none() {
-            split = Some(Finding::Split { index: *index, others: differing });
+            split = Some(HashComparison::Split { index: *index, others: differing });
         }
     }
 
-    split.unwrap_or(Finding::Agrees)
+    split.unwrap_or(HashComparison::Agrees)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn checks(index_hash_pairs: &[(u64, u64)]) -> Vec<Check> {
-        index_hash_pairs.iter().map(|(index, hash)| Check { index: *index, hash: *hash }).collect()
+    fn checks(index_hash_pairs: &[(u64, u64)]) -> Vec<HashSample> {
+        index_hash_pairs
+            .iter()
+            .map(|(index, hash)| HashSample { index: *index, hash: *hash })
+            .collect()
     }
 
     /// Compares hashes from the viewpoint of master 1. Each list holds `(log index, hash)` pairs,
     /// and `others` belong to masters 2, 3 and so on. Masters 1 to `voters` are voters.
-    fn finds(own: &[(u64, u64)], others: &[&[(u64, u64)]], voters: u64) -> Finding {
+    fn compare_as_master_1(
+        own: &[(u64, u64)],
+        others: &[&[(u64, u64)]],
+        voters: u64,
+    ) -> HashComparison {
         let others = (2..).zip(others).map(|(id, all)| (MasterId(id), checks(all))).collect();
-        find(MasterId(1), &checks(own), &others, &(1..=voters).map(MasterId).collect())
+        compare_hashes(MasterId(1), &checks(own), &others, &(1..=voters).map(MasterId).collect())
     }
 
     #[test]
-    fn only_the_odd_one_out_finds_itself_wrong() {
-        let outvoted = Finding::Odd { index: 9, majority: vec![MasterId(2), MasterId(3)] };
-        assert_eq!(finds(&[(9, 5)], &[&[(9, 5)], &[(9, 5)]], 3), Finding::Agrees);
-        assert_eq!(finds(&[(9, 6)], &[&[(9, 5)], &[(9, 5)]], 3), outvoted);
+    fn only_the_outlier_is_outvoted() {
+        let outvoted =
+            HashComparison::Outvoted { index: 9, majority: vec![MasterId(2), MasterId(3)] };
         assert_eq!(
-            finds(&[(9, 5)], &[&[(9, 5)], &[(9, 6)]], 3),
-            Finding::Agrees,
+            compare_as_master_1(&[(9, 5)], &[&[(9, 5)], &[(9, 5)]], 3),
+            HashComparison::Agrees
+        );
+        assert_eq!(compare_as_master_1(&[(9, 6)], &[&[(9, 5)], &[(9, 5)]], 3), outvoted);
+        assert_eq!(
+            compare_as_master_1(&[(9, 5)], &[&[(9, 5)], &[(9, 6)]], 3),
+            HashComparison::Agrees,
             "it is the third that stops"
         );
         assert_eq!(
-            finds(&[(8, 1), (9, 6)], &[&[(7, 1), (9, 5)], &[(9, 5), (10, 2)]], 3),
+            compare_as_master_1(&[(8, 1), (9, 6)], &[&[(7, 1), (9, 5)], &[(9, 5), (10, 2)]], 3),
             outvoted,
             "one entry in common"
         );
         assert_eq!(
-            finds(&[(9, 6), (10, 6)], &[&[(9, 5)], &[(9, 5)]], 3),
+            compare_as_master_1(&[(9, 6), (10, 6)], &[&[(9, 5)], &[(9, 5)]], 3),
             outvoted,
             "the newest is not everywhere yet"
         );
@@ -174,33 +185,33 @@ mod tests {
 
     #[test]
     fn without_a_majority_no_master_stops_and_the_split_is_reported() {
-        let split = |index, others: &[u64]| Finding::Split {
+        let split = |index, others: &[u64]| HashComparison::Split {
             index,
             others: others.iter().map(|id| MasterId(*id)).collect(),
         };
-        assert_eq!(finds(&[(9, 6)], &[&[(9, 5)]], 2), split(9, &[2]), "two masters");
+        assert_eq!(compare_as_master_1(&[(9, 6)], &[&[(9, 5)]], 2), split(9, &[2]), "two masters");
         assert_eq!(
-            finds(&[(9, 6)], &[&[(9, 5)], &[(9, 4)]], 3),
+            compare_as_master_1(&[(9, 6)], &[&[(9, 5)], &[(9, 4)]], 3),
             split(9, &[3, 2]),
             "three different ones"
         );
         assert_eq!(
-            finds(&[(9, 6)], &[&[(9, 5)], &[]], 3),
+            compare_as_master_1(&[(9, 6)], &[&[(9, 5)], &[]], 3),
             split(9, &[2]),
             "the third does not answer"
         );
         assert_eq!(
-            finds(&[(9, 6)], &[&[(9, 5)], &[(9, 5)], &[], &[]], 5),
+            compare_as_master_1(&[(9, 6)], &[&[(9, 5)], &[(9, 5)], &[], &[]], 5),
             split(9, &[2, 3]),
             "two of five"
         );
     }
 
     #[test]
-    fn a_learner_does_not_count_but_finds_itself() {
+    fn a_learner_has_no_vote_but_can_be_outvoted() {
         assert_eq!(
-            finds(&[(9, 6)], &[&[(9, 6)], &[(9, 6)], &[(9, 5)]], 3),
-            Finding::Agrees,
+            compare_as_master_1(&[(9, 6)], &[&[(9, 6)], &[(9, 6)], &[(9, 5)]], 3),
+            HashComparison::Agrees,
             "a learner differs"
         );
 
@@ -208,16 +219,19 @@ mod tests {
         let others = [(MasterId(2), checks(&[(9, 5)])), (MasterId(3), checks(&[(9, 5)]))]
             .into_iter()
             .collect();
-        let found = find(
+        let found = compare_hashes(
             MasterId(1),
             &checks(&[(9, 6)]),
             &others,
             &[MasterId(2), MasterId(3)].into_iter().collect(),
         );
 
-        assert_eq!(found, Finding::Odd { index: 9, majority: vec![MasterId(2), MasterId(3)] });
+        assert_eq!(
+            found,
+            HashComparison::Outvoted { index: 9, majority: vec![MasterId(2), MasterId(3)] }
+        );
         let without_own_hashes =
-            find(MasterId(1), &[], &others, &[MasterId(2)].into_iter().collect());
-        assert_eq!(without_own_hashes, Finding::Agrees, "nothing to compare yet");
+            compare_hashes(MasterId(1), &[], &others, &[MasterId(2)].into_iter().collect());
+        assert_eq!(without_own_hashes, HashComparison::Agrees, "nothing to compare yet");
     }
 }

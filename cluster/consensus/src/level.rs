@@ -12,14 +12,14 @@ use std::time::Duration;
 
 /// The interval between two checks of the members' levels. This is ample, since an upgrade takes
 /// minutes.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs the background task that raises the cluster's feature level once all members support a
 /// higher one. The task acts only while this master is the leader, and runs until its future is
 /// dropped.
-pub async fn raise_all(consensus: Consensus) {
+pub async fn run_level_upgrades(consensus: Consensus) {
     loop {
-        consensus.next_period(LOOK_EVERY).await;
+        consensus.next_period(CHECK_INTERVAL).await;
 
         // Only the leader of a bootstrapped cluster acts, and only while it has a quorum.
         let status = consensus.status();
@@ -31,7 +31,7 @@ pub async fn raise_all(consensus: Consensus) {
         }
 
         let current_level = consensus.tables().level();
-        let common = common(&status.members);
+        let common = highest_common_level(&status.members);
         let Some(level) = common.filter(|level| *level > current_level) else { continue };
         match consensus.propose(ProposeRequest::control(Command::Level { level })).await {
             Ok(_) => tracing::info!(
@@ -49,7 +49,7 @@ pub async fn raise_all(consensus: Consensus) {
 /// Returns the highest feature level that all voters and all responding learners support.
 ///
 /// Returns `None` if the level of any voter is unknown, or if there are no members.
-fn common(members: &[RaftMember]) -> Option<u32> {
+fn highest_common_level(members: &[RaftMember]) -> Option<u32> {
     let voters = members.iter().filter(|member| member.voter).map(|member| member.level);
     let learners = members
         .iter()
@@ -77,12 +77,12 @@ mod tests {
     }
 
     #[test]
-    fn a_level_that_one_voter_may_not_know_is_no_level() {
+    fn the_common_level_needs_every_voter_and_every_responding_learner() {
         let level_of = |voters: &[Option<u32>], learner: Option<u32>| {
             let mut members: Vec<_> =
                 (1..).zip(voters).map(|(id, level)| member(id, true, *level)).collect();
             members.push(member(9, false, learner));
-            common(&members)
+            highest_common_level(&members)
         };
 
         assert_eq!(level_of(&[Some(2), Some(2), Some(2)], Some(2)), Some(2));
@@ -106,6 +106,6 @@ mod tests {
             Some(3),
             "a learner that is gone does not hold the level back"
         );
-        assert_eq!(common(&[]), None);
+        assert_eq!(highest_common_level(&[]), None);
     }
 }

@@ -43,14 +43,14 @@ const CAUSE_BYTES_MAX: usize = 2_000;
 
 /// The timeout for notifying the peers of a quarantine. It is short because the master has already
 /// stopped, and a dead peer must not delay its exit.
-const TELL_WITHIN: Duration = Duration::from_millis(1_500);
+const NOTIFY_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The time after a master's quarantine notice during which its responses do not clear the notice.
 /// Such a response was probably already in flight when the master stopped.
-const LAST_WORDS_STAND: Duration = Duration::from_secs(2);
+const IN_FLIGHT_GRACE: Duration = Duration::from_secs(2);
 
 /// The maximum number of quarantine notices that are buffered for a slow subscriber.
-const TOLD_WAITING_MAX: usize = 16;
+const NOTICES_BUFFERED_MAX: usize = 16;
 
 /// The content of the quarantine file, which records why and since when a master is quarantined.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,7 +104,7 @@ impl Quarantine {
 
 /// Turns `text` into a quarantine reason that is safe to store and send: a single line of at most
 /// 2,000 bytes.
-pub fn cause_of(text: &str) -> String {
+pub fn sanitize_reason(text: &str) -> String {
     let mut cause = text.replace(['\n', '\r'], " ");
     if cause.len() > CAUSE_BYTES_MAX {
         let end = (0..=CAUSE_BYTES_MAX).rev().find(|end| cause.is_char_boundary(*end)).unwrap_or(0);
@@ -117,15 +117,15 @@ pub fn cause_of(text: &str) -> String {
 /// one attempt for each peer, with a short timeout.
 ///
 /// Returns the number of peers that confirmed the notice.
-pub async fn tell_peers(
+pub async fn notify_peers(
     mesh: &Arc<Mesh>,
     master_list: &MasterList,
     own_id: MasterId,
     reason: &str,
 ) -> usize {
-    let request = Request::Quarantined(cause_of(reason));
+    let request = Request::Quarantined(sanitize_reason(reason));
     let others = master_list.masters.iter().map(|master| master.id).filter(|id| *id != own_id);
-    let notifications = others.map(|id| mesh.ask(id, Channel::Work, &request, TELL_WITHIN));
+    let notifications = others.map(|id| mesh.call(id, Channel::Work, &request, NOTIFY_TIMEOUT));
     futures::future::join_all(notifications).await.into_iter().filter(Result::is_ok).count()
 }
 
@@ -134,50 +134,53 @@ pub async fn tell_peers(
 /// The notices are held only in memory. After a restart, a quarantined peer is shown as merely
 /// unreachable.
 #[derive(Debug)]
-pub struct Quarantines {
-    told: Mutex<BTreeMap<MasterId, Reported>>,
-    news: broadcast::Sender<(MasterId, String)>,
+pub struct PeerQuarantines {
+    notices: Mutex<BTreeMap<MasterId, QuarantineNotice>>,
+    subscribers: broadcast::Sender<(MasterId, String)>,
 }
 
 /// A peer's report that it has quarantined itself.
 #[derive(Debug, Clone)]
-struct Reported {
+struct QuarantineNotice {
     cause: String,
     /// The monotonic time at which the notice arrived.
-    at: Duration,
+    received_at: Duration,
 }
 
-impl Default for Quarantines {
+impl Default for PeerQuarantines {
     fn default() -> Self {
-        Self { told: Mutex::default(), news: broadcast::Sender::new(TOLD_WAITING_MAX) }
+        Self {
+            notices: Mutex::default(),
+            subscribers: broadcast::Sender::new(NOTICES_BUFFERED_MAX),
+        }
     }
 }
 
-impl Quarantines {
+impl PeerQuarantines {
     /// Records and logs that `master` has quarantined itself, and notifies the subscribers. `now`
     /// is the monotonic time.
-    pub fn handle_told(&self, master: MasterId, cause: String, now: Duration) {
-        let cause = cause_of(&cause);
+    pub fn handle_notice(&self, master: MasterId, cause: String, now: Duration) {
+        let cause = sanitize_reason(&cause);
         tracing::error!(
             %master,
             cause,
             "a master has quarantined itself: bring it back with `saltern-master rejoin` there"
         );
 
-        let notice = Reported { cause: cause.clone(), at: now };
-        self.told.lock().insert(master, notice);
+        let notice = QuarantineNotice { cause: cause.clone(), received_at: now };
+        self.notices.lock().insert(master, notice);
 
         // There may be no subscriber.
-        let _ = self.news.send((master, cause));
+        let _ = self.subscribers.send((master, cause));
     }
 
     /// Clears the quarantine notice of `master`, which has responded to a request at monotonic time
     /// `now`. A response that arrives right after the notice is ignored, since it may have been
     /// sent earlier.
-    pub fn handle_heard(&self, master: MasterId, now: Duration) {
-        let mut notices = self.told.lock();
+    pub fn handle_response(&self, master: MasterId, now: Duration) {
+        let mut notices = self.notices.lock();
         let Some(notice) = notices.get(&master) else { return };
-        if now.saturating_sub(notice.at) > LAST_WORDS_STAND {
+        if now.saturating_sub(notice.received_at) > IN_FLIGHT_GRACE {
             notices.remove(&master);
         }
     }
@@ -185,12 +188,12 @@ impl Quarantines {
     /// Returns the reason that `master` gave for its quarantine, or `None` if there is no notice
     /// from it.
     pub fn cause(&self, master: MasterId) -> Option<String> {
-        self.told.lock().get(&master).map(|notice| notice.cause.clone())
+        self.notices.lock().get(&master).map(|notice| notice.cause.clone())
     }
 
     /// Subscribes to future quarantine notices. Each item is the id of a master and its reason.
     pub fn subscribe(&self) -> broadcast::Receiver<(MasterId, String)> {
-        self.news.subscribe()
+        self.subscribers.subscribe()
     }
 }
 
@@ -205,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_cause_stays_and_a_torn_file_still_counts() {
+    fn the_first_reason_is_retained_and_a_torn_file_still_quarantines() {
         let home = tempfile::tempdir().expect("a directory");
         assert_eq!(Quarantine::read(&SystemDisk, home.path()).expect("readable"), None);
         quarantine("log entry 7 is corrupt").write(&SystemDisk, home.path()).expect("written");
@@ -221,25 +224,25 @@ mod tests {
     }
 
     #[test]
-    fn what_a_master_told_stands_until_it_is_heard_again() {
-        let quarantines = Quarantines::default();
+    fn a_notice_lasts_until_the_master_responds_again() {
+        let quarantines = PeerQuarantines::default();
         let second = Duration::from_secs(1);
         let mut notices = quarantines.subscribe();
-        quarantines.handle_told(MasterId(2), "the vote\nis corrupt".into(), 10 * second);
+        quarantines.handle_notice(MasterId(2), "the vote\nis corrupt".into(), 10 * second);
         assert_eq!(quarantines.cause(MasterId(2)).as_deref(), Some("the vote is corrupt"));
         assert_eq!(notices.try_recv().expect("news"), (MasterId(2), "the vote is corrupt".into()));
 
         // A response that was already in flight when the notice was sent does not clear it.
-        quarantines.handle_heard(MasterId(2), 11 * second);
+        quarantines.handle_response(MasterId(2), 11 * second);
         assert!(quarantines.cause(MasterId(2)).is_some());
 
-        quarantines.handle_heard(MasterId(2), 13 * second);
+        quarantines.handle_response(MasterId(2), 13 * second);
         assert_eq!(quarantines.cause(MasterId(2)), None);
     }
 
     #[test]
-    fn a_long_cause_is_cut_between_letters() {
-        let cause = cause_of(&"é".repeat(5_000));
+    fn a_long_reason_is_truncated_at_a_character_boundary() {
+        let cause = sanitize_reason(&"é".repeat(5_000));
         assert!(cause.len() <= CAUSE_BYTES_MAX && cause.chars().all(|character| character == 'é'));
     }
 }

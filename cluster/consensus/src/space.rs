@@ -38,10 +38,10 @@ use tokio_util::sync::CancellationToken;
 
 /// The interval between two measurements of free disk space. At the log's measured peak rate, about
 /// 30 MiB are written in this time, which is an eighth of the reserve.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The divisor that gives the default disk reserve from the size of the file system (20 means 5 %).
-const RESERVE_SHARE: u64 = 20;
+const RESERVE_DIVISOR: u64 = 20;
 
 /// The upper bound of the default disk reserve, in bytes. A larger reserve would add no safety.
 const RESERVE_BYTES_MAX: u64 = 256 * 1024 * 1024;
@@ -56,7 +56,7 @@ pub const EXIT_DISK: u8 = 74;
 /// The severity of a disk space shortage, measured against the reserve that should stay free.
 /// Greater values are worse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Level {
+pub enum SpaceLevel {
     /// At least the entire reserve is free.
     Normal,
     /// Less than the reserve is free.
@@ -69,7 +69,7 @@ pub enum Level {
     Exhausted,
 }
 
-impl Level {
+impl SpaceLevel {
     /// Returns the level of a disk that has `free` bytes available and should keep `reserve` bytes
     /// free.
     pub fn of(free: u64, reserve: u64) -> Self {
@@ -95,7 +95,7 @@ impl Level {
 }
 
 /// Returns the worst disk space level at which `command` is still accepted.
-pub fn bears(command: &Command) -> Level {
+pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
     match command {
         // These are refused first, because minions retain the data and send it again later.
         Command::Job(
@@ -103,9 +103,9 @@ pub fn bears(command: &Command) -> Level {
         )
         | Command::Mine(_)
         | Command::Minion(_)
-        | Command::Key(KeyCommand::Submit { .. } | KeyCommand::Cloned { .. }) => Level::Normal,
-        Command::Job(JobCommand::Open { .. } | JobCommand::OpenBatch { .. }) => Level::Low,
-        Command::Key(KeyCommand::Enrolment(EnrolmentCommand::Revoke(_))) => Level::Full,
+        | Command::Key(KeyCommand::Submit { .. } | KeyCommand::Cloned { .. }) => SpaceLevel::Normal,
+        Command::Job(JobCommand::Open { .. } | JobCommand::OpenBatch { .. }) => SpaceLevel::Low,
+        Command::Key(KeyCommand::Enrolment(EnrolmentCommand::Revoke(_))) => SpaceLevel::Full,
         Command::Key(KeyCommand::Accept { .. } | KeyCommand::Enrolment(_))
         | Command::Settings(_)
         | Command::Level { .. }
@@ -114,9 +114,11 @@ pub fn bears(command: &Command) -> Level {
             MasterCommand::Bootstrap { .. }
             | MasterCommand::Token { .. }
             | MasterCommand::Join { .. },
-        ) => Level::Critical,
-        Command::Files(FilesCommand::Advance { .. }) => Level::Low,
-        Command::Files(FilesCommand::Remove { .. } | FilesCommand::Forget { .. }) => Level::Full,
+        ) => SpaceLevel::Critical,
+        Command::Files(FilesCommand::Advance { .. }) => SpaceLevel::Low,
+        Command::Files(FilesCommand::Remove { .. } | FilesCommand::Forget { .. }) => {
+            SpaceLevel::Full
+        }
         // These are accepted longest. Ticks expire old data and so free space, stopping or revoking
         // something must not wait for space, and a master may have to be replaced.
         Command::Tick
@@ -131,7 +133,7 @@ pub fn bears(command: &Command) -> Level {
         | Command::Access(AccessCommand::Revoke { .. } | AccessCommand::SignOut { .. })
         | Command::Pillar(_)
         | Command::Audit(_)
-        | Command::Secret(_) => Level::Full,
+        | Command::Secret(_) => SpaceLevel::Full,
     }
 }
 
@@ -153,8 +155,8 @@ pub struct DiskSpace {
 
 impl DiskSpace {
     /// Returns the severity level of the free space relative to the reserve.
-    pub fn level(&self) -> Level {
-        Level::of(self.free_bytes, self.reserve_bytes)
+    pub fn level(&self) -> SpaceLevel {
+        SpaceLevel::of(self.free_bytes, self.reserve_bytes)
     }
 }
 
@@ -181,7 +183,7 @@ impl fmt::Display for DiskSpace {
 ///
 /// `voters` holds `None` for each voter that does not respond. If no majority responds, disk space
 /// is not the problem, and the leader's measurement is returned.
-pub fn deciding(leader: DiskSpace, voters: Vec<Option<DiskSpace>>) -> DiskSpace {
+pub fn limiting_disk(leader: DiskSpace, voters: Vec<Option<DiskSpace>>) -> DiskSpace {
     let last_of_majority = voters.len() / 2;
     let mut responding: Vec<DiskSpace> = voters.into_iter().flatten().collect();
     responding.sort_by_key(DiskSpace::level);
@@ -193,14 +195,14 @@ pub fn deciding(leader: DiskSpace, voters: Vec<Option<DiskSpace>>) -> DiskSpace 
 
 /// A handle for reading the latest measurement of this master's free disk space. Cheap to clone.
 #[derive(Clone)]
-pub struct Space {
-    room: watch::Receiver<DiskSpace>,
+pub struct SpaceMonitor {
+    latest: watch::Receiver<DiskSpace>,
     refusals: Arc<AtomicU64>,
 }
 
 /// The settings for monitoring the free space in a master's data directory.
 #[derive(Debug, Clone)]
-pub struct Watched {
+pub struct SpaceMonitorConfig {
     /// The id of this master.
     pub master: MasterId,
     /// The name of this master.
@@ -214,10 +216,10 @@ pub struct Watched {
     pub quota: Option<Quota>,
 }
 
-impl Space {
+impl SpaceMonitor {
     /// Returns a monitor that always reports unlimited free space. This is for simulations, whose
     /// disks have no size.
-    pub fn endless(master: MasterId) -> Self {
+    pub fn unlimited(master: MasterId) -> Self {
         let free_bytes = u64::MAX;
         let reserve_bytes = 0;
         let disk = DiskSpace {
@@ -227,7 +229,7 @@ impl Space {
             free_bytes,
             reserve_bytes,
         };
-        Self { room: watch::Sender::new(disk).subscribe(), refusals: Arc::default() }
+        Self { latest: watch::Sender::new(disk).subscribe(), refusals: Arc::default() }
     }
 
     /// Measures the free disk space once and returns a monitor, together with a future that the
@@ -235,23 +237,23 @@ impl Space {
     ///
     /// Fails if the first measurement fails.
     pub fn watch(
-        config: Watched,
+        config: SpaceMonitorConfig,
         stop: CancellationToken,
     ) -> std::io::Result<(Self, impl Future<Output = ()> + Send)> {
-        let sender = watch::Sender::new(look(&config)?);
-        let space = Self { room: sender.subscribe(), refusals: Arc::default() };
-        tell_change(None, &sender.borrow());
-        Ok((space, follow(config, sender, stop)))
+        let sender = watch::Sender::new(measure_disk(&config)?);
+        let space = Self { latest: sender.subscribe(), refusals: Arc::default() };
+        log_level_change(None, &sender.borrow());
+        Ok((space, measure_periodically(config, sender, stop)))
     }
 
     /// Returns the latest measurement of free disk space.
-    pub fn room(&self) -> DiskSpace {
-        self.room.borrow().clone()
+    pub fn disk_space(&self) -> DiskSpace {
+        self.latest.borrow().clone()
     }
 
     /// Returns the severity level of the latest measurement of free disk space.
-    pub fn level(&self) -> Level {
-        self.room.borrow().level()
+    pub fn level(&self) -> SpaceLevel {
+        self.latest.borrow().level()
     }
 
     /// Counts a proposal that was refused for lack of disk space.
@@ -266,8 +268,8 @@ impl Space {
 
     /// Waits until the disk space level is `level` or better. Waits forever if monitoring stops
     /// before that.
-    pub async fn wait_for(&self, level: Level) {
-        let mut latest = self.room.clone();
+    pub async fn wait_for(&self, level: SpaceLevel) {
+        let mut latest = self.latest.clone();
 
         // An error means that monitoring has ended because the master is stopping. The waiting
         // task will then be dropped too.
@@ -280,17 +282,21 @@ impl Space {
 
 /// Measures the free disk space periodically and publishes it through `sender`, until `stop` is
 /// cancelled.
-async fn follow(config: Watched, sender: watch::Sender<DiskSpace>, stop: CancellationToken) {
+async fn measure_periodically(
+    config: SpaceMonitorConfig,
+    sender: watch::Sender<DiskSpace>,
+    stop: CancellationToken,
+) {
     let config = Arc::new(config);
     loop {
         tokio::select! {
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(MEASURE_INTERVAL) => {}
             () = stop.cancelled() => return,
         }
         let task_config = Arc::clone(&config);
 
         // Measure on a blocking thread, because a network file system may hang.
-        let disk = match tokio::task::spawn_blocking(move || look(&task_config)).await {
+        let disk = match tokio::task::spawn_blocking(move || measure_disk(&task_config)).await {
             Ok(Ok(disk)) => disk,
             Ok(Err(error)) => {
                 tracing::warn!(
@@ -304,19 +310,19 @@ async fn follow(config: Watched, sender: watch::Sender<DiskSpace>, stop: Cancell
         };
 
         let before = sender.send_replace(disk);
-        tell_change(Some(before.level()), &sender.borrow());
+        log_level_change(Some(before.level()), &sender.borrow());
     }
 }
 
 /// Logs the disk space level if it differs from `before`. For the first measurement, `before` is
 /// `None` and counts as normal.
-fn tell_change(before: Option<Level>, disk: &DiskSpace) {
+fn log_level_change(before: Option<SpaceLevel>, disk: &DiskSpace) {
     let level = disk.level();
-    if level == before.unwrap_or(Level::Normal) {
+    if level == before.unwrap_or(SpaceLevel::Normal) {
         return;
     }
 
-    if level == Level::Normal {
+    if level == SpaceLevel::Normal {
         tracing::info!(
             free_bytes = disk.free_bytes,
             "there is room on the disk again: writes are accepted"
@@ -330,11 +336,12 @@ fn tell_change(before: Option<Level>, disk: &DiskSpace) {
 /// full disk, the simulated free space is reported.
 ///
 /// Fails if `statvfs` fails on the directory.
-pub fn look(config: &Watched) -> std::io::Result<DiskSpace> {
+pub fn measure_disk(config: &SpaceMonitorConfig) -> std::io::Result<DiskSpace> {
     let volume = rustix::fs::statvfs(&config.dir)?;
     let free_bytes = volume.f_bavail * volume.f_frsize;
     let total_bytes = volume.f_blocks * volume.f_frsize;
-    let default_reserve = (total_bytes / RESERVE_SHARE).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);
+    let default_reserve =
+        (total_bytes / RESERVE_DIVISOR).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);
 
     let name = config.name.clone();
     let dir = config.dir.display().to_string();
@@ -437,7 +444,7 @@ impl Quota {
 mod tests {
     use super::*;
 
-    fn room(master: u64, free_bytes: u64) -> DiskSpace {
+    fn disk(master: u64, free_bytes: u64) -> DiskSpace {
         let name = format!("m{master}");
         let dir = "/data".to_owned();
         DiskSpace { master: MasterId(master), name, dir, free_bytes, reserve_bytes: 800 }
@@ -446,74 +453,78 @@ mod tests {
     #[test]
     fn levels_follow_the_reserve() {
         for (free, level) in [
-            (900, Level::Normal),
-            (800, Level::Normal),
-            (799, Level::Low),
-            (400, Level::Low),
-            (399, Level::Critical),
-            (199, Level::Full),
-            (100, Level::Full),
-            (99, Level::Exhausted),
-            (0, Level::Exhausted),
+            (900, SpaceLevel::Normal),
+            (800, SpaceLevel::Normal),
+            (799, SpaceLevel::Low),
+            (400, SpaceLevel::Low),
+            (399, SpaceLevel::Critical),
+            (199, SpaceLevel::Full),
+            (100, SpaceLevel::Full),
+            (99, SpaceLevel::Exhausted),
+            (0, SpaceLevel::Exhausted),
         ] {
-            assert_eq!(room(1, free).level(), level, "{free}");
+            assert_eq!(disk(1, free).level(), level, "{free}");
         }
     }
 
     #[test]
-    fn the_leader_and_a_majority_need_room() {
+    fn the_leader_and_a_majority_need_free_space() {
         // Takes the free bytes of the leader (master 1) and of the other voters (`None` if
         // unreachable), with a reserve of 800. Returns the id and level of the limiting master.
         let limiting = |leader_free: u64, others: &[Option<u64>]| {
             let all = [&[Some(leader_free)], others].concat();
-            let voters = all.into_iter().zip(1..).map(|(free, id)| Some(room(id, free?)));
-            let room = deciding(room(1, leader_free), voters.collect());
+            let voters = all.into_iter().zip(1..).map(|(free, id)| Some(disk(id, free?)));
+            let room = limiting_disk(disk(1, leader_free), voters.collect());
             (room.master.0, room.level())
         };
 
         assert_eq!(
             limiting(900, &[Some(900), Some(0)]),
-            (1, Level::Normal),
+            (1, SpaceLevel::Normal),
             "one full disk of three stops no write"
         );
         assert_eq!(
             limiting(0, &[Some(900), Some(900)]),
-            (1, Level::Exhausted),
+            (1, SpaceLevel::Exhausted),
             "but the leader's own does"
         );
         assert_eq!(
             limiting(900, &[Some(150), Some(0)]),
-            (2, Level::Full),
+            (2, SpaceLevel::Full),
             "the better one of two that are full decides"
         );
         assert_eq!(
             limiting(900, &[Some(0), None]),
-            (2, Level::Exhausted),
+            (2, SpaceLevel::Exhausted),
             "one is full and one is gone: nothing would commit"
         );
         assert_eq!(
             limiting(900, &[None, None]),
-            (1, Level::Normal),
+            (1, SpaceLevel::Normal),
             "without a majority the disk is not what is wrong"
         );
-        assert_eq!(limiting(700, &[]), (1, Level::Low), "alone");
+        assert_eq!(limiting(700, &[]), (1, SpaceLevel::Low), "alone");
     }
 
     #[test]
-    fn revocations_are_taken_longest_and_returns_shortest() {
+    fn returns_are_refused_first_and_revocations_last() {
         let revoke = Command::Key(KeyCommand::Reject { keys: Vec::new(), by: "op".into() });
         let accept = Command::Key(KeyCommand::Accept { keys: Vec::new(), by: "op".into() });
         let record = Command::Job(JobCommand::Record { returns: Vec::new() });
         assert_eq!(
-            (bears(&record), bears(&accept), bears(&revoke)),
-            (Level::Normal, Level::Critical, Level::Full)
+            (
+                worst_accepted_level(&record),
+                worst_accepted_level(&accept),
+                worst_accepted_level(&revoke)
+            ),
+            (SpaceLevel::Normal, SpaceLevel::Critical, SpaceLevel::Full)
         );
     }
 
     #[tokio::test]
-    async fn the_directory_is_looked_at_and_a_refusal_names_everything() {
+    async fn the_disk_is_measured_and_the_refusal_names_master_directory_and_remedy() {
         let home = tempfile::tempdir().expect("a directory");
-        let config = |reserve_bytes| Watched {
+        let config = |reserve_bytes| SpaceMonitorConfig {
             master: MasterId(2),
             name: "m2".into(),
             dir: home.path().into(),
@@ -521,14 +532,15 @@ mod tests {
             quota: None,
         };
 
-        let (space, _) = Space::watch(config(1), CancellationToken::new()).expect("looked at");
-        assert_eq!(space.level(), Level::Normal);
-        space.wait_for(Level::Normal).await;
         let (space, _) =
-            Space::watch(config(u64::MAX), CancellationToken::new()).expect("looked at");
-        assert_eq!(space.level(), Level::Exhausted);
+            SpaceMonitor::watch(config(1), CancellationToken::new()).expect("looked at");
+        assert_eq!(space.level(), SpaceLevel::Normal);
+        space.wait_for(SpaceLevel::Normal).await;
+        let (space, _) =
+            SpaceMonitor::watch(config(u64::MAX), CancellationToken::new()).expect("looked at");
+        assert_eq!(space.level(), SpaceLevel::Exhausted);
 
-        let message = space.room().to_string();
+        let message = space.disk_space().to_string();
         assert!(
             message.contains("m2") && message.contains(&home.path().display().to_string()),
             "{message}"
@@ -537,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_takes_nothing_is_named() {
+    fn the_error_names_the_unwritable_directory() {
         let home = tempfile::tempdir().expect("a directory");
         require_writable(home.path()).expect("writable");
         assert_eq!(

@@ -26,17 +26,17 @@ pub struct Stamper {
     /// The logical time at the monotonic time `updated_at`.
     time: LogicalTime,
     /// The monotonic time at which the estimate was last updated.
-    at: Duration,
+    updated_at: Duration,
     /// Whether a leader, possibly this master, has set the time since this process started. After
     /// that, the estimate no longer jumps to the median clock.
-    told: bool,
+    synchronized: bool,
 }
 
 impl Stamper {
     /// Creates an estimate that equals `on_disk`, the newest stored timestamp, at monotonic time
     /// `now`.
     pub fn new(on_disk: LogicalTime, now: Duration) -> Self {
-        Self { time: on_disk, at: now, told: false }
+        Self { time: on_disk, updated_at: now, synchronized: false }
     }
 
     /// Advances the estimate to `time`, the timestamp of an entry that was just applied, so that
@@ -44,15 +44,15 @@ impl Stamper {
     pub fn handle_applied(&mut self, time: LogicalTime, now: Duration) {
         if time > self.estimate(now) {
             self.time = time;
-            self.at = now;
+            self.updated_at = now;
         }
     }
 
     /// Adopts the `time` that the current leader reported, at monotonic time `now`.
     pub fn handle_leader(&mut self, time: LogicalTime, now: Duration) {
         self.time = time;
-        self.at = now;
-        self.told = true;
+        self.updated_at = now;
+        self.synchronized = true;
     }
 
     /// Moves the estimate toward `median`, the median of the masters' wall clocks, by at most one
@@ -65,32 +65,32 @@ impl Stamper {
         let median_ahead = median.unix_micros().saturating_sub(estimate.unix_micros());
         let median_behind = estimate.unix_micros().saturating_sub(median.unix_micros());
 
-        if !self.told && median_ahead > JUMP_MICROS {
+        if !self.synchronized && median_ahead > JUMP_MICROS {
             self.time = median;
         } else {
-            let elapsed = now.saturating_sub(self.at);
+            let elapsed = now.saturating_sub(self.updated_at);
             let max_correction = cast::micros(elapsed) / SLEW_DIVISOR;
             let slewed = estimate.unix_micros() + median_ahead.min(max_correction)
                 - median_behind.min(max_correction);
             self.time = LogicalTime::from_unix_micros(slewed);
         }
-        self.at = now;
+        self.updated_at = now;
     }
 
     /// Marks the estimate as authoritative, because this master now stamps entries as the leader.
     /// From then on the estimate no longer jumps to the median clock.
-    pub fn settle(&mut self) {
-        self.told = true;
+    pub fn mark_synchronized(&mut self) {
+        self.synchronized = true;
     }
 
     /// Returns whether a leader, possibly this master, has set the time since this process started.
-    pub fn is_told(&self) -> bool {
-        self.told
+    pub fn is_synchronized(&self) -> bool {
+        self.synchronized
     }
 
     /// Returns the estimated logical time at monotonic time `now`.
     pub fn estimate(&self, now: Duration) -> LogicalTime {
-        self.time.plus(now.saturating_sub(self.at))
+        self.time.plus(now.saturating_sub(self.updated_at))
     }
 }
 
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fresh_process_jumps_to_the_median_and_a_told_one_slews() {
+    fn a_fresh_process_jumps_to_the_median_and_a_synchronized_one_slews() {
         let mut fresh = Stamper::new(at(1_000), Duration::ZERO);
         fresh.handle_median(at(5_000), SECOND);
         assert_eq!(fresh.estimate(SECOND), at(5_000));

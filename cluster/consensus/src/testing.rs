@@ -8,11 +8,11 @@
 
 use crate::handle::{Consensus, ProposeRequest};
 use crate::mesh::{Mesh, MeshListener, MeshTransport};
-use crate::pki::ring::{Keyring, check_of};
+use crate::pki::ring::{Keyring, make_secret_check};
 use crate::raft::machine::{DiskWork, Machine};
 use crate::raft::{Group, GroupConfig};
 use crate::replica::memory::{CLUSTER, ca, master_key, master_list};
-use crate::space::Space;
+use crate::space::SpaceMonitor;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::memory::MemoryNetwork;
@@ -56,7 +56,9 @@ impl SingleMaster {
         // Start a Raft group whose only member is this master.
         let mesh = Mesh::new(Arc::new(NoPeers));
         let master_list = master_list(1, 1);
-        mesh.learn(&master_list.verify(&ca().public_key()).expect("the CA has signed it"));
+        mesh.update_addresses(
+            &master_list.verify(&ca().public_key()).expect("the CA has signed it"),
+        );
 
         let group = start_group(&mesh, &io).await;
         group.bootstrap(ID, &Address::new("m1", 4510)).await.expect("the group is new");
@@ -65,14 +67,14 @@ impl SingleMaster {
         let entropy = Arc::clone(&io.entropy);
         let consensus =
             Consensus::new(ID, Keyring::of_shares(None), group, mesh, clock, entropy, LEVEL);
-        tokio::spawn(consensus.clone().confirm_all());
+        tokio::spawn(consensus.clone().run_confirmations());
 
         // Commit the entry that bootstraps the cluster.
         let master = Self { consensus, ring: Keyring::new(&Zeroizing::new(STATE_SECRET)), io };
         let bootstrap = MasterCommand::Bootstrap {
             cluster: CLUSTER,
             ca: ca().public_key(),
-            secret_check: check_of(&STATE_SECRET, &SystemEntropy),
+            secret_check: make_secret_check(&STATE_SECRET, &SystemEntropy),
             ca_certificate_pem: "-".into(),
             master_list,
             settings: Box::default(),
@@ -145,7 +147,7 @@ async fn start_group(mesh: &Arc<Mesh>, io: &Io) -> Group {
     let snapshots = Snapshots::open(engine, Path::new("/snapshots"), StoreHealth::new());
     let snapshots = Arc::new(snapshots.expect("the master list is new"));
 
-    let machine = Machine::new(tables, snapshots, DiskWork::InPlace, Space::endless(ID));
+    let machine = Machine::new(tables, snapshots, DiskWork::InPlace, SpaceMonitor::unlimited(ID));
     let clock = Arc::clone(&io.clock);
     let started = Group::start(ID, GroupConfig::default(), Arc::clone(mesh), log, machine, clock);
     let (group, _service) = started.await.expect("the default timing is valid");

@@ -11,24 +11,24 @@ use std::time::Duration;
 
 /// The interval between two checks of the log's size. At the log's measured peak rate, 30 MiB are
 /// written in this time.
-const LOG_EVERY: Duration = Duration::from_secs(1);
+const COMPACT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The interval between two attempts to reclaim the space of deleted jobs. Rewriting the tables
 /// after every few jobs would cost more disk work than it is worth.
-const RECLAIM_EVERY: Duration = Duration::from_secs(30);
+const RECLAIM_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The factor by which the stored snapshots may be larger than the tables. Beyond this factor plus
 /// [`SNAPSHOT_BYTES_SPARE`], new snapshots replace them.
-const SNAPSHOT_TIMES_MAX: u64 = 2;
+const SNAPSHOT_SIZE_FACTOR_MAX: u64 = 2;
 
 /// The extra bytes that stored snapshots may use, beyond a multiple of the tables' size, before
 /// they are replaced. The slack avoids frequent snapshots, each of which reads all tables.
 const SNAPSHOT_BYTES_SPARE: u64 = 64 * 1024 * 1024;
 
 /// Runs the background task that compacts the Raft log to keep it short. Never returns.
-pub async fn compact_all(consensus: Consensus) {
+pub async fn run_log_compaction(consensus: Consensus) {
     loop {
-        consensus.next_period(LOG_EVERY).await;
+        consensus.next_period(COMPACT_INTERVAL).await;
         if let Err(error) = consensus.group().compact().await {
             tracing::debug!(%error, "the log was not made shorter; trying again");
         }
@@ -37,9 +37,9 @@ pub async fn compact_all(consensus: Consensus) {
 
 /// Runs the background task that frees disk space which the tables, the log and the snapshots no
 /// longer need. Never returns.
-pub async fn reclaim_all(consensus: Consensus) {
+pub async fn run_space_reclamation(consensus: Consensus) {
     loop {
-        tokio::time::sleep(RECLAIM_EVERY).await;
+        tokio::time::sleep(RECLAIM_INTERVAL).await;
         if let Err(error) = reclaim(&consensus).await {
             tracing::warn!(%error, "unused disk space was not reclaimed; trying again");
         }
@@ -61,7 +61,7 @@ async fn reclaim(consensus: &Consensus) -> Result<(), StoreError> {
     let snapshot_bytes = machine.snapshots().bytes();
     let table_bytes = machine.tables().disk_bytes()?;
     let allowed_bytes =
-        table_bytes.saturating_mul(SNAPSHOT_TIMES_MAX).saturating_add(SNAPSHOT_BYTES_SPARE);
+        table_bytes.saturating_mul(SNAPSHOT_SIZE_FACTOR_MAX).saturating_add(SNAPSHOT_BYTES_SPARE);
     if snapshot_bytes > allowed_bytes {
         // Two snapshots are retained, so replacing both takes two rounds. If the tables have not
         // changed in between, the second round yields the same snapshot.

@@ -4,19 +4,19 @@
 use saltern_store::Tables;
 use saltern_store::view::SelectError;
 use saltern_wire::MinionId;
-use saltern_wire::api::{ApiError, ApiErrorCode, Missing};
+use saltern_wire::api::{ApiError, ApiErrorCode, MissingMinion};
 
 /// Returns, for each minion id that a target lists but did not match, an explanation based on the
 /// status of that minion's key.
-pub fn explain_unmatched(tables: &Tables, ids: &[MinionId]) -> Vec<Missing> {
+pub fn explain_unmatched(tables: &Tables, ids: &[MinionId]) -> Vec<MissingMinion> {
     ids.iter()
-        .map(|id| Missing::unmatched(id.clone(), tables.key(id).map(|key| key.state)))
+        .map(|id| MissingMinion::unmatched(id.clone(), tables.key(id).map(|key| key.state)))
         .collect()
 }
 
 /// Converts a failure to resolve a target into an API error. A storage error is `Internal`, and all
 /// others are `Invalid`.
-pub fn failure_of_selection(error: SelectError) -> ApiError {
+pub fn selection_api_error(error: SelectError) -> ApiError {
     let code = match error {
         SelectError::Store(_) => ApiErrorCode::Internal,
         SelectError::Target(_)

@@ -5,8 +5,8 @@
 //! round. Confirmations from earlier rounds do not count, because their promise to retain the
 //! revision expires earlier and the voters may have changed.
 
-use crate::local::{Local, OFFER_LASTS};
-use crate::peers::{self, NoReply, WORKING_AFTER};
+use crate::local::{LocalTree, OFFER_LIFETIME};
+use crate::peers::{self, PeerCallError, WORKING_AFTER};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use saltern_consensus::mesh::files::{FilesCall, FilesReply};
@@ -19,7 +19,7 @@ use saltern_wire::{LogicalTime, MasterId};
 use std::time::Duration;
 
 /// The longest time to wait for a majority to confirm that this master is up to date.
-const CONFIRM_WITHIN: Duration = Duration::from_secs(5);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The number of stalled offer rounds after which a push fails. A round is stalled if the voters
 /// that hold or are fetching the revision are not a majority.
@@ -30,14 +30,14 @@ const STALLED_PAUSE: Duration = Duration::from_millis(500);
 
 /// The longest time that replicating a revision may take while it makes progress. This is enough
 /// for the largest allowed tree at 3 MB/s.
-const REPLICATE_WITHIN: Duration = Duration::from_secs(3600);
+const REPLICATE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The number of failed downloads of a revision after which a master answers an offer with its
 /// error, even though it is still retrying. This keeps a push from waiting for that master.
 const FAILURES_MAX: u32 = 2;
 
 /// The voters' replies to one round of offering a revision.
-pub(crate) struct Round {
+pub(crate) struct OfferRound {
     /// The voters that hold the revision.
     pub(crate) holders: Vec<MasterId>,
     /// The logical time until which the holders retain the revision.
@@ -55,17 +55,17 @@ pub(crate) struct Round {
 ///
 /// Fails with `Busy` if the local repository is corrupt or cannot hold the commit, and with
 /// `NoQuorum` if the commit does not reach a majority.
-pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, ApiError> {
+pub(crate) async fn replicate(local: &LocalTree, commit: ObjectId) -> Result<OfferRound, ApiError> {
     let consensus = &local.consensus;
-    local.require_sound().map_err(|cause| ApiError::new(ApiErrorCode::Busy, cause))?;
+    local.require_intact().map_err(|cause| ApiError::new(ApiErrorCode::Busy, cause))?;
 
     // Catch up with the leader, so that the set of voters and the logical time are current.
-    consensus.confirm(CONFIRM_WITHIN).await?;
+    consensus.confirm(CONFIRM_TIMEOUT).await?;
 
-    let deadline = consensus.clock().monotonic() + REPLICATE_WITHIN;
+    let deadline = consensus.clock().monotonic() + REPLICATE_TIMEOUT;
     let mut stalled = 0;
     loop {
-        hold(local, commit)
+        hold_locally(local, commit)
             .await
             .map_err(|error| ApiError::new(ApiErrorCode::Busy, error.to_string()))?;
         let round = offer(local, commit).await;
@@ -81,7 +81,7 @@ pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, 
         }
 
         if stalled >= STALLED_ROUNDS_MAX || consensus.clock().monotonic() >= deadline {
-            let Round { holders, needed, causes, .. } = round;
+            let OfferRound { holders, needed, causes, .. } = round;
             let message = format!(
                 "the revision {} reached the disks of {} of the {needed} voters that it needs \
                  ({}), so nothing changed: look at `saltern cluster status`, then push again",
@@ -96,31 +96,35 @@ pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, 
 
 /// Holds `commit` in this master's own repository, and protects it from release for the duration of
 /// an offer.
-async fn hold(local: &Local, commit: ObjectId) -> Result<(), RepositoryError> {
-    local.keep(commit, local.consensus.now().plus(OFFER_LASTS)).await;
-    local.with(move |repository| repository.hold(commit)).await
+async fn hold_locally(local: &LocalTree, commit: ObjectId) -> Result<(), RepositoryError> {
+    local.retain_until(commit, local.consensus.now().plus(OFFER_LIFETIME)).await;
+    local.with_repository(move |repository| repository.hold(commit)).await
 }
 
 /// Offers `commit` to every master, including this one and the learners. Returns as soon as enough
 /// voters hold it, or when all masters have replied.
-async fn offer(local: &Local, commit: ObjectId) -> Round {
+async fn offer(local: &LocalTree, commit: ObjectId) -> OfferRound {
     let consensus = &local.consensus;
     let group = consensus.group().leader_state();
-    let until = consensus.now().plus(OFFER_LASTS);
+    let until = consensus.now().plus(OFFER_LIFETIME);
     let needed = holders_needed(group.voters.len(), group.joint);
     let needed = if planted::is(Planted::AnnounceBeforeMajority) { 1 } else { needed };
 
     let offer_to = |master: MasterId| async move {
         if master == consensus.id() {
-            return (master, answer(local, commit, until).await.map_err(NoReply::Failed));
+            return (
+                master,
+                handle_offer(local, commit, until).await.map_err(PeerCallError::Failed),
+            );
         }
-        (master, peers::ask(local, master, FilesCall::Offer { commit, until }).await)
+        (master, peers::send_call(local, master, FilesCall::Offer { commit, until }).await)
     };
 
     // Collect the replies as they arrive. Only those of voters count.
     let mut replies: FuturesUnordered<_> =
         consensus.mesh().listed().into_iter().map(offer_to).collect();
-    let mut round = Round { holders: Vec::new(), until, needed, fetching: 0, causes: Vec::new() };
+    let mut round =
+        OfferRound { holders: Vec::new(), until, needed, fetching: 0, causes: Vec::new() };
     while round.holders.len() < needed
         && let Some((master, reply)) = replies.next().await
     {
@@ -132,8 +136,10 @@ async fn offer(local: &Local, commit: ObjectId) -> Round {
                 round.fetching += 1;
                 round.causes.push(format!("{name} is still fetching"));
             }
-            Err(NoReply::Failed(cause)) => round.causes.push(format!("{name}: {cause}")),
-            Ok(_) | Err(NoReply::Silent) => round.causes.push(format!("{name} does not answer")),
+            Err(PeerCallError::Failed(cause)) => round.causes.push(format!("{name}: {cause}")),
+            Ok(_) | Err(PeerCallError::Unreachable) => {
+                round.causes.push(format!("{name} does not answer"))
+            }
         }
     }
 
@@ -152,22 +158,22 @@ fn holders_needed(voters: usize, is_joint: bool) -> usize {
 ///
 /// Returns `Held` once the revision is synced to disk, or `Working` if it is still being fetched.
 /// Fails with the reason if the repository is corrupt or the revision cannot be fetched.
-pub(crate) async fn answer(
-    local: &Local,
+pub(crate) async fn handle_offer(
+    local: &LocalTree,
     commit: ObjectId,
     until: LogicalTime,
 ) -> Result<FilesReply, String> {
-    local.require_sound()?;
+    local.require_intact()?;
 
     // Record the offer, refresh the set of held revisions, and wake the fetch task.
-    local.keep(commit, until).await;
-    local.held().await.map_err(|error| error.to_string())?;
-    local.wanted.notify_one();
+    local.retain_until(commit, until).await;
+    local.refresh_held().await.map_err(|error| error.to_string())?;
+    local.wake_fetcher.notify_one();
 
-    if local.arrives(commit, WORKING_AFTER).await {
+    if local.wait_until_held(commit, WORKING_AFTER).await {
         // A git ref is visible before it is synced to disk. Holding the commit again syncs it.
         local
-            .with(move |repository| repository.hold(commit))
+            .with_repository(move |repository| repository.hold(commit))
             .await
             .map_err(|error| error.to_string())?;
         return Ok(FilesReply::Held);
@@ -179,7 +185,7 @@ pub(crate) async fn answer(
     }
 
     Err(state
-        .trouble
+        .fetch_error
         .clone()
         .unwrap_or_else(|| "it reaches no master that has the revision".into()))
 }
@@ -221,9 +227,9 @@ mod tests {
     async fn an_offer_of_a_revision_that_cannot_be_fetched_is_not_confirmed() {
         let cluster = TestCluster::start().await;
         let commit = ObjectId([1; 20]);
-        let until = cluster.master.consensus.now().plus(OFFER_LASTS);
+        let until = cluster.master.consensus.now().plus(OFFER_LIFETIME);
 
-        let reply = answer(cluster.files.local(TreeKind::Files), commit, until).await;
+        let reply = handle_offer(cluster.files.local(TreeKind::Files), commit, until).await;
 
         assert!(reply.unwrap_err().contains(&commit.short()));
     }
@@ -235,7 +241,8 @@ mod tests {
         let local = cluster.files.local(TreeKind::Files);
         local.state.send_modify(|state| state.corrupt = Some("bad disk".into()));
 
-        let reply = answer(local, commit, cluster.master.consensus.now().plus(OFFER_LASTS)).await;
+        let reply =
+            handle_offer(local, commit, cluster.master.consensus.now().plus(OFFER_LIFETIME)).await;
 
         assert_eq!(reply, Err("bad disk".into()));
     }

@@ -19,10 +19,10 @@ use tokio::sync::RwLockReadGuard;
 
 /// The maximum number of times that a backup checks again for revisions that this master is still
 /// fetching.
-const LOOKS_MAX: u32 = 100;
+const POLLS_MAX: u32 = 100;
 
 /// The pause between two checks for revisions that are still being fetched.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A callback that receives the table, key and value of an archive row, and returns `Break` to stop
 /// the export.
@@ -75,7 +75,7 @@ impl<'a> Export<'a> {
     ) -> Result<Vec<ObjectId>, RepositoryError> {
         let local = self.files.local(tree);
         let mut polls = 0;
-        if local.require_sound().is_err() {
+        if local.require_intact().is_err() {
             return Ok(Vec::new());
         }
 
@@ -86,12 +86,12 @@ impl<'a> Export<'a> {
                 .find(|commit| !local.state.borrow().lost.contains(commit))
             {
                 None => return Ok(usable.intersection(&held).copied().collect()),
-                Some(commit) if polls == LOOKS_MAX => {
+                Some(commit) if polls == POLLS_MAX => {
                     return Err(RepositoryError::Missing(*commit));
                 }
                 Some(_) => polls += 1,
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -99,7 +99,7 @@ impl<'a> Export<'a> {
     /// export.
     ///
     /// Fails if the pack cannot be created or the repository turns out to be corrupt.
-    pub fn rows(
+    pub fn write_rows(
         &self,
         tree: TreeKind,
         commits: &[ObjectId],
@@ -109,7 +109,8 @@ impl<'a> Export<'a> {
             return Ok(ControlFlow::Continue(()));
         }
 
-        let rows = Rows { table: table(tree), number: 0, sink, flow: ControlFlow::Continue(()) };
+        let rows =
+            RowWriter { table: table(tree), number: 0, sink, flow: ControlFlow::Continue(()) };
         let mut out = BufWriter::with_capacity(SECTION_BYTES, rows);
         let repository = self.files.repository(tree);
 
@@ -133,7 +134,7 @@ impl<'a> Export<'a> {
 }
 
 /// A writer that turns the bytes of a pack into numbered archive rows.
-struct Rows<'a> {
+struct RowWriter<'a> {
     table: &'static str,
     number: u64,
     sink: RowSink<'a>,
@@ -141,7 +142,7 @@ struct Rows<'a> {
     flow: ControlFlow<()>,
 }
 
-impl Write for Rows<'_> {
+impl Write for RowWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.flow.is_break() {
             return Err(io::ErrorKind::BrokenPipe.into());

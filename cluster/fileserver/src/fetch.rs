@@ -5,8 +5,8 @@
 //! master that joins, and a master that lost its repository. It always compares the held revisions
 //! with the wanted ones, so a missed notification only causes a delay.
 
-use crate::local::{Local, spool};
-use crate::peers::{self, NoReply};
+use crate::local::{LocalTree, spool};
+use crate::peers::{self, PeerCallError};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use saltern_consensus::mesh::files::{FilesCall, FilesReply};
@@ -28,20 +28,20 @@ const RETRY_MAX: Duration = Duration::from_secs(8);
 
 /// The longest time that another master may work on a pack without sending any data. After that a
 /// different master is tried, because the first one's disk may be hanging.
-const PACK_WITHIN: Duration = Duration::from_secs(900);
+const PACK_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// The maximum number of missing revisions that an error message lists.
 const NAMED_MAX: usize = 3;
 
 /// Fetches missing revisions of one tree whenever the task is woken, and retries failures with
 /// exponential backoff. Never returns.
-pub(crate) async fn run(local: Arc<Local>) {
+pub(crate) async fn run(local: Arc<LocalTree>) {
     let mut fetcher =
         Fetcher { local: Arc::clone(&local), interrupted: None, failed: BTreeSet::new() };
     let mut pause = RETRY_MIN;
     loop {
         let error = fetcher.catch_up().await.err();
-        if error.is_some() && error != local.state.borrow().trouble {
+        if error.is_some() && error != local.state.borrow().fetch_error {
             tracing::warn!(
                 tree = %local.tree,
                 cause = error.as_deref(),
@@ -51,15 +51,15 @@ pub(crate) async fn run(local: Arc<Local>) {
 
         local.state.send_modify(|state| {
             state.fetching = false;
-            state.trouble = error.clone();
+            state.fetch_error = error.clone();
         });
 
         if error.is_none() {
             pause = RETRY_MIN;
-            local.wanted.notified().await;
+            local.wake_fetcher.notified().await;
         } else {
             // Retry after the pause, or earlier if the task is woken.
-            let _ = tokio::time::timeout(pause, local.wanted.notified()).await;
+            let _ = tokio::time::timeout(pause, local.wake_fetcher.notified()).await;
             pause = (pause * 2).min(RETRY_MAX);
         }
     }
@@ -67,7 +67,7 @@ pub(crate) async fn run(local: Arc<Local>) {
 
 /// The state that the fetch task of one tree retains between attempts.
 struct Fetcher {
-    local: Arc<Local>,
+    local: Arc<LocalTree>,
     /// A download whose connection broke and that can be resumed.
     interrupted: Option<Download>,
     /// The masters from which the last download failed. Other masters are preferred.
@@ -94,8 +94,8 @@ impl Fetcher {
         let local = Arc::clone(&self.local);
         loop {
             // Determine the missing revisions, and drop the records of all others.
-            local.require_sound()?;
-            let held = local.held().await.map_err(|error| error.to_string())?;
+            local.require_intact()?;
+            let held = local.refresh_held().await.map_err(|error| error.to_string())?;
             let missing = &self.wanted() - &held;
             local.state.send_modify(|state| {
                 state.lost.retain(|commit| missing.contains(commit));
@@ -110,13 +110,13 @@ impl Fetcher {
             // Prefer resuming an interrupted download to starting a new one.
             let download = match self.resume().await {
                 Some(download) => download,
-                None => self.begin(missing, held).await?,
+                None => self.start_download(missing, held).await?,
             };
             let from = download.from;
             let want = download.want.clone();
             local.state.send_modify(|state| state.fetching = true);
 
-            if let Err(cause) = self.finish(download).await {
+            if let Err(cause) = self.complete_download(download).await {
                 self.failed.insert(from);
 
                 // A failure only counts against the revisions if the download cannot be resumed.
@@ -169,7 +169,7 @@ impl Fetcher {
     ///
     /// Fails if no responding master has any of them. The revisions are then marked as lost,
     /// provided that this master is in contact with a quorum.
-    async fn begin(
+    async fn start_download(
         &mut self,
         missing: BTreeSet<ObjectId>,
         held: BTreeSet<ObjectId>,
@@ -221,33 +221,34 @@ impl Fetcher {
 
     /// Receives the rest of a pack, then unpacks it and holds its revisions. If the connection
     /// breaks after some data has arrived, saves the download for resuming.
-    async fn finish(&mut self, mut download: Download) -> Result<(), String> {
+    async fn complete_download(&mut self, mut download: Download) -> Result<(), String> {
         let local = &*self.local;
         let mut last_progress = local.consensus.clock().monotonic();
         loop {
-            let (size, data) = match peers::ask(local, download.from, download.next_call()).await {
-                Ok(FilesReply::Working)
-                    if local.consensus.clock().monotonic() < last_progress + PACK_WITHIN =>
-                {
-                    continue;
-                }
-                Ok(FilesReply::Working) => return Err("its pack takes too long".into()),
-                Ok(FilesReply::Part { size, data }) if !data.is_empty() || size == 0 => {
-                    (size, data)
-                }
-                Err(NoReply::Failed(cause)) => return Err(cause),
-                Ok(_) | Err(NoReply::Silent) => {
-                    self.interrupted = (download.received_bytes > 0).then_some(download);
-                    return Err("it does not answer".into());
-                }
-            };
+            let (size, data) =
+                match peers::send_call(local, download.from, download.next_call()).await {
+                    Ok(FilesReply::Working)
+                        if local.consensus.clock().monotonic() < last_progress + PACK_TIMEOUT =>
+                    {
+                        continue;
+                    }
+                    Ok(FilesReply::Working) => return Err("its pack takes too long".into()),
+                    Ok(FilesReply::Part { size, data }) if !data.is_empty() || size == 0 => {
+                        (size, data)
+                    }
+                    Err(PeerCallError::Failed(cause)) => return Err(cause),
+                    Ok(_) | Err(PeerCallError::Unreachable) => {
+                        self.interrupted = (download.received_bytes > 0).then_some(download);
+                        return Err("it does not answer".into());
+                    }
+                };
 
             last_progress = local.consensus.clock().monotonic();
 
             // The disk needs space for the rest of the pack, and for a second copy in the
             // repository.
             let needed = size.saturating_mul(2).saturating_sub(download.received_bytes);
-            if needed > local.room_bytes() {
+            if needed > local.writable_bytes() {
                 return Err(format!(
                     "{} needs {needed} free bytes above its reserve: make room",
                     local.data_dir.display()
@@ -256,7 +257,7 @@ impl Fetcher {
 
             local.state.send_modify(|state| state.fetched_bytes += data.len() as u64);
             download = local
-                .with(move |_| download.append(&data))
+                .with_repository(move |_| download.append(&data))
                 .await
                 .map_err(|error| error.to_string())?;
             if download.received_bytes >= size {
@@ -287,11 +288,11 @@ impl Download {
     }
 
     /// Unpacks the complete download into the repository and holds the requested revisions.
-    async fn store(self, local: &Local) -> Result<(), RepositoryError> {
+    async fn store(self, local: &LocalTree) -> Result<(), RepositoryError> {
         let Self { from, want, mut file, received_bytes, .. } = self;
         let revisions = want.len();
         let _no_collection = local.collecting.read().await;
-        let stored = local.with(move |repository| {
+        let stored = local.with_repository(move |repository| {
             file.rewind()?;
             repository.unpack(&mut file)?;
             want.into_iter().try_for_each(|commit| repository.hold(commit))

@@ -1,6 +1,6 @@
 //! The handle through which the rest of a master uses the file tree and the pillar tree.
 
-use crate::local::{Figures, Local, Repositories};
+use crate::local::{LocalTree, Repositories, RepositoryStats};
 use crate::packs::Packs;
 use crate::survey::Survey;
 use crate::{advance, fetch, upkeep};
@@ -24,24 +24,24 @@ use tokio_util::task::TaskTracker;
 
 /// The longest time that a reader waits for a revision that is still being fetched, before it is
 /// told to try another master.
-const ARRIVES_WITHIN: Duration = Duration::from_secs(2);
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reason why this master cannot serve a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Unavailable {
+pub enum RevisionUnavailable {
     /// The revision is not usable according to the log, so no master serves it.
     #[error("{0} is not a usable revision: `saltern files log` lists those that are")]
     Unusable(ObjectId),
     /// This master does not have the revision yet, but another master may.
     #[error("this master does not have the revision {0} yet: try again, or ask another master")]
-    Lacking(ObjectId),
+    Missing(ObjectId),
 }
 
-impl From<Unavailable> for ApiError {
-    fn from(unavailable: Unavailable) -> Self {
+impl From<RevisionUnavailable> for ApiError {
+    fn from(unavailable: RevisionUnavailable) -> Self {
         let code = match unavailable {
-            Unavailable::Unusable(_) => ApiErrorCode::NotFound,
-            Unavailable::Lacking(_) => ApiErrorCode::Busy,
+            RevisionUnavailable::Unusable(_) => ApiErrorCode::NotFound,
+            RevisionUnavailable::Missing(_) => ApiErrorCode::Busy,
         };
         Self::new(code, unavailable.to_string())
     }
@@ -52,7 +52,7 @@ impl From<Unavailable> for ApiError {
 pub struct Files {
     consensus: Consensus,
     /// The repositories of the two trees, in the order of [`TreeKind::ALL`].
-    trees: [Arc<Local>; 2],
+    trees: [Arc<LocalTree>; 2],
     packs: Arc<Packs>,
 }
 
@@ -67,7 +67,7 @@ impl Files {
         stop: &CancellationToken,
     ) -> Self {
         let local = |tree| {
-            Arc::new(Local::new(
+            Arc::new(LocalTree::new(
                 tree,
                 consensus.clone(),
                 Arc::clone(repositories.of(tree)),
@@ -78,7 +78,9 @@ impl Files {
         let packs = Arc::new(Packs::new(tasks.clone(), stop.clone()));
         let files = Self { consensus: consensus.clone(), trees: TreeKind::ALL.map(local), packs };
 
-        tasks.spawn(stop.clone().run_until_cancelled_owned(files.clone().follow()));
+        tasks.spawn(
+            stop.clone().run_until_cancelled_owned(files.clone().wake_fetchers_on_changes()),
+        );
         for local in &files.trees {
             tasks.spawn(stop.clone().run_until_cancelled_owned(fetch::run(Arc::clone(local))));
             tasks.spawn(stop.clone().run_until_cancelled_owned(upkeep::run(Arc::clone(local))));
@@ -89,7 +91,7 @@ impl Files {
 
     /// Returns a guard that blocks garbage collection in the repository of `tree`. Hold it from
     /// before the first object is written until [`Files::advance`] returns.
-    pub async fn writing(&self, tree: TreeKind) -> OwnedRwLockReadGuard<()> {
+    pub async fn block_collection(&self, tree: TreeKind) -> OwnedRwLockReadGuard<()> {
         self.local(tree).in_use.notify_one();
         Arc::clone(&self.local(tree).collecting).read_owned().await
     }
@@ -135,22 +137,26 @@ impl Files {
     ///
     /// Fails with `Unusable` if the log does not list the revision, and with `Missing` if this
     /// master does not have it or cannot confirm that its log is current.
-    pub async fn require(&self, tree: TreeKind, commit: ObjectId) -> Result<(), Unavailable> {
+    pub async fn require(
+        &self,
+        tree: TreeKind,
+        commit: ObjectId,
+    ) -> Result<(), RevisionUnavailable> {
         if !self.consensus.tables().is_usable(tree, commit) {
             // The caller may have the commit id from a master that is further ahead in the log.
             self.consensus
-                .confirm(ARRIVES_WITHIN)
+                .confirm(ARRIVAL_TIMEOUT)
                 .await
-                .map_err(|_| Unavailable::Lacking(commit))?;
+                .map_err(|_| RevisionUnavailable::Missing(commit))?;
             if !self.consensus.tables().is_usable(tree, commit) {
-                return Err(Unavailable::Unusable(commit));
+                return Err(RevisionUnavailable::Unusable(commit));
             }
         }
 
-        if self.local(tree).arrives(commit, ARRIVES_WITHIN).await {
+        if self.local(tree).wait_until_held(commit, ARRIVAL_TIMEOUT).await {
             Ok(())
         } else {
-            Err(Unavailable::Lacking(commit))
+            Err(RevisionUnavailable::Missing(commit))
         }
     }
 
@@ -158,12 +164,12 @@ impl Files {
     ///
     /// Fails if `work` fails. The error is also [reported](Self::report), which may start a
     /// verification.
-    pub async fn with<T: Send + 'static>(
+    pub async fn with_repository<T: Send + 'static>(
         &self,
         tree: TreeKind,
         work: impl FnOnce(&Arc<dyn Repository>) -> Result<T, RepositoryError> + Send + 'static,
     ) -> Result<T, RepositoryError> {
-        self.local(tree).with(work).await
+        self.local(tree).with_repository(work).await
     }
 
     /// Returns the repository of `tree`. Its methods block, so do not call them from async code.
@@ -249,8 +255,8 @@ impl Files {
     }
 
     /// Returns the statistics of the repository of `tree`, for the metrics.
-    pub fn figures(&self, tree: TreeKind) -> Figures {
-        self.local(tree).figures()
+    pub fn stats(&self, tree: TreeKind) -> RepositoryStats {
+        self.local(tree).stats()
     }
 
     /// Handles a request from the master `from`: for this master's inventory, to store an offered
@@ -258,7 +264,7 @@ impl Files {
     ///
     /// Fails with a message for the other master if the offered revision cannot be stored or the
     /// pack cannot be read.
-    pub async fn answer(
+    pub async fn handle_peer_request(
         &self,
         from: MasterId,
         FilesRequest { tree, call }: FilesRequest,
@@ -266,7 +272,7 @@ impl Files {
         let local = self.local(tree);
         match call {
             FilesCall::Inventory => Ok(FilesReply::Inventory(local.inventory().await)),
-            FilesCall::Offer { commit, until } => advance::answer(local, commit, until).await,
+            FilesCall::Offer { commit, until } => advance::handle_offer(local, commit, until).await,
             FilesCall::Pack { transfer, want, have } => {
                 self.packs.begin(local, from, transfer, want, have);
                 self.packs.read(tree, from, transfer, 0).await
@@ -278,7 +284,7 @@ impl Files {
     }
 
     /// Returns this master's repository and bookkeeping for `tree`.
-    pub(crate) fn local(&self, tree: TreeKind) -> &Arc<Local> {
+    pub(crate) fn local(&self, tree: TreeKind) -> &Arc<LocalTree> {
         let [files, pillar] = &self.trees;
         match tree {
             TreeKind::Files => files,
@@ -302,11 +308,12 @@ impl Files {
 
     /// Wakes the fetch tasks whenever an applied log entry or snapshot may have changed the set of
     /// usable revisions.
-    async fn follow(self) {
-        let concerns = |effect: &Effect| matches!(effect, Effect::Files { .. } | Effect::Replaced);
+    async fn wake_fetchers_on_changes(self) {
+        let concerns =
+            |effect: &Effect| matches!(effect, Effect::Files { .. } | Effect::SnapshotInstalled);
         let mut entries = self.consensus.group().machine().filtered_effects(concerns, 1);
         loop {
-            self.trees.iter().for_each(|local| local.wanted.notify_one());
+            self.trees.iter().for_each(|local| local.wake_fetcher.notify_one());
             if let Err(RecvError::Closed) = entries.recv().await {
                 return;
             }
@@ -334,8 +341,8 @@ mod tests {
     }
 
     /// Sends `call` to the test cluster's master as if it came from another master.
-    async fn ask(cluster: &TestCluster, call: FilesCall) -> Result<FilesReply, String> {
-        cluster.files.answer(PEER, FilesRequest { tree: TREE, call }).await
+    async fn call_as_peer(cluster: &TestCluster, call: FilesCall) -> Result<FilesReply, String> {
+        cluster.files.handle_peer_request(PEER, FilesRequest { tree: TREE, call }).await
     }
 
     #[tokio::test(start_paused = true)]
@@ -371,7 +378,10 @@ mod tests {
 
         push_many(&cluster, REVISIONS_KEPT - 1).await;
 
-        assert_eq!(cluster.files.require(TREE, oldest).await, Err(Unavailable::Unusable(oldest)));
+        assert_eq!(
+            cluster.files.require(TREE, oldest).await,
+            Err(RevisionUnavailable::Unusable(oldest))
+        );
         assert_eq!(cluster.files.require(TREE, second).await, Ok(()));
     }
 
@@ -397,11 +407,14 @@ mod tests {
 
         cluster.files.remove(None, TREE, base, version, None).await.unwrap();
 
-        assert_eq!(cluster.files.require(TREE, commit).await, Err(Unavailable::Unusable(commit)));
+        assert_eq!(
+            cluster.files.require(TREE, commit).await,
+            Err(RevisionUnavailable::Unusable(commit))
+        );
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_usable_revision_that_left_the_disk_is_reported_as_lacking() {
+    async fn a_usable_revision_deleted_from_disk_is_reported_as_missing() {
         let cluster = TestCluster::start().await;
         let commit = cluster.push(TREE, "base", &[("motd", "hello")]).await;
         cluster.repository(TREE).reset().unwrap();
@@ -409,8 +422,11 @@ mod tests {
         let survey = cluster.files.survey().await;
 
         assert_eq!(survey.lost_environments(), ["files/base"]);
-        assert_eq!(cluster.files.figures(TREE).lacking, 1);
-        assert_eq!(cluster.files.require(TREE, commit).await, Err(Unavailable::Lacking(commit)));
+        assert_eq!(cluster.files.stats(TREE).missing, 1);
+        assert_eq!(
+            cluster.files.require(TREE, commit).await,
+            Err(RevisionUnavailable::Missing(commit))
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -420,7 +436,7 @@ mod tests {
         let state = &cluster.files.local(TREE).state;
         state.send_modify(|state| state.corrupt = Some("bad disk".into()));
 
-        let reply = ask(&cluster, FilesCall::Inventory).await;
+        let reply = call_as_peer(&cluster, FilesCall::Inventory).await;
 
         let Ok(FilesReply::Inventory(inventory)) = reply else { panic!("{reply:?}") };
         assert_eq!(inventory.held, BTreeSet::new());
@@ -433,9 +449,11 @@ mod tests {
         let commit = cluster.push(TREE, "base", &[("large", &"x".repeat(600_000))]).await;
 
         let request = FilesCall::Pack { transfer: 7, want: vec![commit], have: Vec::new() };
-        let first = ask(&cluster, request).await;
+        let first = call_as_peer(&cluster, request).await;
         let Ok(FilesReply::Part { size, data: mut pack }) = first else { panic!("{first:?}") };
-        let rest = ask(&cluster, FilesCall::Read { transfer: 7, offset: pack.len() as u64 }).await;
+        let rest =
+            call_as_peer(&cluster, FilesCall::Read { transfer: 7, offset: pack.len() as u64 })
+                .await;
         let Ok(FilesReply::Part { data, .. }) = rest else { panic!("{rest:?}") };
         pack.extend(data);
 
@@ -451,10 +469,10 @@ mod tests {
         let commit = cluster.push(TREE, "base", &[("large", &"x".repeat(600_000))]).await;
         for transfer in [7, 8] {
             let request = FilesCall::Pack { transfer, want: vec![commit], have: Vec::new() };
-            ask(&cluster, request).await.unwrap();
+            call_as_peer(&cluster, request).await.unwrap();
         }
 
-        let reply = ask(&cluster, FilesCall::Read { transfer: 7, offset: 1 }).await;
+        let reply = call_as_peer(&cluster, FilesCall::Read { transfer: 7, offset: 1 }).await;
 
         assert_eq!(reply, Err("it no longer has the pack".into()));
     }

@@ -14,7 +14,7 @@ use tokio::sync::{Mutex, Notify, RwLock, watch};
 
 /// The logical time for which a master retains an offered revision. This is twice what a round of
 /// offers and a proposal take.
-pub(crate) const OFFER_LASTS: Duration = Duration::from_secs(30);
+pub(crate) const OFFER_LIFETIME: Duration = Duration::from_secs(30);
 
 /// The size in bytes up to which a pack is buffered in memory instead of a temporary file.
 const SPOOL_MEMORY_BYTES: usize = 1024 * 1024;
@@ -57,13 +57,13 @@ impl Repositories {
 
 /// The statistics of one repository, for `/metrics`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Figures {
+pub struct RepositoryStats {
     /// The number of usable revisions.
     pub usable: u64,
     /// The number of usable revisions that this master does not hold. Old revisions that no master
     /// has and no job needs are not counted. While the repository is corrupt, all usable revisions
     /// count as missing.
-    pub lacking: u64,
+    pub missing: u64,
     /// The total bytes of packs downloaded from other masters.
     pub fetched_bytes: u64,
     /// The number of times that the repository was discarded because it was corrupt.
@@ -72,7 +72,7 @@ pub struct Figures {
 
 /// The changing state of one repository, which its tasks share through a watch channel.
 #[derive(Default)]
-pub(crate) struct State {
+pub(crate) struct RepositoryState {
     /// The revisions that the repository held when it was last read.
     pub(crate) held: BTreeSet<ObjectId>,
     /// The offered revisions, each with the logical time until which it may still be proposed.
@@ -85,7 +85,7 @@ pub(crate) struct State {
     /// Whether a pack is being downloaded.
     pub(crate) fetching: bool,
     /// The error of the last attempt to fetch, or `None` if it succeeded.
-    pub(crate) trouble: Option<String>,
+    pub(crate) fetch_error: Option<String>,
     /// The problems that keep this master from following its file sources, by configuration key.
     pub(crate) problems: BTreeMap<String, Vec<String>>,
     /// A digest of the git remotes in this master's configuration.
@@ -102,14 +102,14 @@ pub(crate) struct State {
 }
 
 /// This master's repository of one tree, with the state, locks and signals that its tasks share.
-pub(crate) struct Local {
+pub(crate) struct LocalTree {
     pub(crate) tree: TreeKind,
     pub(crate) consensus: Consensus,
     pub(crate) repository: Arc<dyn Repository>,
     /// The cache of parsed directories, shared by all views that outlive a request.
     pub(crate) tree_cache: Arc<TreeCache>,
     pub(crate) data_dir: PathBuf,
-    pub(crate) state: watch::Sender<State>,
+    pub(crate) state: watch::Sender<RepositoryState>,
     /// The lock that is held for writing while revisions are released. Offers and backups hold it
     /// for reading.
     pub(crate) releasing: RwLock<()>,
@@ -118,17 +118,17 @@ pub(crate) struct Local {
     /// read locks may be nested.
     pub(crate) collecting: Arc<RwLock<()>>,
     /// The signal that wakes the fetch task.
-    pub(crate) wanted: Notify,
+    pub(crate) wake_fetcher: Notify,
     /// The signal that wakes the upkeep task, which is idle while the repository is unused.
     pub(crate) in_use: Notify,
     /// The signal that requests a verification of the repository.
-    pub(crate) suspect: Notify,
+    pub(crate) verify_requested: Notify,
     /// The lock that serializes reading the held revisions from disk, so that an older result never
     /// overwrites a newer one.
-    looking: Mutex<()>,
+    refresh_lock: Mutex<()>,
 }
 
-impl Local {
+impl LocalTree {
     pub(crate) fn new(
         tree: TreeKind,
         consensus: Consensus,
@@ -144,16 +144,16 @@ impl Local {
             state: watch::Sender::default(),
             releasing: RwLock::default(),
             collecting: Arc::default(),
-            wanted: Notify::new(),
+            wake_fetcher: Notify::new(),
             in_use: Notify::new(),
-            suspect: Notify::new(),
-            looking: Mutex::default(),
+            verify_requested: Notify::new(),
+            refresh_lock: Mutex::default(),
         }
     }
 
     /// Runs `work` on the repository, on a thread that may block. An error that was not caused by
     /// bad input triggers a verification of the repository.
-    pub(crate) async fn with<T: Send + 'static>(
+    pub(crate) async fn with_repository<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Arc<dyn Repository>) -> Result<T, RepositoryError> + Send + 'static,
     ) -> Result<T, RepositoryError> {
@@ -167,15 +167,15 @@ impl Local {
     /// rejected.
     pub(crate) fn report(&self, error: &RepositoryError) {
         if !matches!(error, RepositoryError::Refused(_)) {
-            self.suspect.notify_one();
+            self.verify_requested.notify_one();
         }
     }
 
     /// Reads the set of held revisions from disk and updates the shared state. The cached set is
     /// not enough, because the directory may have been deleted while the master is running.
-    pub(crate) async fn held(&self) -> Result<BTreeSet<ObjectId>, RepositoryError> {
-        let _guard = self.looking.lock().await;
-        let held = self.with(|repository| repository.held()).await;
+    pub(crate) async fn refresh_held(&self) -> Result<BTreeSet<ObjectId>, RepositoryError> {
+        let _guard = self.refresh_lock.lock().await;
+        let held = self.with_repository(|repository| repository.held()).await;
         let on_disk = held.clone().unwrap_or_default();
 
         // Upkeep is needed unless the repository is empty. Fetching is needed if revisions
@@ -184,7 +184,7 @@ impl Local {
             self.in_use.notify_one();
         }
         if !self.state.borrow().held.is_subset(&on_disk) {
-            self.wanted.notify_one();
+            self.wake_fetcher.notify_one();
         }
 
         self.state.send_modify(|state| state.held = on_disk);
@@ -195,15 +195,19 @@ impl Local {
     /// its problems. A corrupt or unreadable repository is reported as holding nothing.
     pub(crate) async fn inventory(&self) -> Inventory {
         let path = || Repositories::path(&self.data_dir, self.tree);
-        let held = self.held().await.map_err(|error| format!("{}: {error}", path().display()));
+        let held =
+            self.refresh_held().await.map_err(|error| format!("{}: {error}", path().display()));
         let remotes = self.state.borrow().remotes;
         let problems =
             self.state.borrow().problems.values().flatten().take(PROBLEMS_MAX).cloned().collect();
 
-        match self.require_sound().and(held) {
-            Ok(held) => {
-                Inventory { held, trouble: self.state.borrow().trouble.clone(), problems, remotes }
-            }
+        match self.require_intact().and(held) {
+            Ok(held) => Inventory {
+                held,
+                trouble: self.state.borrow().fetch_error.clone(),
+                problems,
+                remotes,
+            },
             Err(cause) => {
                 Inventory { held: BTreeSet::new(), trouble: Some(cause), problems, remotes }
             }
@@ -211,18 +215,18 @@ impl Local {
     }
 
     /// Fails with a description of the corruption if the repository is marked as corrupt.
-    pub(crate) fn require_sound(&self) -> Result<(), String> {
+    pub(crate) fn require_intact(&self) -> Result<(), String> {
         self.state.borrow().corrupt.clone().map_or(Ok(()), Err)
     }
 
     /// Returns the revisions of this tree that the replicated state lists as usable.
     pub(crate) fn usable(&self) -> BTreeSet<ObjectId> {
-        self.consensus.tables().usable(self.tree)
+        self.consensus.tables().usable_revisions(self.tree)
     }
 
     /// Returns the current revision of each environment in this tree.
     pub(crate) fn current(&self) -> BTreeSet<ObjectId> {
-        self.consensus.tables().revisions().of(self.tree).values().copied().collect()
+        self.consensus.tables().revisions().for_tree(self.tree).values().copied().collect()
     }
 
     /// Returns the revisions whose loss requires action by an operator: the current ones, and those
@@ -233,7 +237,7 @@ impl Local {
 
     /// Records `commit` as offered, so that it is not released before the log's time has passed
     /// `until`.
-    pub(crate) async fn keep(&self, commit: ObjectId, until: LogicalTime) {
+    pub(crate) async fn retain_until(&self, commit: ObjectId, until: LogicalTime) {
         let _no_release = self.releasing.read().await;
         self.state.send_modify(|state| {
             let kept = state.offered.entry(commit).or_insert(until);
@@ -243,7 +247,7 @@ impl Local {
     }
 
     /// Waits at most `timeout` until the repository holds `commit`, and returns whether it does.
-    pub(crate) async fn arrives(&self, commit: ObjectId, timeout: Duration) -> bool {
+    pub(crate) async fn wait_until_held(&self, commit: ObjectId, timeout: Duration) -> bool {
         if self.state.borrow().held.contains(&commit) {
             return true;
         }
@@ -254,13 +258,13 @@ impl Local {
 
     /// Returns the number of bytes that may be written without using the disk's reserve, which the
     /// Raft log needs.
-    pub(crate) fn room_bytes(&self) -> u64 {
-        let disk = self.consensus.space().room();
+    pub(crate) fn writable_bytes(&self) -> u64 {
+        let disk = self.consensus.space().disk_space();
         disk.free_bytes.saturating_sub(disk.reserve_bytes)
     }
 
     /// Returns the statistics of this repository, for the metrics.
-    pub(crate) fn figures(&self) -> Figures {
+    pub(crate) fn stats(&self) -> RepositoryStats {
         let usable = self.usable();
 
         // A revision that no master has and that nothing needs does not count as missing.
@@ -274,8 +278,13 @@ impl Local {
             expected.difference(&state.held).count()
         };
 
-        let State { fetched_bytes, resets, .. } = *state;
-        Figures { usable: usable.len() as u64, lacking: lacking as u64, fetched_bytes, resets }
+        let RepositoryState { fetched_bytes, resets, .. } = *state;
+        RepositoryStats {
+            usable: usable.len() as u64,
+            missing: lacking as u64,
+            fetched_bytes,
+            resets,
+        }
     }
 }
 

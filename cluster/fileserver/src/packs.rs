@@ -4,7 +4,7 @@
 //! its first part is sent, so the reader can resume at any offset after a broken connection. The
 //! pack is deleted when its last part has been sent, or when the reader does not come back in time.
 
-use crate::local::{Local, spool};
+use crate::local::{LocalTree, spool};
 use crate::peers::WORKING_AFTER;
 use parking_lot::Mutex;
 use saltern_consensus::mesh::files::FilesReply;
@@ -23,20 +23,20 @@ use tokio_util::task::TaskTracker;
 const PART_BYTES: u64 = 512 * 1024;
 
 /// The time for which a pack is retained after its reader's last request.
-const KEPT_FOR: Duration = Duration::from_secs(120);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A request for the part of a pack at an offset, with the channel for the reply.
 type PartRequest = (u64, oneshot::Sender<Result<FilesReply, String>>);
 
 /// A handle to the task that owns one pack. Dropping the handle ends the task.
-struct Pack {
+struct PackHandle {
     transfer: u64,
     requests: mpsc::Sender<PartRequest>,
 }
 
 /// The packs that other masters are downloading from this master, by reader and tree.
 pub(crate) struct Packs {
-    open: Mutex<BTreeMap<(MasterId, TreeKind), Pack>>,
+    open: Mutex<BTreeMap<(MasterId, TreeKind), PackHandle>>,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -51,7 +51,7 @@ impl Packs {
     /// with this `transfer` id already exists.
     pub(crate) fn begin(
         &self,
-        local: &Arc<Local>,
+        local: &Arc<LocalTree>,
         reader: MasterId,
         transfer: u64,
         want: Vec<ObjectId>,
@@ -64,12 +64,12 @@ impl Packs {
         }
 
         let (requests, queue) = mpsc::channel(1);
-        let out = Bounded {
+        let out = PackWriter {
             file: spool(&local.data_dir),
-            room_bytes: local.room_bytes(),
+            remaining_bytes: local.writable_bytes(),
             reader: requests.downgrade(),
         };
-        open.insert((reader, local.tree), Pack { transfer, requests });
+        open.insert((reader, local.tree), PackHandle { transfer, requests });
 
         self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(serve(
             Arc::clone(local),
@@ -114,20 +114,22 @@ impl Packs {
 /// Creates a pack and then answers requests for its parts. Returns when the last part has been
 /// sent, the reader has been idle for too long, or the pack has been replaced.
 async fn serve(
-    local: Arc<Local>,
+    local: Arc<LocalTree>,
     want: Vec<ObjectId>,
     have: Vec<ObjectId>,
-    mut out: Bounded,
+    mut out: PackWriter,
     mut queue: mpsc::Receiver<PartRequest>,
 ) {
     let pack = local
-        .with(move |repository| repository.pack(&want, &have, &mut out).map(|()| out.file))
+        .with_repository(move |repository| {
+            repository.pack(&want, &have, &mut out).map(|()| out.file)
+        })
         .await;
     let pack = pack.map(|file| Arc::new(Mutex::new(file)));
 
-    while let Ok(Some((offset, reply))) = tokio::time::timeout(KEPT_FOR, queue.recv()).await {
+    while let Ok(Some((offset, reply))) = tokio::time::timeout(IDLE_TIMEOUT, queue.recv()).await {
         let part = match pack.clone() {
-            Ok(file) => local.with(move |_| Ok(read_part(&file, offset)?)).await,
+            Ok(file) => local.with_repository(move |_| Ok(read_part(&file, offset)?)).await,
             Err(error) => Err(error),
         };
 
@@ -154,15 +156,15 @@ fn read_part(file: &Mutex<SpooledTempFile>, offset: u64) -> io::Result<(u64, Vec
 
 /// A writer for a pack under construction. Writing fails if it would use the disk's reserve, or if
 /// the reader has requested a different pack meanwhile.
-struct Bounded {
+struct PackWriter {
     file: SpooledTempFile,
     /// The number of bytes that may still be written to disk.
-    room_bytes: u64,
+    remaining_bytes: u64,
     /// The reader's request channel, which closes when the pack is no longer wanted.
     reader: mpsc::WeakSender<PartRequest>,
 }
 
-impl Write for Bounded {
+impl Write for PackWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.reader.upgrade().is_none_or(|reader| reader.is_closed()) {
             return Err(io::ErrorKind::BrokenPipe.into());
@@ -170,8 +172,8 @@ impl Write for Bounded {
 
         // Only count bytes once the buffer has spilled from memory to disk.
         if self.file.is_rolled() {
-            self.room_bytes = self
-                .room_bytes
+            self.remaining_bytes = self
+                .remaining_bytes
                 .checked_sub(bytes.len() as u64)
                 .ok_or(io::ErrorKind::StorageFull)?;
         }

@@ -1,6 +1,6 @@
 //! Requests to the repositories of other masters.
 
-use crate::local::Local;
+use crate::local::LocalTree;
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::files::{FilesCall, FilesReply, FilesRequest, Inventory};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
@@ -13,15 +13,15 @@ use std::time::Duration;
 pub(crate) const WORKING_AFTER: Duration = Duration::from_secs(1);
 
 /// The timeout for a reply that carries no file content.
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout for one part of a pack. It is long enough for a link of 1 Mbit/s.
-const PART_WITHIN: Duration = Duration::from_secs(6);
+const PART_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The reason why a request to another master failed.
-pub(crate) enum NoReply {
+pub(crate) enum PeerCallError {
     /// The master did not respond. The same request may succeed later.
-    Silent,
+    Unreachable,
     /// The master responded with this error message.
     Failed(String),
 }
@@ -37,37 +37,44 @@ pub(crate) fn others(consensus: &Consensus) -> BTreeSet<MasterId> {
 pub(crate) fn name(consensus: &Consensus, master: MasterId) -> String {
     // The signature is not checked here. It was verified when the list was applied.
     master_name(
-        consensus.tables().master_list().and_then(|signed| signed.peek().ok()).as_ref(),
+        consensus
+            .tables()
+            .master_list()
+            .and_then(|signed| signed.decode_unverified().ok())
+            .as_ref(),
         master,
     )
 }
 
 /// Sends `call` to the master `to` and returns its reply. Packs use the connection for snapshots,
 /// so that they never delay a proposal.
-pub(crate) async fn ask(
-    local: &Local,
+pub(crate) async fn send_call(
+    local: &LocalTree,
     to: MasterId,
     call: FilesCall,
-) -> Result<FilesReply, NoReply> {
+) -> Result<FilesReply, PeerCallError> {
     let (channel, timeout) = match call {
-        FilesCall::Inventory | FilesCall::Offer { .. } => (Channel::Work, ANSWER_WITHIN),
-        FilesCall::Pack { .. } | FilesCall::Read { .. } => (Channel::Snapshot, PART_WITHIN),
+        FilesCall::Inventory | FilesCall::Offer { .. } => (Channel::Work, REPLY_TIMEOUT),
+        FilesCall::Pack { .. } | FilesCall::Read { .. } => (Channel::Snapshot, PART_TIMEOUT),
     };
     let request = Request::Files(FilesRequest { tree: local.tree, call });
-    match local.consensus.mesh().ask(to, channel, &request, timeout).await {
+    match local.consensus.mesh().call(to, channel, &request, timeout).await {
         Ok(Response::Files(reply)) => Ok(reply),
-        Ok(Response::Failed(cause)) => Err(NoReply::Failed(cause)),
-        Ok(_) | Err(_) => Err(NoReply::Silent),
+        Ok(Response::Failed(cause)) => Err(PeerCallError::Failed(cause)),
+        Ok(_) | Err(_) => Err(PeerCallError::Unreachable),
     }
 }
 
 /// Returns the id and the inventory of `master`, which may be this master. Returns `None` if it
 /// does not respond.
-pub(crate) async fn inventory(local: &Local, master: MasterId) -> Option<(MasterId, Inventory)> {
+pub(crate) async fn inventory(
+    local: &LocalTree,
+    master: MasterId,
+) -> Option<(MasterId, Inventory)> {
     if master == local.consensus.id() {
         return Some((master, local.inventory().await));
     }
-    let Ok(FilesReply::Inventory(inventory)) = ask(local, master, FilesCall::Inventory).await
+    let Ok(FilesReply::Inventory(inventory)) = send_call(local, master, FilesCall::Inventory).await
     else {
         return None;
     };

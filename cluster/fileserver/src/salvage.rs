@@ -23,11 +23,11 @@ pub type RevisionSet = BTreeSet<(TreeKind, ObjectId)>;
 /// repository counts as empty.
 ///
 /// Fails if a repository cannot be read for a reason other than corruption.
-pub fn whole(data_dir: &Path) -> Result<RevisionSet, RepositoryError> {
+pub fn intact_revisions(data_dir: &Path) -> Result<RevisionSet, RepositoryError> {
     let repositories = Repositories::on_disk(data_dir);
     let mut intact = RevisionSet::new();
     for tree in TreeKind::ALL {
-        if is_sound(&**repositories.of(tree))? {
+        if is_intact(&**repositories.of(tree))? {
             intact.extend(std::iter::repeat(tree).zip(repositories.of(tree).held()?));
         }
     }
@@ -35,7 +35,7 @@ pub fn whole(data_dir: &Path) -> Result<RevisionSet, RepositoryError> {
 }
 
 /// Verifies `repository` and returns whether it is free of corruption. Other errors are passed on.
-fn is_sound(repository: &dyn Repository) -> Result<bool, RepositoryError> {
+fn is_intact(repository: &dyn Repository) -> Result<bool, RepositoryError> {
     match repository.verify() {
         Err(RepositoryError::Corrupt(_)) => Ok(false),
         verified => verified.map(|()| true),
@@ -44,18 +44,18 @@ fn is_sound(repository: &dyn Repository) -> Result<bool, RepositoryError> {
 
 /// The revisions and environments that the replicated state lists.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct ExpectedRevisions {
     usable: RevisionSet,
     /// All environments of both trees.
     pub environments: Vec<EnvironmentRecord>,
 }
 
-impl Wanted {
+impl ExpectedRevisions {
     /// Reads the usable revisions and the environments from `tables`.
     pub fn of(tables: &Tables) -> Self {
         let usable = TreeKind::ALL
             .into_iter()
-            .flat_map(|tree| std::iter::repeat(tree).zip(tables.usable(tree)));
+            .flat_map(|tree| std::iter::repeat(tree).zip(tables.usable_revisions(tree)));
         Self { usable: usable.collect(), environments: tables.environments() }
     }
 
@@ -73,7 +73,7 @@ impl Wanted {
             // Move a corrupt repository aside. It is still used below, as the last source to copy
             // from.
             let aside = path.with_extension("corrupt");
-            if !is_sound(&own)? {
+            if !is_intact(&own)? {
                 GitRepository::open(&aside).reset()?;
                 std::fs::rename(&path, &aside)?;
             }
@@ -127,7 +127,7 @@ fn copy(
 /// report for the operator, which is empty if the cluster has no files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Losses {
-    wanted: Wanted,
+    wanted: ExpectedRevisions,
     lost: RevisionSet,
 }
 
@@ -201,7 +201,7 @@ mod tests {
 
     fn losses(cluster: &TestCluster, lost: &[ObjectId]) -> Losses {
         let lost = lost.iter().map(|commit| (TREE, *commit)).collect();
-        Losses { wanted: Wanted::of(cluster.master.consensus.tables()), lost }
+        Losses { wanted: ExpectedRevisions::of(cluster.master.consensus.tables()), lost }
     }
 
     #[tokio::test(start_paused = true)]
@@ -223,7 +223,7 @@ mod tests {
     #[test]
     fn lost_revisions_are_forgotten_before_the_cluster_is_bootstrapped_again() {
         let lost = (TREE, ObjectId([1; 20]));
-        let losses = Losses { wanted: Wanted::default(), lost: [lost].into() };
+        let losses = Losses { wanted: ExpectedRevisions::default(), lost: [lost].into() };
 
         let force_new_cluster = Proposal {
             request: None,

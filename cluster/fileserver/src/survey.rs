@@ -2,7 +2,7 @@
 //! minion presence, this information is never written to the log, because a master can lose its
 //! disk at any time.
 
-use crate::local::Local;
+use crate::local::LocalTree;
 use crate::peers;
 use futures::future::join_all;
 use saltern_wire::MasterId;
@@ -21,15 +21,15 @@ pub struct Survey {
     /// The revisions that are current or that an open job refers to.
     needed: BTreeSet<ObjectId>,
     /// The inventories of the masters that responded.
-    answers: BTreeMap<MasterId, Answer>,
+    inventories: BTreeMap<MasterId, MasterInventory>,
 }
 
 /// One master's inventory, combined over both trees.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Answer {
+struct MasterInventory {
     held: BTreeSet<(TreeKind, ObjectId)>,
     /// The master's last fetch error, or the corruption of its repository.
-    trouble: Option<String>,
+    error: Option<String>,
     /// The master's problems with its configured file sources.
     problems: Vec<String>,
 }
@@ -37,8 +37,8 @@ struct Answer {
 impl Survey {
     /// Queries `masters` for their inventories. Returns an empty survey without querying if no
     /// revision is usable and this master has never had a problem with a file source.
-    pub(crate) async fn take(trees: &[Arc<Local>], masters: &BTreeSet<MasterId>) -> Self {
-        let of_tree = |local: &Arc<Local>| std::iter::repeat(local.tree).zip(local.usable());
+    pub(crate) async fn take(trees: &[Arc<LocalTree>], masters: &BTreeSet<MasterId>) -> Self {
+        let of_tree = |local: &Arc<LocalTree>| std::iter::repeat(local.tree).zip(local.usable());
         let usable: BTreeSet<_> = trees.iter().flat_map(of_tree).collect();
         if usable.is_empty() && trees.iter().all(|local| local.state.borrow().problems.is_empty()) {
             return Self::default();
@@ -46,19 +46,19 @@ impl Survey {
 
         let mut current = BTreeMap::new();
         for local in trees {
-            for (name, commit) in local.consensus.tables().revisions().of(local.tree) {
+            for (name, commit) in local.consensus.tables().revisions().for_tree(local.tree) {
                 current.insert(format!("{}/{name}", local.tree), (local.tree, *commit));
             }
         }
 
         let needed = trees.iter().flat_map(|local| local.needed()).collect();
-        let answers = join_all(masters.iter().map(|master| ask(trees, *master))).await;
-        Self { usable, current, needed, answers: answers.into_iter().flatten().collect() }
+        let answers = join_all(masters.iter().map(|master| query_master(trees, *master))).await;
+        Self { usable, current, needed, inventories: answers.into_iter().flatten().collect() }
     }
 
     /// Returns whether `master` holds a revision, or `None` if it did not respond.
     pub fn holds(&self, master: MasterId, tree: TreeKind, commit: ObjectId) -> Option<bool> {
-        self.answers.get(&master).map(|answer| answer.held.contains(&(tree, commit)))
+        self.inventories.get(&master).map(|answer| answer.held.contains(&(tree, commit)))
     }
 
     /// Returns how many revisions `master` is missing, with its errors. Returns `None` if it did
@@ -66,12 +66,12 @@ impl Survey {
     ///
     /// An old revision that no master has only counts as missing while an open job refers to it.
     pub fn status(&self, master: MasterId) -> Option<FilesStatus> {
-        let inventory = self.answers.get(&master)?;
+        let inventory = self.inventories.get(&master)?;
         let mut missing = &self.usable - &inventory.held;
         missing.retain(|revision| !self.is_lost(revision) || self.needed.contains(&revision.1));
 
         let lost = missing.iter().filter(|revision| self.is_lost(revision));
-        let error = if missing.is_empty() { None } else { inventory.trouble.clone() };
+        let error = if missing.is_empty() { None } else { inventory.error.clone() };
         let problems = inventory.problems.clone();
         Some(FilesStatus {
             missing: missing.len() as u64,
@@ -106,17 +106,20 @@ impl Survey {
     }
 
     fn is_lost(&self, revision: &(TreeKind, ObjectId)) -> bool {
-        self.answers.values().all(|answer| !answer.held.contains(revision))
+        self.inventories.values().all(|answer| !answer.held.contains(revision))
     }
 }
 
 /// Queries `master` for its inventory of each tree. Returns `None` if any query fails.
-async fn ask(trees: &[Arc<Local>], master: MasterId) -> Option<(MasterId, Answer)> {
-    let mut combined = Answer::default();
+async fn query_master(
+    trees: &[Arc<LocalTree>],
+    master: MasterId,
+) -> Option<(MasterId, MasterInventory)> {
+    let mut combined = MasterInventory::default();
     for local in trees {
         let (_, inventory) = peers::inventory(local, master).await?;
         combined.held.extend(std::iter::repeat(local.tree).zip(inventory.held));
-        combined.trouble = combined.trouble.or(inventory.trouble);
+        combined.error = combined.error.or(inventory.trouble);
         combined.problems.extend(inventory.problems);
     }
     Some((master, combined))
@@ -132,14 +135,15 @@ mod tests {
     /// Returns a survey of two usable revisions, in which master 1 holds `held[0]`, master 2 holds
     /// `held[1]`, and so on.
     fn survey(held: &[&[(TreeKind, ObjectId)]]) -> Survey {
-        let answers = held
-            .iter()
-            .map(|held| Answer { held: held.iter().copied().collect(), ..Answer::default() });
+        let answers = held.iter().map(|held| MasterInventory {
+            held: held.iter().copied().collect(),
+            ..MasterInventory::default()
+        });
         Survey {
             usable: [CURRENT, EARLIER].into(),
             current: [("files/base".to_owned(), CURRENT)].into(),
             needed: [CURRENT.1].into(),
-            answers: (1..).map(MasterId).zip(answers).collect(),
+            inventories: (1..).map(MasterId).zip(answers).collect(),
         }
     }
 

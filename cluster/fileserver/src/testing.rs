@@ -99,6 +99,6 @@ impl TestCluster {
     /// Returns the id of the current revision of `environment`, or `None` if it does not exist.
     pub fn current(&self, tree: TreeKind, environment: &str) -> Option<ObjectId> {
         let environment = Environment::new(environment).expect("a valid name");
-        self.master.consensus.tables().revisions().of(tree).get(&environment).copied()
+        self.master.consensus.tables().revisions().for_tree(tree).get(&environment).copied()
     }
 }

@@ -5,7 +5,7 @@
 //! offer. From then on, the state machine rejects a proposal of that revision. Offers are not
 //! persisted, so after a restart nothing is released until all earlier offers must have expired.
 
-use crate::local::{Local, OFFER_LASTS, Repositories};
+use crate::local::{LocalTree, OFFER_LIFETIME, Repositories};
 use crate::peers;
 use futures::future::join_all;
 use saltern_repository::RepositoryError;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval between two checks of a repository that is in use.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The minimum time between two garbage collections.
 const COLLECT_EVERY: Duration = Duration::from_secs(600);
@@ -36,28 +36,29 @@ const VERIFY_REST_FACTOR: u32 = 10;
 
 /// Waits until the repository is first used, then runs its cleanup and verification loops. Never
 /// returns.
-pub(crate) async fn run(local: Arc<Local>) {
+pub(crate) async fn run(local: Arc<LocalTree>) {
     local.in_use.notified().await;
-    futures::future::join(clean_all(&local), verify_all(&local)).await;
+    futures::future::join(cleanup_loop(&local), verify_loop(&local)).await;
 }
 
 /// Periodically releases unneeded revisions and collects garbage. Starts once this master is in
 /// contact with a quorum, and never returns.
-async fn clean_all(local: &Local) {
+async fn cleanup_loop(local: &LocalTree) {
     while !local.consensus.quorum().fresh {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 
     // Offers from before a restart are forgotten, so wait until they have expired. Allow twice
     // their lifetime, because the offering master's estimate of the time may be ahead of this
     // master's.
-    let forgotten_offers_end = local.consensus.now().plus(OFFER_LASTS * 2);
-    let mut collector = Collector { not_before: Duration::ZERO, size_bytes: 0, released: false };
+    let forgotten_offers_end = local.consensus.now().plus(OFFER_LIFETIME * 2);
+    let mut collector =
+        GarbageCollector { not_before: Duration::ZERO, size_bytes: 0, released: false };
 
     loop {
-        local.consensus.next_period(LOOK_EVERY).await;
+        local.consensus.next_period(CHECK_INTERVAL).await;
         let cleaned = async {
-            collector.released |= release(local, forgotten_offers_end).await?;
+            collector.released |= release_unneeded(local, forgotten_offers_end).await?;
             collector.collect_if_due(local).await
         };
         if let Err(error) = cleaned.await {
@@ -72,7 +73,7 @@ async fn clean_all(local: &Local) {
 
 /// The schedule of a repository's garbage collections. They are kept rare, because a collection
 /// rewrites the entire repository and pushes to this master wait for it.
-struct Collector {
+struct GarbageCollector {
     /// The earliest time for the next collection, on the monotonic clock.
     not_before: Duration,
     /// The size of the repository after the last collection, or 0 before it was first measured.
@@ -81,14 +82,14 @@ struct Collector {
     released: bool,
 }
 
-impl Collector {
+impl GarbageCollector {
     /// Collects garbage if revisions were released, the repository has grown a lot, or a push
     /// requested it. Does nothing during the pause after the last collection, if the repository is
     /// corrupt, if the disk is too full, or while new objects are being written.
-    async fn collect_if_due(&mut self, local: &Local) -> Result<(), RepositoryError> {
+    async fn collect_if_due(&mut self, local: &LocalTree) -> Result<(), RepositoryError> {
         let now = || local.consensus.clock().monotonic();
-        let size = async || local.with(|repository| repository.size_bytes()).await;
-        if now() < self.not_before || local.require_sound().is_err() {
+        let size = async || local.with_repository(|repository| repository.size_bytes()).await;
+        if now() < self.not_before || local.require_intact().is_err() {
             return Ok(());
         }
 
@@ -107,7 +108,7 @@ impl Collector {
         }
 
         // A collection may need space for a second copy of the repository.
-        if size_bytes > local.room_bytes() {
+        if size_bytes > local.writable_bytes() {
             tracing::warn!(
                 tree = %local.tree,
                 needed_bytes = size_bytes,
@@ -120,7 +121,7 @@ impl Collector {
         // Collect unless objects are being written. The pause also applies after a failure.
         let Ok(_no_write) = local.collecting.try_write() else { return Ok(()) };
         let began = now();
-        let collected = local.with(|repository| repository.collect()).await;
+        let collected = local.with_repository(|repository| repository.collect_garbage()).await;
         self.not_before =
             now() + COLLECT_EVERY.max(now().saturating_sub(began) * COLLECT_REST_FACTOR);
         collected?;
@@ -146,8 +147,11 @@ impl Collector {
 ///
 /// Releases nothing until the log's time has passed `not_before`, or while a backup, an offer or a
 /// download is in progress.
-async fn release(local: &Local, not_before: LogicalTime) -> Result<bool, RepositoryError> {
-    let held = local.held().await?;
+async fn release_unneeded(
+    local: &LocalTree,
+    not_before: LogicalTime,
+) -> Result<bool, RepositoryError> {
+    let held = local.refresh_held().await?;
     let Ok(_no_offer) = local.releasing.try_write() else { return Ok(false) };
 
     // Read the time first, so that the usable set includes everything that became usable up to that
@@ -166,40 +170,40 @@ async fn release(local: &Local, not_before: LogicalTime) -> Result<bool, Reposit
     }
 
     local
-        .with(move |repository| {
+        .with_repository(move |repository| {
             unwanted.into_iter().try_for_each(|commit| repository.release(commit))
         })
         .await?;
-    local.held().await.map(|_| true)
+    local.refresh_held().await.map(|_| true)
 }
 
 /// Verifies the repository at startup, once a day, and after a reported error. Replaces it if it is
 /// corrupt. Never returns.
-async fn verify_all(local: &Local) {
+async fn verify_loop(local: &LocalTree) {
     loop {
         let began = local.consensus.clock().monotonic();
-        let verified = local.with(|repository| repository.verify()).await;
+        let verified = local.with_repository(|repository| repository.verify()).await;
         let took = local.consensus.clock().monotonic().saturating_sub(began);
 
         match verified {
             Ok(()) => {}
-            Err(RepositoryError::Corrupt(cause)) => replace(local, &cause).await,
+            Err(RepositoryError::Corrupt(cause)) => recover_from_corruption(local, &cause).await,
             Err(error) => {
                 tracing::warn!(tree = %local.tree, %error, "the repository was not verified")
             }
         }
 
-        tokio::time::sleep((took * VERIFY_REST_FACTOR).max(LOOK_EVERY)).await;
+        tokio::time::sleep((took * VERIFY_REST_FACTOR).max(CHECK_INTERVAL)).await;
 
         // Wait for the routine interval, or until an error requests a verification.
-        let _ = tokio::time::timeout(VERIFY_EVERY, local.suspect.notified()).await;
+        let _ = tokio::time::timeout(VERIFY_EVERY, local.verify_requested.notified()).await;
     }
 }
 
 /// Recovers from a corrupt repository. Marks it as corrupt, and discards it as soon as other
 /// masters hold all of its usable revisions, so that they are fetched again. Until then,
 /// periodically tries to repair it.
-async fn replace(local: &Local, cause: &str) {
+async fn recover_from_corruption(local: &LocalTree, cause: &str) {
     let cause = format!(
         "{} is corrupt ({cause}). It is fetched anew once other masters have its revisions; \
          if none has, move it away and push again",
@@ -213,8 +217,8 @@ async fn replace(local: &Local, cause: &str) {
 
     let mut next_repair = Duration::ZERO;
     loop {
-        if is_dispensable(local).await {
-            match local.with(|repository| repository.reset()).await {
+        if is_safe_to_discard(local).await {
+            match local.with_repository(|repository| repository.reset()).await {
                 Ok(()) => break,
                 Err(error) => {
                     tracing::error!(
@@ -232,13 +236,13 @@ async fn replace(local: &Local, cause: &str) {
                     "the damage was in no revision; the repository is sound again"
                 );
                 local.state.send_modify(|state| state.corrupt = None);
-                local.wanted.notify_one();
+                local.wake_fetcher.notify_one();
                 return;
             }
             next_repair = local.consensus.clock().monotonic() + COLLECT_EVERY;
         }
 
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 
     tracing::warn!(tree = %local.tree, "threw the corrupt repository away; fetching it anew");
@@ -247,30 +251,30 @@ async fn replace(local: &Local, cause: &str) {
         state.corrupt = None;
         state.resets += 1;
     });
-    local.wanted.notify_one();
+    local.wake_fetcher.notify_one();
 }
 
 /// Collects garbage if possible and verifies the repository again. This succeeds if the corruption
 /// was only in garbage or was a transient error. A collection that fails deletes nothing.
-async fn repair(local: &Local) -> Result<(), RepositoryError> {
-    if local.with(|repository| repository.size_bytes()).await? <= local.room_bytes()
+async fn repair(local: &LocalTree) -> Result<(), RepositoryError> {
+    if local.with_repository(|repository| repository.size_bytes()).await? <= local.writable_bytes()
         && let Ok(_no_write) = local.collecting.try_write()
     {
-        local.with(|repository| repository.collect()).await?;
+        local.with_repository(|repository| repository.collect_garbage()).await?;
     }
-    local.with(|repository| repository.verify()).await
+    local.with_repository(|repository| repository.verify()).await
 }
 
 /// Returns whether the repository can be discarded without loss, because other masters hold all of
 /// its usable revisions.
-async fn is_dispensable(local: &Local) -> bool {
+async fn is_safe_to_discard(local: &LocalTree) -> bool {
     // Stale tables may not list all usable revisions.
     if !local.consensus.quorum().fresh {
         return false;
     }
 
     let mut only_here = local.usable();
-    if let Ok(held) = local.held().await {
+    if let Ok(held) = local.refresh_held().await {
         only_here.retain(|commit| held.contains(commit));
     }
 
@@ -312,7 +316,7 @@ mod tests {
         local.state.send_modify(|state| state.offered.clear());
         hold_unusable(&cluster);
 
-        release(local, LogicalTime::ZERO).await.unwrap();
+        release_unneeded(local, LogicalTime::ZERO).await.unwrap();
 
         assert_eq!(held(&cluster), [usable]);
     }
@@ -322,16 +326,16 @@ mod tests {
         let cluster = TestCluster::start().await;
         let local = cluster.files.local(TREE);
         let offered = hold_unusable(&cluster);
-        local.keep(offered, local.consensus.now().plus(Duration::from_secs(1))).await;
+        local.retain_until(offered, local.consensus.now().plus(Duration::from_secs(1))).await;
 
         // The clock passing the offer's end is not enough, because a late proposal is judged by the
         // time in the log.
         tokio::time::sleep(Duration::from_secs(2)).await;
-        release(local, LogicalTime::ZERO).await.unwrap();
+        release_unneeded(local, LogicalTime::ZERO).await.unwrap();
         assert_eq!(held(&cluster), [offered]);
 
         cluster.master.apply(Command::Tick).await;
-        release(local, LogicalTime::ZERO).await.unwrap();
+        release_unneeded(local, LogicalTime::ZERO).await.unwrap();
         assert_eq!(held(&cluster), []);
     }
 
@@ -341,7 +345,7 @@ mod tests {
         let local = cluster.files.local(TREE);
         let commit = hold_unusable(&cluster);
 
-        release(local, local.consensus.now().plus(OFFER_LASTS)).await.unwrap();
+        release_unneeded(local, local.consensus.now().plus(OFFER_LIFETIME)).await.unwrap();
 
         assert_eq!(held(&cluster), [commit]);
     }
@@ -353,7 +357,7 @@ mod tests {
         let commit = hold_unusable(&cluster);
         let _backup = local.releasing.read().await;
 
-        release(local, LogicalTime::ZERO).await.unwrap();
+        release_unneeded(local, LogicalTime::ZERO).await.unwrap();
 
         assert_eq!(held(&cluster), [commit]);
     }
@@ -362,8 +366,9 @@ mod tests {
     async fn garbage_is_not_collected_while_a_push_writes_objects() {
         let cluster = TestCluster::start().await;
         let local = cluster.files.local(TREE);
-        let mut collector = Collector { not_before: Duration::ZERO, size_bytes: 0, released: true };
-        let writing = cluster.files.writing(TREE).await;
+        let mut collector =
+            GarbageCollector { not_before: Duration::ZERO, size_bytes: 0, released: true };
+        let writing = cluster.files.block_collection(TREE).await;
         let commit = cluster.store(TREE, &[("motd", "being pushed")]);
 
         collector.collect_if_due(local).await.unwrap();
@@ -380,8 +385,8 @@ mod tests {
         let commit = cluster.push(TREE, "base", &[("motd", "hello")]).await;
         cluster.repository(TREE).damage(ObjectId::of(ObjectKind::Blob, b"hello").unwrap());
 
-        let replacing = replace(cluster.files.local(TREE), "a file is missing");
-        let replaced = tokio::time::timeout(2 * LOOK_EVERY, replacing).await;
+        let replacing = recover_from_corruption(cluster.files.local(TREE), "a file is missing");
+        let replaced = tokio::time::timeout(2 * CHECK_INTERVAL, replacing).await;
 
         assert!(replaced.is_err());
         assert_eq!(held(&cluster), [commit]);
@@ -393,10 +398,10 @@ mod tests {
         let local = cluster.files.local(TREE);
         hold_unusable(&cluster);
 
-        replace(local, "a file is missing").await;
+        recover_from_corruption(local, "a file is missing").await;
 
         assert_eq!(held(&cluster), []);
-        assert_eq!(local.require_sound(), Ok(()));
-        assert_eq!(local.figures().resets, 1);
+        assert_eq!(local.require_intact(), Ok(()));
+        assert_eq!(local.stats().resets, 1);
     }
 }

@@ -6,7 +6,7 @@
 //! **Invariants.** A planned list is always completed, either by the master that proposed it or, if
 //! that master dies, by the leader's next periodic sweep. No other list can be planned until then.
 
-use saltern_consensus::ca::Unsigned;
+use saltern_consensus::ca::CaSigningError;
 use saltern_consensus::handle::{ProposeError, ProposeRequest};
 use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::replica::Replica;
@@ -19,7 +19,7 @@ use saltern_wire::master::MasterList;
 
 /// The reason why a new master list was not installed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PlaceError {
+pub(crate) enum MasterListChangeError {
     /// The state machine refused the list. If two lists are proposed at once, one fails with a
     /// conflict.
     #[error(transparent)]
@@ -29,19 +29,19 @@ pub(crate) enum PlaceError {
     Proposal(#[from] ProposeError),
     /// The list is planned, but could not be signed. The leader's periodic sweep keeps trying.
     #[error(transparent)]
-    Unsigned(#[from] Unsigned),
+    Unsigned(#[from] CaSigningError),
     /// The tables cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-impl From<PlaceError> for ApiError {
-    fn from(error: PlaceError) -> Self {
+impl From<MasterListChangeError> for ApiError {
+    fn from(error: MasterListChangeError) -> Self {
         match error {
-            PlaceError::Refused(refused) => refused.into(),
-            PlaceError::Proposal(error) => error.into(),
-            PlaceError::Store(error) => error.into(),
-            PlaceError::Unsigned(error) => error.into(),
+            MasterListChangeError::Refused(refused) => refused.into(),
+            MasterListChangeError::Proposal(error) => error.into(),
+            MasterListChangeError::Store(error) => error.into(),
+            MasterListChangeError::Unsigned(error) => error.into(),
         }
     }
 }
@@ -51,16 +51,16 @@ impl From<PlaceError> for ApiError {
 ///
 /// Fails if the list is refused, a proposal fails, or no majority signs the list. A list that was
 /// already planned is completed later by the leader.
-pub(crate) async fn place(
+pub(crate) async fn change_master_list(
     replica: &dyn Replica,
     actor: Option<Actor>,
     next: &MasterList,
     request_id: Option<RequestId>,
-) -> Result<(), PlaceError> {
+) -> Result<(), MasterListChangeError> {
     let plan = Command::Master(MasterCommand::Plan { master_list: next.clone() });
     let request = ProposeRequest::control(plan).with_id(request_id).on_behalf_of(actor);
     replica.propose(request).await?.applied?;
-    settle(replica).await
+    install_planned_list(replica).await
 }
 
 /// Obtains the signature for the planned master list and installs the list. Does nothing if no list
@@ -68,10 +68,15 @@ pub(crate) async fn place(
 ///
 /// Fails if signing or the proposal fails, unless another master has installed the list in the
 /// meantime.
-pub(crate) async fn settle(replica: &dyn Replica) -> Result<(), PlaceError> {
+pub(crate) async fn install_planned_list(
+    replica: &dyn Replica,
+) -> Result<(), MasterListChangeError> {
     let Some(planned) = replica.tables().planned_master_list()? else { return Ok(()) };
-    let is_no_longer_planned =
-        || Ok::<_, PlaceError>(replica.tables().planned_master_list()?.as_ref() != Some(&planned));
+    let is_no_longer_planned = || {
+        Ok::<_, MasterListChangeError>(
+            replica.tables().planned_master_list()?.as_ref() != Some(&planned),
+        )
+    };
 
     let signature =
         match replica.sign(&Signable::MasterList(planned.generation, planned.version)).await {
@@ -81,7 +86,7 @@ pub(crate) async fn settle(replica: &dyn Replica) -> Result<(), PlaceError> {
             Err(error) => return Err(error.into()),
         };
 
-    let master_list = saltern_wire::crypto::Signed::with(&planned, signature);
+    let master_list = saltern_wire::crypto::Signed::from_parts(&planned, signature);
     let command = Command::Master(MasterCommand::MasterList { master_list });
     match replica.propose(ProposeRequest::control(command)).await?.applied {
         Ok(_) => Ok(()),

@@ -6,7 +6,7 @@
 //! only that master, and the command that installs the list. All of these are built before anything
 //! is written.
 
-use crate::bootstrap::WEIGHT_ORDINARY;
+use crate::bootstrap::DEFAULT_MASTER_WEIGHT;
 use saltern_config::Config;
 use saltern_consensus::pki::ring::Keyring;
 use saltern_consensus::pki::secrets::recover;
@@ -90,7 +90,7 @@ impl NewCluster {
             endpoints: endpoints.clone(),
             region: config.region.clone(),
             zone: config.zone.clone(),
-            weight: WEIGHT_ORDINARY,
+            weight: DEFAULT_MASTER_WEIGHT,
             certificate: certificate.clone(),
             public_key,
             role: Role::Voter,
@@ -146,7 +146,7 @@ impl NewCluster {
 
 /// Returns whether `master_list` is one that [`NewCluster`] created for `master`. Such a list
 /// contains only that master, and is the first version of a generation above 1.
-pub fn is_alone(master_list: &MasterList, master: MasterId) -> bool {
+pub fn is_forced_master_list(master_list: &MasterList, master: MasterId) -> bool {
     let [only] = master_list.masters.as_slice() else { return false };
     only.id == master && master_list.version == 1 && master_list.generation > 1
 }

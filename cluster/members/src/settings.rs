@@ -83,7 +83,8 @@ pub fn plan_change(
     };
     let mut commands = vec![set(name, value.clone())];
 
-    let Some(master_list) = consensus.tables().master_list().and_then(|signed| signed.peek().ok())
+    let Some(master_list) =
+        consensus.tables().master_list().and_then(|signed| signed.decode_unverified().ok())
     else {
         return Ok(commands);
     };
@@ -149,7 +150,7 @@ pub(crate) fn initial_record(configured: &ConfiguredSettings) -> Option<String> 
 }
 
 /// The reason why an attempt to write a configured value to the cluster failed.
-enum NotWritten {
+enum SettingWriteError {
     /// There is no quorum, or the reply was lost.
     Unavailable,
     /// The cluster does not accept the value at present.
@@ -286,8 +287,8 @@ async fn write(consensus: &Consensus, name: &str, value: &Value) {
                 );
                 return;
             }
-            Err(NotWritten::Unavailable) => tokio::time::sleep(RETRY_WITHOUT_QUORUM).await,
-            Err(NotWritten::Rejected(reason)) => {
+            Err(SettingWriteError::Unavailable) => tokio::time::sleep(RETRY_WITHOUT_QUORUM).await,
+            Err(SettingWriteError::Rejected(reason)) => {
                 if !is_logged {
                     is_logged = true;
                     tracing::error!(
@@ -312,15 +313,19 @@ async fn confirm(consensus: &Consensus) {
     }
 }
 
-async fn try_write(consensus: &Consensus, name: &str, value: &Value) -> Result<(), NotWritten> {
+async fn try_write(
+    consensus: &Consensus,
+    name: &str,
+    value: &Value,
+) -> Result<(), SettingWriteError> {
     let commands = plan_change(consensus, name, value)
-        .map_err(|error| NotWritten::Rejected(error.to_string()))?;
+        .map_err(|error| SettingWriteError::Rejected(error.to_string()))?;
     for command in commands {
         let committed = consensus
             .propose(ProposeRequest::control(command))
             .await
-            .map_err(|_| NotWritten::Unavailable)?;
-        committed.applied.map_err(|refused| NotWritten::Rejected(refused.to_string()))?;
+            .map_err(|_| SettingWriteError::Unavailable)?;
+        committed.applied.map_err(|refused| SettingWriteError::Rejected(refused.to_string()))?;
     }
     Ok(())
 }

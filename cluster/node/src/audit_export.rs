@@ -53,7 +53,7 @@ pub async fn run(
     // again while the disk is too full to write the cursor file.
     let last_exported = Arc::new(AtomicU64::new(stored_cursor.unwrap_or(0)));
     let export_step =
-        move || copy(&target, consensus.tables(), &last_exported, disk.as_ref(), &cursor);
+        move || export_batch(&target, consensus.tables(), &last_exported, disk.as_ref(), &cursor);
 
     let mut was_failing = false;
     while let Ok(result) = tokio::task::spawn_blocking(export_step.clone()).await {
@@ -79,7 +79,7 @@ pub async fn run(
 
 /// Exports one batch of the audit entries after the number `last_exported`. Then advances that
 /// number, in memory and in the file `cursor`. Returns how many entries were exported.
-fn copy(
+fn export_batch(
     destination: &AuditDestination,
     tables: &Tables,
     last_exported: &AtomicU64,

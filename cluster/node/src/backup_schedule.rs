@@ -21,7 +21,7 @@ use saltern_config::BackupPlan;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::space::explain_write_error;
 use saltern_fileserver::Files;
-use saltern_members::backup::archive::{ArchiveWriteError, Written, write};
+use saltern_members::backup::archive::{ArchiveSummary, ArchiveWriteError, write};
 use saltern_wire::api::BackupStatus;
 use saltern_wire::io::Clock;
 use saltern_wire::{ClusterId, LogIndex};
@@ -44,10 +44,10 @@ const SUFFIX: &str = ".archive";
 
 /// The marker in a backup's file name that precedes the number of environments whose files are
 /// missing from the backup.
-const LACKS: &str = "-lacks-";
+const INCOMPLETE_MARKER: &str = "-lacks-";
 
 /// The status message for a backup that lacks the files of an environment.
-const LACKS_FILES: &str = "it was written without the files of an environment, \
+const INCOMPLETE_MESSAGE: &str = "it was written without the files of an environment, \
                            which are lost or corrupt: see `saltern doctor`";
 
 /// The reason why a scheduled backup failed.
@@ -60,7 +60,7 @@ enum BackupError {
     #[error("this master cannot confirm that it is current: {0}")]
     Stale(saltern_consensus::handle::ProposeError),
     #[error("{0}")]
-    Ended(std::io::Error),
+    DiskTask(std::io::Error),
 }
 
 impl BackupError {
@@ -70,7 +70,7 @@ impl BackupError {
             Self::File { path, source } => {
                 format!("{}: {}", path.display(), explain_write_error(directory, source))
             }
-            Self::Archive(_) | Self::Stale(_) | Self::Ended(_) => self.to_string(),
+            Self::Archive(_) | Self::Stale(_) | Self::DiskTask(_) => self.to_string(),
         }
     }
 }
@@ -80,14 +80,14 @@ impl BackupError {
 pub struct BackupSchedule {
     plan: BackupPlan,
     clock: Arc<dyn Clock>,
-    came_to: Arc<Mutex<CameTo>>,
+    results: Arc<Mutex<BackupResults>>,
 }
 
 /// The results of the scheduled backups since this process started.
 #[derive(Debug, Default)]
-struct CameTo {
+struct BackupResults {
     /// The last backup that was written.
-    newest: Option<Written>,
+    newest: Option<ArchiveSummary>,
     /// The monotonic time at which the last backup was finished.
     finished: Option<Duration>,
     /// The error of the last attempt, or a warning that the last backup is incomplete.
@@ -100,7 +100,7 @@ impl BackupSchedule {
     /// Spawns a task that makes backups according to `plan` until `node` stops. Returns a handle
     /// for reading the results.
     pub fn start(plan: BackupPlan, node: &Node) -> Self {
-        let schedule = Self { plan, clock: Arc::clone(&node.io.clock), came_to: Arc::default() };
+        let schedule = Self { plan, clock: Arc::clone(&node.io.clock), results: Arc::default() };
         let worker = schedule.clone();
 
         let stop = node.stopping().clone();
@@ -108,7 +108,7 @@ impl BackupSchedule {
         let credentials = Arc::clone(&node.credentials);
         node.tasks().spawn(async move {
             tokio::select! {
-                () = worker.make_all(files, credentials) => {}
+                () = worker.run(files, credentials) => {}
                 () = stop.cancelled() => {}
             }
         });
@@ -117,32 +117,32 @@ impl BackupSchedule {
 
     /// Makes a backup at every interval of the plan and records each result. Retries sooner after a
     /// failure. Never returns.
-    async fn make_all(&self, files: Files, credentials: Arc<Credentials>) {
+    async fn run(&self, files: Files, credentials: Arc<Credentials>) {
         // Count the interval from the newest existing backup, so that frequent restarts do not
         // cause more frequent backups.
-        let age = newest(&self.plan.dir, credentials.cluster)
+        let age = newest_backup(&self.plan.dir, credentials.cluster)
             .ok()
             .flatten()
             .map(|backup| self.age(backup.modified));
         tokio::time::sleep(self.plan.every.saturating_sub(age.unwrap_or(Duration::MAX))).await;
 
         loop {
-            let pause = match self.make(&files, &credentials).await {
+            let pause = match self.make_backup(&files, &credentials).await {
                 Ok(written) => {
                     tracing::info!(revision = %written.revision, bytes = written.bytes, "made a backup");
-                    let mut results = self.came_to.lock();
+                    let mut results = self.results.lock();
                     let previously_missing = results
                         .newest
                         .replace(written)
-                        .map_or(0, |previous| previous.environments_lacking);
+                        .map_or(0, |previous| previous.incomplete_environments);
                     results.finished = Some(self.clock.monotonic());
                     results.failure =
-                        (written.environments_lacking > 0).then(|| LACKS_FILES.into());
+                        (written.incomplete_environments > 0).then(|| INCOMPLETE_MESSAGE.into());
                     results.made += 1;
 
                     // If more environments are missing than last time, retry soon. A corrupt
                     // repository has usually been fetched again by then.
-                    if written.environments_lacking > previously_missing {
+                    if written.incomplete_environments > previously_missing {
                         self.plan.every.min(RETRY_AFTER)
                     } else {
                         self.plan.every
@@ -151,7 +151,7 @@ impl BackupSchedule {
                 Err(error) => {
                     let error = error.explain(&self.plan.dir);
                     tracing::error!(%error, dir = %self.plan.dir.display(), "a backup was not made; trying again");
-                    let mut results = self.came_to.lock();
+                    let mut results = self.results.lock();
                     results.failure = Some(error);
                     results.failed += 1;
                     self.plan.every.min(RETRY_AFTER)
@@ -163,31 +163,33 @@ impl BackupSchedule {
     }
 
     /// Confirms that this master is current, and then writes one backup on a disk thread.
-    async fn make(
+    async fn make_backup(
         &self,
         files: &Files,
         credentials: &Arc<Credentials>,
-    ) -> Result<Written, BackupError> {
+    ) -> Result<ArchiveSummary, BackupError> {
         files.consensus().confirm(CONFIRM_TIMEOUT).await.map_err(BackupError::Stale)?;
         let files = files.clone();
         let credentials = Arc::clone(credentials);
         let plan = self.plan.clone();
         let disk_work = files.consensus().group().machine().disk_work().clone();
         disk_work
-            .run(move || make_one(&plan, &files, &credentials))
+            .run(move || write_and_prune(&plan, &files, &credentials))
             .await
-            .map_err(BackupError::Ended)?
+            .map_err(BackupError::DiskTask)?
     }
 
     /// Returns the status of the backups of `cluster` for operators. It combines the contents of
     /// the backup directory with the results of this process.
     pub fn status(&self, cluster: ClusterId) -> BackupStatus {
-        let (backup, kept) = match kept(&self.plan.dir, cluster) {
-            Ok(names) => (newest(&self.plan.dir, cluster).ok().flatten(), names.len() as u64),
+        let (backup, kept) = match list_backups(&self.plan.dir, cluster) {
+            Ok(names) => {
+                (newest_backup(&self.plan.dir, cluster).ok().flatten(), names.len() as u64)
+            }
             Err(_) => (None, 0),
         };
 
-        let results = self.came_to.lock();
+        let results = self.results.lock();
         let age = results.finished.map(|at| self.clock.monotonic().saturating_sub(at));
         let age = age.or_else(|| backup.as_ref().map(|backup| self.age(backup.modified)));
         BackupStatus {
@@ -205,7 +207,7 @@ impl BackupSchedule {
     /// Returns the number of successful backups and the number of failed ones since this process
     /// started.
     pub fn outcomes(&self) -> (u64, u64) {
-        let results = self.came_to.lock();
+        let results = self.results.lock();
         (results.made, results.failed)
     }
 
@@ -218,11 +220,11 @@ impl BackupSchedule {
 
 /// Writes one backup to a temporary file, syncs it, and renames it to its final name. Then removes
 /// the old backups that `plan` does not retain.
-fn make_one(
+fn write_and_prune(
     plan: &BackupPlan,
     files: &Files,
     credentials: &Credentials,
-) -> Result<Written, BackupError> {
+) -> Result<ArchiveSummary, BackupError> {
     let file_error = |path: &Path| {
         let path = path.to_path_buf();
         move |source| BackupError::File { path, source }
@@ -254,13 +256,16 @@ fn make_one(
 
     // Make the content durable first, and then the final name.
     file.sync_all().map_err(file_error(&temp_path))?;
-    let path =
-        plan.dir.join(name(credentials.cluster, written.revision, written.environments_lacking));
+    let path = plan.dir.join(backup_file_name(
+        credentials.cluster,
+        written.revision,
+        written.incomplete_environments,
+    ));
     std::fs::rename(&temp_path, &path).map_err(file_error(&path))?;
     File::open(&plan.dir).and_then(|dir| dir.sync_all()).map_err(file_error(&plan.dir))?;
 
     // Only now is it safe to remove older backups.
-    let names = kept(&plan.dir, credentials.cluster).map_err(file_error(&plan.dir))?;
+    let names = list_backups(&plan.dir, credentials.cluster).map_err(file_error(&plan.dir))?;
     for name in outdated(&names, plan.keep) {
         let old = plan.dir.join(name);
         std::fs::remove_file(&old).map_err(file_error(&old))?;
@@ -275,7 +280,7 @@ fn make_one(
 /// An old backup is retained if it lacks fewer environments than every newer one, because it may
 /// hold the last copy of some files.
 fn outdated(names: &[String], keep: usize) -> impl Iterator<Item = &String> {
-    let missing_count = |name: &str| parse(name).map(|(_, missing_count)| missing_count);
+    let missing_count = |name: &str| parse_file_name(name).map(|(_, missing_count)| missing_count);
     let old = names.iter().enumerate().take(names.len().saturating_sub(keep));
     old.filter(move |(index, name)| {
         names[index + 1..].iter().any(|newer| missing_count(newer) <= missing_count(name))
@@ -285,9 +290,9 @@ fn outdated(names: &[String], keep: usize) -> impl Iterator<Item = &String> {
 
 /// Returns the file name for a backup at `revision` that lacks the files of `missing_environments`
 /// environments.
-fn name(cluster: ClusterId, revision: LogIndex, missing_environments: u64) -> String {
+fn backup_file_name(cluster: ClusterId, revision: LogIndex, missing_environments: u64) -> String {
     let marker = if missing_environments > 0 {
-        format!("{LACKS}{missing_environments}")
+        format!("{INCOMPLETE_MARKER}{missing_environments}")
     } else {
         String::new()
     };
@@ -296,19 +301,19 @@ fn name(cluster: ClusterId, revision: LogIndex, missing_environments: u64) -> St
 
 /// Splits a backup's file name into the part up to and including the revision, and the number of
 /// environments that the backup lacks. Returns `None` for a name of another form.
-fn parse(name: &str) -> Option<(&str, u64)> {
+fn parse_file_name(name: &str) -> Option<(&str, u64)> {
     let stem = name.strip_suffix(SUFFIX)?;
-    let (stem, missing_count) = stem.split_once(LACKS).unwrap_or((stem, "0"));
+    let (stem, missing_count) = stem.split_once(INCOMPLETE_MARKER).unwrap_or((stem, "0"));
     Some((stem, missing_count.parse().ok()?))
 }
 
 /// Returns the file names of the backups of `cluster` in `dir`, oldest first.
-fn kept(dir: &Path, cluster: ClusterId) -> std::io::Result<Vec<String>> {
+fn list_backups(dir: &Path, cluster: ClusterId) -> std::io::Result<Vec<String>> {
     let prefix = format!("saltern-{cluster}-");
     let mut names = Vec::new();
     for entry in std::fs::read_dir(dir)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
-        let digits = parse(&name).and_then(|(stem, _)| stem.strip_prefix(&prefix));
+        let digits = parse_file_name(&name).and_then(|(stem, _)| stem.strip_prefix(&prefix));
         if digits.is_some_and(|digits| {
             digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit())
         }) {
@@ -321,7 +326,7 @@ fn kept(dir: &Path, cluster: ClusterId) -> std::io::Result<Vec<String>> {
 }
 
 /// The name and metadata of a backup file in the backup directory.
-struct Found {
+struct BackupFile {
     name: String,
     bytes: u64,
     /// The modification time, in Unix seconds.
@@ -329,10 +334,10 @@ struct Found {
 }
 
 /// Returns the newest backup of `cluster` in `dir`, or `None` if there is none.
-fn newest(dir: &Path, cluster: ClusterId) -> std::io::Result<Option<Found>> {
-    let Some(name) = kept(dir, cluster)?.pop() else { return Ok(None) };
+fn newest_backup(dir: &Path, cluster: ClusterId) -> std::io::Result<Option<BackupFile>> {
+    let Some(name) = list_backups(dir, cluster)?.pop() else { return Ok(None) };
     let metadata = std::fs::metadata(dir.join(&name))?;
-    Ok(Some(Found { name, bytes: metadata.len(), modified: metadata.mtime() }))
+    Ok(Some(BackupFile { name, bytes: metadata.len(), modified: metadata.mtime() }))
 }
 
 #[cfg(test)]
@@ -340,13 +345,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_whole_backups_of_this_cluster_count_and_age_by_their_revision() {
+    fn only_finished_backups_of_this_cluster_are_listed_in_order_of_revision() {
         let home = tempfile::tempdir().expect("a directory");
         let ours = ClusterId::from_bytes([1; 16]);
         let other = ClusterId::from_bytes([2; 16]);
-        assert!(newest(home.path(), ours).expect("read").is_none());
+        assert!(newest_backup(home.path(), ours).expect("read").is_none());
 
-        let name = |cluster, revision| name(cluster, revision, 0);
+        let name = |cluster, revision| backup_file_name(cluster, revision, 0);
         for name in [
             name(ours, LogIndex(9)),
             name(ours, LogIndex(100)),
@@ -360,11 +365,11 @@ mod tests {
         }
 
         assert_eq!(
-            kept(home.path(), ours).expect("read"),
+            list_backups(home.path(), ours).expect("read"),
             [name(ours, LogIndex(9)), name(ours, LogIndex(100))]
         );
         assert_eq!(
-            newest(home.path(), ours).expect("read").map(|found| found.name),
+            newest_backup(home.path(), ours).expect("read").map(|found| found.name),
             Some(name(ours, LogIndex(100)))
         );
     }

@@ -6,7 +6,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The interval for polling the Raft core. Polling is needed because a dead core sends no
 /// notifications.
-const CORE_WATCH_EVERY: Duration = saltern_consensus::period::IDLE;
+const POLL_INTERVAL: Duration = saltern_consensus::period::IDLE;
 
 /// Logs each change of leader and each loss of contact with a majority, until `stop` is cancelled.
 ///
@@ -18,7 +18,7 @@ pub(crate) async fn watch_core(consensus: Consensus, stop: CancellationToken) {
     loop {
         tokio::select! {
             Ok(()) = leader_changes.changed() => {}
-            () = consensus.next_period(CORE_WATCH_EVERY) => {}
+            () = consensus.next_period(POLL_INTERVAL) => {}
             () = stop.cancelled() => return,
         }
 

@@ -6,13 +6,13 @@
 //! step that is safe to repeat. If a step fails, or the leader is deposed while taking it, the next
 //! sweep takes it again.
 
-use saltern_consensus::handle::{Consensus, Probed, ProposeRequest};
+use saltern_consensus::handle::{Consensus, ProbeResult, ProposeRequest};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::period;
 use saltern_consensus::pki::Credentials;
 use saltern_fileserver::Files;
-use saltern_members::membership::{leads, progress, secrets, sweep};
-use saltern_store::Check;
+use saltern_members::membership::{is_active_leader, progress, secrets, sweep};
+use saltern_store::HashSample;
 use saltern_store::command::Command;
 use saltern_wire::MasterId;
 use saltern_wire::cast;
@@ -22,25 +22,25 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// The interval between two rounds of probes of the other masters.
-const PROBE_EVERY: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The shorter interval between probes just after start-up, or while a master is new. A new leader
 /// waits for the clock readings that probes provide.
-const PROBE_EVERY_FRESH: Duration = Duration::from_millis(100);
+const FAST_PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The number of rounds of probes after start-up that use the shorter interval.
-const PROBES_FRESH: u32 = 20;
+const FAST_PROBE_ROUNDS: u32 = 20;
 
 /// The time after which a master that has not responded to a probe counts as unreachable.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The interval between two tick entries while jobs are open. A job stops accepting minions at most
 /// this long after its deadline.
-const TICK_OPEN: Duration = Duration::from_secs(1);
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time after which pending expiry work counts as overdue. It is longer than the interval
 /// between idle ticks, so overdue work means that one tick could not handle everything.
-const OVERDUE: Duration = Duration::from_secs(75);
+const OVERDUE_AFTER: Duration = Duration::from_secs(75);
 
 /// The number of tick intervals between two tick entries while no job is open. Idle ticks only
 /// enforce retention, which is not urgent.
@@ -54,27 +54,46 @@ pub fn start(
     tasks: &TaskTracker,
     stop: &CancellationToken,
 ) {
-    tasks.spawn(until(stop.clone(), probe_all(consensus.clone(), Arc::clone(credentials))));
-    tasks.spawn(until(stop.clone(), tick_all(consensus.clone())));
-    tasks.spawn(until(stop.clone(), consensus.clone().confirm_all()));
-    tasks.spawn(until(stop.clone(), saltern_consensus::integrity::compare_all(consensus.clone())));
-    tasks.spawn(until(stop.clone(), saltern_consensus::upkeep::compact_all(consensus.clone())));
-    tasks.spawn(until(stop.clone(), saltern_consensus::upkeep::reclaim_all(consensus.clone())));
-    tasks.spawn(until(stop.clone(), saltern_consensus::level::raise_all(consensus.clone())));
-    tasks.spawn(until(stop.clone(), saltern_members::regions::duty::lead_all(consensus.clone())));
-    tasks.spawn(until(
+    tasks.spawn(run_until_stopped(
+        stop.clone(),
+        probe_periodically(consensus.clone(), Arc::clone(credentials)),
+    ));
+    tasks.spawn(run_until_stopped(stop.clone(), tick_periodically(consensus.clone())));
+    tasks.spawn(run_until_stopped(stop.clone(), consensus.clone().run_confirmations()));
+    tasks.spawn(run_until_stopped(
+        stop.clone(),
+        saltern_consensus::integrity::run_hash_comparison(consensus.clone()),
+    ));
+    tasks.spawn(run_until_stopped(
+        stop.clone(),
+        saltern_consensus::upkeep::run_log_compaction(consensus.clone()),
+    ));
+    tasks.spawn(run_until_stopped(
+        stop.clone(),
+        saltern_consensus::upkeep::run_space_reclamation(consensus.clone()),
+    ));
+    tasks.spawn(run_until_stopped(
+        stop.clone(),
+        saltern_consensus::level::run_level_upgrades(consensus.clone()),
+    ));
+    tasks.spawn(run_until_stopped(
+        stop.clone(),
+        saltern_members::regions::duty::run_leader_tasks(consensus.clone()),
+    ));
+    tasks.spawn(run_until_stopped(
         stop.clone(),
         sweep::run(consensus.clone(), files.clone(), Arc::clone(credentials)),
     ));
-    tasks.spawn(until(
+    tasks.spawn(run_until_stopped(
         stop.clone(),
         secrets::keep_current(consensus.clone(), Arc::clone(credentials)),
     ));
-    tasks.spawn(until(stop.clone(), progress::tell(consensus.clone())));
+    tasks
+        .spawn(run_until_stopped(stop.clone(), progress::log_catch_up_progress(consensus.clone())));
 }
 
 /// Runs `task` until it finishes or `stop` is cancelled.
-async fn until(stop: CancellationToken, task: impl Future<Output = ()>) {
+async fn run_until_stopped(stop: CancellationToken, task: impl Future<Output = ()>) {
     tokio::select! {
         () = task => {}
         () = stop.cancelled() => {}
@@ -83,7 +102,7 @@ async fn until(stop: CancellationToken, task: impl Future<Output = ()>) {
 
 /// Probes all other masters concurrently, in rounds, and compares the clocks after each round.
 /// Never returns.
-async fn probe_all(consensus: Consensus, credentials: Arc<Credentials>) {
+async fn probe_periodically(consensus: Consensus, credentials: Arc<Credentials>) {
     let mut round: u32 = 0;
     loop {
         let group = consensus.group().leader_state();
@@ -93,19 +112,19 @@ async fn probe_all(consensus: Consensus, credentials: Arc<Credentials>) {
         consensus.retain_probes(&others);
         futures::future::join_all(others.into_iter().map(|id| probe(&consensus, &credentials, id)))
             .await;
-        consensus.handle_clocks();
+        consensus.adjust_to_median_clock();
         round = round.saturating_add(1);
-        if round < PROBES_FRESH {
-            tokio::time::sleep(PROBE_EVERY_FRESH).await
+        if round < FAST_PROBE_ROUNDS {
+            tokio::time::sleep(FAST_PROBE_INTERVAL).await
         } else {
-            rest(&consensus).await
+            wait_for_next_round(&consensus).await
         }
     }
 }
 
 /// Waits between two rounds of probes. The wait is cut short while any master has only a few
 /// latency samples, because it may be waiting for them to become a voter.
-async fn rest(consensus: &Consensus) {
+async fn wait_for_next_round(consensus: &Consensus) {
     let has_new_master = || {
         consensus
             .mesh()
@@ -114,9 +133,9 @@ async fn rest(consensus: &Consensus) {
             .any(|id| id != consensus.id() && consensus.latencies().is_new(id))
     };
 
-    for _ in 0..PROBE_EVERY.as_millis() / period::IDLE.as_millis() {
+    for _ in 0..PROBE_INTERVAL.as_millis() / period::IDLE.as_millis() {
         if has_new_master() {
-            consensus.next_period(PROBE_EVERY_FRESH).await;
+            consensus.next_period(FAST_PROBE_INTERVAL).await;
             return;
         }
         consensus.next_period(period::IDLE).await;
@@ -130,7 +149,7 @@ async fn probe(consensus: &Consensus, credentials: &Credentials, id: MasterId) {
 
     // Use the connection that carries heartbeats and votes. Its round trip is the one that matters,
     // and probing keeps it established before an election needs it.
-    let reply = consensus.mesh().ask(id, Channel::Control, &Request::Probe, PROBE_TIMEOUT).await;
+    let reply = consensus.mesh().call(id, Channel::Control, &Request::Probe, PROBE_TIMEOUT).await;
     let received_at = consensus.clock().monotonic();
 
     let probed = match reply {
@@ -154,28 +173,31 @@ async fn probe(consensus: &Consensus, credentials: &Credentials, id: MasterId) {
 
             // The peer read its clock about half a round trip after the probe was sent.
             let responded_at_us = cast::saturating::<i128>((sent_at + round_trip / 2).as_micros());
-            Probed {
+            ProbeResult {
                 reachable: true,
                 round_trip_us: u64::try_from(round_trip.as_micros()).ok(),
                 sessions: Some(sessions),
                 version: Some(version),
                 applied: Some(applied.0),
-                wall_less_monotonic: Some(i128::from(wall_unix_micros) - responded_at_us),
+                clock_offset_us: Some(i128::from(wall_unix_micros) - responded_at_us),
                 time,
-                room: room.map(|room| *room),
+                disk_space: room.map(|room| *room),
                 level: Some(level),
-                checks: checks.into_iter().map(|(index, hash)| Check { index, hash }).collect(),
+                checks: checks
+                    .into_iter()
+                    .map(|(index, hash)| HashSample { index, hash })
+                    .collect(),
                 latencies,
-                runs,
+                profile: runs,
                 secret,
             }
         }
         // The peer claims that this master was removed, and sends the master list as proof.
         Ok(Response::Expelled(master_list)) => {
-            consensus.handle_shown(&master_list, credentials);
-            Probed::default()
+            consensus.handle_peer_master_list(&master_list, credentials);
+            ProbeResult::default()
         }
-        _ => Probed::default(),
+        _ => ProbeResult::default(),
     };
 
     consensus.handle_probe(id, probed);
@@ -183,13 +205,13 @@ async fn probe(consensus: &Consensus, credentials: &Credentials, id: MasterId) {
 
 /// Periodically proposes tick entries while this master is the leader. Applying a tick advances
 /// logical time, which triggers expiry and retention. Never returns.
-async fn tick_all(consensus: Consensus) {
+async fn tick_periodically(consensus: Consensus) {
     let mut sweep: u32 = 0;
     loop {
-        consensus.next_period(TICK_OPEN).await;
+        consensus.next_period(TICK_INTERVAL).await;
         sweep = sweep.wrapping_add(1);
         let due = consensus.tables().needs_ticks() || sweep.is_multiple_of(TICK_IDLE_SWEEPS);
-        if leads(&consensus)
+        if is_active_leader(&consensus)
             && (due || is_overdue(&consensus))
             && let Err(error) = consensus.propose(ProposeRequest::control(Command::Tick)).await
         {
@@ -203,5 +225,5 @@ async fn tick_all(consensus: Consensus) {
 fn is_overdue(consensus: &Consensus) -> bool {
     // Ignore read errors here. Corrupt rows stop this master through another path.
     let due = consensus.tables().next_due().ok().flatten();
-    due.is_some_and(|due| due.plus(OVERDUE) <= consensus.now())
+    due.is_some_and(|due| due.plus(OVERDUE_AFTER) <= consensus.now())
 }

@@ -25,7 +25,7 @@ pub enum StartError {
     /// The bootstrap command was not committed, or a restored or recovered log was not applied in
     /// time.
     #[error("the cluster could not be bootstrapped: {0}")]
-    Found(ProposeError),
+    Bootstrap(ProposeError),
     /// The bootstrap command was refused.
     #[error("the cluster could not be bootstrapped: {0}")]
     Refused(String),
@@ -42,11 +42,11 @@ impl StartError {
             Self::Listen(TransportError::Address { source, .. }) => StoreError::is_full_io(source),
             // Raft passes the system's error on only as text.
             Self::Group(GroupError::Stopped(cause)) | Self::Corrupt(cause) => {
-                StoreError::says_full(cause)
+                StoreError::is_full_message(cause)
             }
             Self::Listen(_)
             | Self::Group(_)
-            | Self::Found(_)
+            | Self::Bootstrap(_)
             | Self::Refused(_)
             | Self::MasterList(_) => false,
         }
@@ -64,7 +64,7 @@ impl StartError {
             Self::Store(_)
             | Self::Listen(_)
             | Self::Group(_)
-            | Self::Found(_)
+            | Self::Bootstrap(_)
             | Self::Refused(_) => None,
         }
     }

@@ -24,4 +24,4 @@ mod node;
 mod service;
 
 pub use error::{NodeError, StartError};
-pub use node::{DiskWatch, Edges, Node, NodeConfig, bind_address, removed_words};
+pub use node::{Dependencies, DiskWatch, Node, NodeConfig, bind_address, removal_message};

@@ -15,14 +15,14 @@ use crate::service::MasterService;
 use saltern_config::pillar::PillarConfig;
 use saltern_consensus::handle::{Consensus, Expelled, ProposeError, ProposeRequest};
 use saltern_consensus::mesh::server::{MeshService, serve};
-use saltern_consensus::mesh::{Mesh, MeshTransport, Places};
+use saltern_consensus::mesh::{Mesh, MeshRuntimes, MeshTransport};
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::raft::machine::{DiskWork, Machine};
 use saltern_consensus::raft::{Group, GroupConfig};
 use saltern_consensus::replica::Replica;
-use saltern_consensus::space::{Space, Watched};
+use saltern_consensus::space::{SpaceMonitor, SpaceMonitorConfig};
 use saltern_delivery::presence::{Presence, PresenceOverMesh};
-use saltern_delivery::sessions::{Parts, Sessions, SharedPublisher, promote};
+use saltern_delivery::sessions::{Sessions, SessionsDependencies, SharedPublisher, promote};
 use saltern_delivery::submit::Jobs;
 use saltern_delivery::watch::Watch;
 use saltern_delivery::{inbox, publish};
@@ -41,7 +41,7 @@ use saltern_store::command::{Effect, Proposal};
 use saltern_store::kv::Engine;
 use saltern_store::{FlushBy, StoreError, StoreHealth, Stores};
 use saltern_wire::RequestId;
-use saltern_wire::api::member::{MemberAnswer, MemberRequest, TransferAnswer, TransferRequest};
+use saltern_wire::api::member::{MemberRequest, MemberResponse, TransferRequest, TransferResponse};
 use saltern_wire::crypto::Signed;
 use saltern_wire::io::{Address, Disk, Io};
 use saltern_wire::master::{Endpoints, MasterList};
@@ -60,11 +60,11 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum time for committing the bootstrap command, which includes the only voter electing
 /// itself. It also limits a stall while a recovered log is applied.
-const FOUND_TIMEOUT: Duration = Duration::from_secs(30);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The interval between checks for a fatal error. The delay is harmless, because a failed store
 /// already rejects all votes and entries.
-const FAILURE_WATCH_EVERY: Duration = Duration::from_millis(500);
+const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The configuration for starting a master.
 #[derive(Debug, Clone)]
@@ -103,7 +103,7 @@ pub struct DiskWatch {
 
 /// The I/O implementations and runtimes of a master. They are all that differs between production,
 /// tests and the simulation.
-pub struct Edges {
+pub struct Dependencies {
     /// The transport to minions, the clock, the entropy source and access to small files.
     pub io: Io,
     /// The transport to other masters.
@@ -117,9 +117,9 @@ pub struct Edges {
     /// The executor for blocking disk work.
     pub disk_work: DiskWork,
     /// A separate runtime for the Raft group, or `None` to use the current runtime.
-    pub group_on: Option<Handle>,
+    pub raft_runtime: Option<Handle>,
     /// A separate runtime for minion sessions and publishing, or `None` to use the current runtime.
-    pub sessions_on: Option<Handle>,
+    pub sessions_runtime: Option<Handle>,
     /// The maximum number of connections that the transport to minions accepts on one port. Standby
     /// sessions are closed as this limit is approached.
     pub connections_max: u64,
@@ -156,7 +156,7 @@ pub struct Node {
     /// The token that stops the mesh server and the disk monitor. It is cancelled after the Raft
     /// group has stopped.
     core_stop: CancellationToken,
-    leave: CancellationToken,
+    shutdown_requested: CancellationToken,
 }
 
 impl Node {
@@ -169,7 +169,7 @@ impl Node {
     /// not start, or the bootstrap command is not committed.
     pub async fn start(
         config: NodeConfig,
-        edges: Edges,
+        edges: Dependencies,
         credentials: Arc<Credentials>,
         bootstrap: Option<Proposal>,
     ) -> Result<Self, StartError> {
@@ -179,8 +179,11 @@ impl Node {
 
         // Start the stores, the Raft group and the mesh server.
         let starting = start_group(&config, &edges, &credentials, &tasks, &core_stop);
-        let (group, service, mesh, health) = within(edges.group_on.as_ref(), starting).await?;
-        let Edges { io, repositories, sessions_on, connections_max, .. } = edges;
+        let (group, service, mesh, health) =
+            in_runtime(edges.raft_runtime.as_ref(), starting).await?;
+        let Dependencies {
+            io, repositories, sessions_runtime: sessions_on, connections_max, ..
+        } = edges;
         let consensus = Consensus::new(
             credentials.master,
             Arc::clone(&credentials.shares),
@@ -194,7 +197,7 @@ impl Node {
         // Create the services that build on consensus, and let other masters use them.
         let replica: Arc<dyn Replica> = Arc::new(consensus.clone());
         let presence = Presence::new(Arc::clone(&replica), io.clone());
-        credentials.keep_in(&io.disk, &config.data_dir);
+        credentials.persist_in(&io.disk, &config.data_dir);
 
         let files = Files::start(&consensus, &repositories, &config.data_dir, &tasks, &stop);
         let pillar = Pillars::new(
@@ -204,7 +207,7 @@ impl Node {
             io.clone(),
         );
 
-        service.complete(
+        service.set_handlers(
             consensus.clone(),
             files.clone(),
             pillar.clone(),
@@ -225,10 +228,10 @@ impl Node {
 
         tasks.spawn(following);
         tasks.spawn(watch_core(consensus.clone(), stop.clone()));
-        tasks.spawn(consensus.clone().follow_contact(stop.clone()));
+        tasks.spawn(consensus.clone().run_freshness_checks(stop.clone()));
         duties::start(&consensus, &files, &credentials, &tasks, &stop);
         if let Some(drill) = config.drill.clone() {
-            tasks.spawn(drill.follow(stop.clone()));
+            tasks.spawn(drill.expire_faults(stop.clone()));
         }
 
         // Bring the replicated state up to date after `init`, a restore or a recovery, before any
@@ -237,12 +240,12 @@ impl Node {
             bootstrap_cluster(&consensus, &credentials.endpoints.mesh, bootstrap).await?;
         }
 
-        carried_on(&consensus, &credentials).await?;
+        wait_for_recovered_state(&consensus, &credentials).await?;
 
         if let Some(drill) = config.drill.clone() {
             let consensus = consensus.clone();
             let presence = presence.clone();
-            tasks.spawn(undo::follow(
+            tasks.spawn(undo::undo_abandoned_changes(
                 drill,
                 Cleanup { consensus, presence, files: files.clone() },
                 stop.clone(),
@@ -266,7 +269,7 @@ impl Node {
             Publisher::new(fanout, credentials.master, identity, Arc::clone(&io.entropy));
         let publisher = SharedPublisher::new(publisher);
         let listener =
-            within(sessions_on.as_ref(), io.transport.listen(&config.bind.session)).await?;
+            in_runtime(sessions_on.as_ref(), io.transport.listen(&config.bind.session)).await?;
 
         // Apply the cluster settings from the configuration file. The applier also guards the
         // session port.
@@ -279,7 +282,7 @@ impl Node {
         tasks.spawn(stop.clone().run_until_cancelled_owned(applier.run(consensus.clone())));
 
         // Accept minion sessions and publish jobs to them.
-        let parts = Parts {
+        let parts = SessionsDependencies {
             replica: Arc::clone(&replica),
             io: io.clone(),
             publisher: publisher.clone(),
@@ -319,12 +322,16 @@ impl Node {
         };
 
         // Start the parts that need the sessions.
-        service.open(sessions.clone());
-        tasks.spawn(drain::follow(consensus.clone(), sessions.clone(), stop.clone()));
-        tasks.spawn(promote::follow(consensus.clone(), sessions.clone(), stop.clone()));
+        service.set_sessions(sessions.clone());
+        tasks.spawn(drain::move_minions_while_draining(
+            consensus.clone(),
+            sessions.clone(),
+            stop.clone(),
+        ));
+        tasks.spawn(promote::run_failover(consensus.clone(), sessions.clone(), stop.clone()));
         let jobs =
             Arc::new(Jobs::new(Arc::clone(&replica), &credentials).with_pillar(pillar.clone()));
-        sessions.submit_through(Arc::clone(&jobs));
+        sessions.enable_startup_states(Arc::clone(&jobs));
         let watch = Watch::new(replica, presence.clone(), Arc::clone(consensus.rejections()));
         tracing::info!(master = %credentials.master, name = credentials.name, "this master is running");
 
@@ -345,7 +352,7 @@ impl Node {
             tasks,
             stop,
             core_stop,
-            leave: CancellationToken::new(),
+            shutdown_requested: CancellationToken::new(),
         })
     }
 
@@ -358,25 +365,25 @@ impl Node {
     pub async fn failed(&self) -> NodeError {
         let mut leader_changes = self.consensus.group().leader_changes();
         loop {
-            if let Some(reason) = self.health.cause() {
+            if let Some(reason) = self.health.corruption() {
                 return NodeError::Corrupt(reason);
             }
-            if let Some(reason) = self.health.newer() {
+            if let Some(reason) = self.health.newer_build_error() {
                 return NodeError::Newer(reason);
             }
-            if let Some(reason) = self.health.failure() {
+            if let Some(reason) = self.health.write_failure() {
                 return NodeError::Disk(reason);
             }
             if let Some(reason) = self.consensus.group().stopped() {
                 return NodeError::Core(reason);
             }
             if let Some(Expelled { generation, version }) = self.consensus.expelled() {
-                return NodeError::Removed(removed_words(&self.credentials, generation, version));
+                return NodeError::Removed(removal_message(&self.credentials, generation, version));
             }
 
             tokio::select! {
                 Ok(()) = leader_changes.changed() => {}
-                () = self.consensus.next_period(FAILURE_WATCH_EVERY) => {}
+                () = self.consensus.next_period(FAILURE_POLL_INTERVAL) => {}
             }
         }
     }
@@ -390,7 +397,7 @@ impl Node {
         &self,
         request: &MemberRequest,
         request_id: RequestId,
-    ) -> Result<MemberAnswer, saltern_wire::api::ApiError> {
+    ) -> Result<MemberResponse, saltern_wire::api::ApiError> {
         MemberAdmin {
             consensus: &self.consensus,
             files: &self.files,
@@ -405,7 +412,7 @@ impl Node {
     /// target.
     ///
     /// Fails if there is no quorum, no voter is suitable, or no new leader appears in time.
-    pub async fn hand_over(&self) -> Result<TransferAnswer, saltern_wire::api::ApiError> {
+    pub async fn hand_over(&self) -> Result<TransferResponse, saltern_wire::api::ApiError> {
         MemberAdmin {
             consensus: &self.consensus,
             files: &self.files,
@@ -417,14 +424,14 @@ impl Node {
     }
 
     /// Returns the token that is cancelled to request a graceful shutdown of this master.
-    pub fn asked_to_leave(&self) -> &CancellationToken {
-        &self.leave
+    pub fn shutdown_requested(&self) -> &CancellationToken {
+        &self.shutdown_requested
     }
 
     /// Prepares for a graceful shutdown: hands over leadership, moves the minions to other masters,
     /// and waits for pending writes. Each step has a timeout.
-    pub async fn leave(&self) {
-        drain::leave(&self.consensus, &self.sessions).await;
+    pub async fn prepare_shutdown(&self) {
+        drain::prepare_shutdown(&self.consensus, &self.sessions).await;
     }
 
     /// Returns the path of the data directory.
@@ -457,7 +464,7 @@ impl Node {
 
 /// Returns the message that a master prints when it exits because it was removed. `generation` and
 /// `version` identify the master list that no longer contains it.
-pub fn removed_words(credentials: &Credentials, generation: u64, version: u64) -> String {
+pub fn removal_message(credentials: &Credentials, generation: u64, version: u64) -> String {
     format!(
         "this master, {} ({}), was removed from its cluster: \
          the master list (generation {generation}, version {version}) does not name it. \
@@ -469,7 +476,7 @@ pub fn removed_words(credentials: &Credentials, generation: u64, version: u64) -
 
 /// Awaits `work` in the context of `runtime`, so that the sockets and tasks which it creates belong
 /// to that runtime. With `None`, uses the current runtime.
-async fn within<T>(runtime: Option<&Handle>, work: impl Future<Output = T>) -> T {
+async fn in_runtime<T>(runtime: Option<&Handle>, work: impl Future<Output = T>) -> T {
     match runtime {
         Some(runtime) => TokioContext::new(work, runtime.clone()).await,
         None => work.await,
@@ -482,13 +489,13 @@ async fn within<T>(runtime: Option<&Handle>, work: impl Future<Output = T>) -> T
 /// to them, and the health status of the stores.
 async fn start_group(
     config: &NodeConfig,
-    edges: &Edges,
+    edges: &Dependencies,
     credentials: &Credentials,
     tasks: &TaskTracker,
     stop: &CancellationToken,
 ) -> Result<(Group, Arc<MasterService>, Arc<Mesh>, StoreHealth), StartError> {
     let engine = Arc::clone(&edges.engine);
-    let Stores { log, state: tables, snapshots, health } =
+    let Stores { log, tables: tables, snapshots, health } =
         Stores::open(engine, &config.data_dir, edges.flush)?;
     let snapshots = Arc::new(snapshots);
     let master_list = newest_master_list(tables.master_list(), credentials)?;
@@ -496,31 +503,31 @@ async fn start_group(
     // If Raft has its own runtime, urgent mesh traffic runs there and all other traffic elsewhere.
     let service_runtime = edges.disk_work.runtime().cloned();
     let runtimes = edges
-        .group_on
+        .raft_runtime
         .clone()
         .zip(service_runtime.clone())
-        .map(|(urgent, others)| Places { urgent, others });
-    let mesh = Mesh::at(Arc::clone(&edges.mesh), runtimes);
-    mesh.learn(&master_list);
+        .map(|(urgent, others)| MeshRuntimes { urgent, others });
+    let mesh = Mesh::with_runtimes(Arc::clone(&edges.mesh), runtimes);
+    mesh.update_addresses(&master_list);
 
     let machine = Machine::new(
         tables,
         snapshots,
         edges.disk_work.clone(),
-        space(config, credentials, tasks, stop)?,
+        start_disk_watch(config, credentials, tasks, stop)?,
     );
 
     // Once the tables contain a cluster, its timing profile overrides the configured timing.
     let clock = Arc::clone(&edges.io.clock);
     let mut group = config.group.clone();
     if config.follows_profile && machine.tables().cluster().is_some() {
-        group.follow(machine.tables().settings().timing.timing());
+        group.set_timing(machine.tables().settings().timing.timing());
     }
 
     // If Raft fails to start because of corrupt data, report the corruption as the cause.
     let started =
         Group::start(credentials.master, group, Arc::clone(&mesh), log, machine, clock).await;
-    let (group, raft) = match (started, health.cause()) {
+    let (group, raft) = match (started, health.corruption()) {
         (Ok(started), _) => started,
         (Err(_), Some(cause)) => return Err(StartError::Corrupt(cause)),
         (Err(error), None) => return Err(error.into()),
@@ -537,22 +544,27 @@ async fn start_group(
 
 /// Starts monitoring the free space on the data directory's disk, and returns the handle to read
 /// it. If monitoring is disabled, the handle reports unlimited space.
-fn space(
+fn start_disk_watch(
     config: &NodeConfig,
     credentials: &Credentials,
     tasks: &TaskTracker,
     stop: &CancellationToken,
-) -> Result<Space, StartError> {
+) -> Result<SpaceMonitor, StartError> {
     let Some(DiskWatch { reserve_bytes }) = config.disk_watch else {
-        return Ok(Space::endless(credentials.master));
+        return Ok(SpaceMonitor::unlimited(credentials.master));
     };
 
     let name = credentials.name.clone();
     let dir = config.data_dir.clone();
     let quota = config.drill.as_ref().map(Drill::quota);
-    let watched =
-        Watched { master: credentials.master, name, dir: dir.clone(), reserve_bytes, quota };
-    let watching = Space::watch(watched, stop.clone());
+    let watched = SpaceMonitorConfig {
+        master: credentials.master,
+        name,
+        dir: dir.clone(),
+        reserve_bytes,
+        quota,
+    };
+    let watching = SpaceMonitor::watch(watched, stop.clone());
     let (space, monitor_task) =
         watching.map_err(|source| StoreError::Directory { path: dir, source })?;
     tasks.spawn(monitor_task);
@@ -577,7 +589,9 @@ fn newest_master_list(
     // After a practice restore, the tables hold the previous generation's master list, which a
     // different CA signed. Ignore it instead of failing to verify it.
     let is_older_generation = |stored: &Signed<MasterList>| {
-        stored.peek().is_ok_and(|stored| stored.generation < from_credentials.generation)
+        stored
+            .decode_unverified()
+            .is_ok_and(|stored| stored.generation < from_credentials.generation)
     };
     let Some(stored) = stored.filter(|stored| !is_older_generation(stored)) else {
         return Ok(from_credentials);
@@ -600,9 +614,9 @@ async fn bootstrap_cluster(
     consensus.group().bootstrap(consensus.id(), mesh).await?;
     let request = bootstrap.request.unwrap_or(RequestId::from_bytes([0; 16]));
     let propose = consensus.propose(ProposeRequest::control(bootstrap.command).with_id(request));
-    let committed = match tokio::time::timeout(FOUND_TIMEOUT, propose).await {
-        Ok(committed) => committed.map_err(StartError::Found)?,
-        Err(_) => return Err(StartError::Found(ProposeError::Unknown)),
+    let committed = match tokio::time::timeout(BOOTSTRAP_TIMEOUT, propose).await {
+        Ok(committed) => committed.map_err(StartError::Bootstrap)?,
+        Err(_) => return Err(StartError::Bootstrap(ProposeError::Unknown)),
     };
     committed.applied.map(drop).map_err(|refused| StartError::Refused(refused.to_string()))
 }
@@ -612,14 +626,18 @@ async fn bootstrap_cluster(
 ///
 /// The master must not serve clients earlier. Until then, the tables still contain open jobs that
 /// must be cancelled and masters that must be fenced.
-async fn carried_on(consensus: &Consensus, credentials: &Credentials) -> Result<(), StartError> {
+async fn wait_for_recovered_state(
+    consensus: &Consensus,
+    credentials: &Credentials,
+) -> Result<(), StartError> {
     let Ok(expected) = credentials.master_list.verify(&credentials.ca) else { return Ok(()) };
-    if !new_cluster::is_alone(&expected, credentials.master) {
+    if !new_cluster::is_forced_master_list(&expected, credentials.master) {
         return Ok(());
     }
 
     let is_applied = || {
-        let stored = consensus.tables().master_list().and_then(|signed| signed.peek().ok());
+        let stored =
+            consensus.tables().master_list().and_then(|signed| signed.decode_unverified().ok());
         stored.is_some_and(|stored| !expected.replaces(&stored))
     };
 
@@ -627,9 +645,9 @@ async fn carried_on(consensus: &Consensus, credentials: &Credentials) -> Result<
     while !is_applied() {
         // Electing itself and applying the log may take any amount of time. Only a lack of progress
         // counts as a failure.
-        let progressed = tokio::time::timeout(FOUND_TIMEOUT, applied.changed()).await;
+        let progressed = tokio::time::timeout(BOOTSTRAP_TIMEOUT, applied.changed()).await;
         if !matches!(progressed, Ok(Ok(()))) {
-            return Err(StartError::Found(ProposeError::Unknown));
+            return Err(StartError::Bootstrap(ProposeError::Unknown));
         }
     }
 
@@ -645,10 +663,10 @@ struct MasterListFile {
 
 impl MasterListFile {
     /// Writes `master_list` to the file, on a disk thread. A failure is only logged.
-    async fn keep(&self, consensus: &Consensus, master_list: Signed<MasterList>) {
+    async fn save(&self, consensus: &Consensus, master_list: Signed<MasterList>) {
         let disk = Arc::clone(&self.disk);
         let dir = self.dir.clone();
-        let write = move || Credentials::keep_master_list(&*disk, &dir, &master_list);
+        let write = move || Credentials::save_master_list(&*disk, &dir, &master_list);
         let written =
             consensus.group().machine().disk_work().run(write).await.and_then(|written| written);
         if let Err(error) = written {
@@ -671,7 +689,7 @@ async fn follow_master_list(
     stop: CancellationToken,
 ) {
     let is_relevant =
-        |effect: &Effect| matches!(effect, Effect::MasterList { .. } | Effect::Replaced);
+        |effect: &Effect| matches!(effect, Effect::MasterList { .. } | Effect::SnapshotInstalled);
     let mut effects = consensus.group().machine().filtered_effects(is_relevant, 16);
 
     // Start with the list in the tables. Entries replayed at start-up were applied before the
@@ -683,15 +701,15 @@ async fn follow_master_list(
         match newest_master_list(signed.clone(), &credentials) {
             Ok(master_list) if known.as_ref().is_none_or(|known| master_list.replaces(known)) => {
                 service.admit(master_list.masters.iter().map(|master| master.id).collect());
-                consensus.mesh().learn(&master_list);
+                consensus.mesh().update_addresses(&master_list);
                 consensus.handle_master_list(&master_list);
 
                 // Save the list only if it came from the replicated state. Otherwise it came from
                 // the credentials and is on disk already.
-                if let Some(signed) =
-                    signed.filter(|signed| signed.peek().is_ok_and(|stored| stored == master_list))
-                {
-                    master_list_file.keep(&consensus, signed).await;
+                if let Some(signed) = signed.filter(|signed| {
+                    signed.decode_unverified().is_ok_and(|stored| stored == master_list)
+                }) {
+                    master_list_file.save(&consensus, signed).await;
                 }
                 known = Some(master_list);
             }
@@ -710,7 +728,7 @@ async fn follow_master_list(
             newest = match entry {
                 Ok(entry) => entry.effects.iter().rev().find_map(|effect| match effect {
                     Effect::MasterList { master_list } => Some(master_list.clone()),
-                    Effect::Replaced => consensus.tables().master_list(),
+                    Effect::SnapshotInstalled => consensus.tables().master_list(),
                     _ => None,
                 }),
                 Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => {

@@ -6,9 +6,9 @@ use saltern_consensus::admission::rejections::{Queue, Reason};
 use saltern_consensus::ca::{sharing, signing};
 use saltern_consensus::handle::{Consensus, Lane, RefusedJoiner};
 use saltern_consensus::mesh::message::{Granted, Proposed, Request, Response};
-use saltern_consensus::mesh::server::{MeshService, Unfit};
+use saltern_consensus::mesh::server::{MeshService, PeerRejection};
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::pki::ring::Hidden;
+use saltern_consensus::pki::ring::SecretBytes;
 use saltern_consensus::raft::service::RaftService;
 use saltern_delivery::presence::Presence;
 use saltern_delivery::sessions::Sessions;
@@ -33,7 +33,7 @@ pub struct MasterService {
     /// The masters in the newest master list. Only they and the members of the Raft group may send
     /// requests.
     admitted: RwLock<BTreeSet<MasterId>>,
-    above: OnceLock<Above>,
+    handlers: OnceLock<RequestHandlers>,
     /// The minion sessions of this master. They are set once it accepts minions.
     sessions: OnceLock<Sessions>,
     /// The cluster settings that this master's configuration sets.
@@ -41,7 +41,7 @@ pub struct MasterService {
 }
 
 /// The parts of a master that start after the mesh and handle all requests other than Raft's.
-struct Above {
+struct RequestHandlers {
     consensus: Consensus,
     files: Files,
     pillar: Pillars,
@@ -56,7 +56,7 @@ impl MasterService {
         Self {
             raft,
             admitted: RwLock::default(),
-            above: OnceLock::new(),
+            handlers: OnceLock::new(),
             sessions: OnceLock::new(),
             configured,
         }
@@ -64,7 +64,7 @@ impl MasterService {
 
     /// Supplies the parts that handle requests other than Raft's. The service handles those
     /// requests from now on.
-    pub fn complete(
+    pub fn set_handlers(
         &self,
         consensus: Consensus,
         files: Files,
@@ -73,12 +73,13 @@ impl MasterService {
         credentials: Arc<Credentials>,
     ) {
         // A second call can be ignored, because each process has only one set of these parts.
-        let _ = self.above.set(Above { consensus, files, pillar, presence, credentials });
+        let _ =
+            self.handlers.set(RequestHandlers { consensus, files, pillar, presence, credentials });
     }
 
     /// Supplies the minion sessions, so that the service can handle requests that concern attached
     /// minions.
-    pub fn open(&self, sessions: Sessions) {
+    pub fn set_sessions(&self, sessions: Sessions) {
         // A second call can be ignored, because each process has only one set of sessions.
         let _ = self.sessions.set(sessions);
     }
@@ -125,7 +126,7 @@ async fn refuse_forwarded(consensus: &Consensus, from: MasterId, command: &Comma
          remove it"
     );
     let actor = Actor { name: format!("master {from}"), role: Role::Admin, token: None };
-    consensus.note_denied(actor, action, target, reason.clone()).await;
+    consensus.audit_denied_request(actor, action, target, reason.clone()).await;
     let applied = Err(CommandError::Denied(reason));
     Response::Proposed(Ok(Proposed {
         revision: consensus.revision(),
@@ -140,8 +141,8 @@ impl MeshService for MasterService {
         self.admitted.read().contains(&master) || self.raft.is_member(master)
     }
 
-    fn hears_out(&self, master: MasterId) -> bool {
-        let Some(handlers) = self.above.get() else { return false };
+    fn may_retry_rejoin(&self, master: MasterId) -> bool {
+        let Some(handlers) = self.handlers.get() else { return false };
         let masters = handlers.consensus.tables().masters().unwrap_or_default();
         // Admit a replaced master's old key only while its successor is still joining, because the
         // response to its rejoin request may have been lost.
@@ -149,27 +150,28 @@ impl MeshService for MasterService {
         masters.iter().any(|joined| joined.replaces == Some(master) && joined.state == joining)
     }
 
-    async fn answer(&self, from: MasterId, request: Request) -> Response {
+    async fn handle_request(&self, from: MasterId, request: Request) -> Response {
         // Check admission for every message, because the connection may be older than the master
         // list that removed its master.
         if !self.admits(from) && !matches!(request, Request::Rejoin(_)) {
             tracing::warn!(%from, "refused a message of a master that is not in the master list any more");
             return self
-                .expelled(from)
+                .removal_notice(from)
                 .unwrap_or_else(|| Response::Failed("you are not in the master list".into()));
         }
 
         // Raft requests work from the start. All others need the rest of the master.
         if let Request::Raft(call) = request {
-            return self.raft.answer(from, call).await;
+            return self.raft.handle(from, call).await;
         }
-        let Some(Above { consensus, files, pillar, presence, credentials }) = self.above.get()
+        let Some(RequestHandlers { consensus, files, pillar, presence, credentials }) =
+            self.handlers.get()
         else {
             return Response::Failed("this master is starting".into());
         };
 
         match request {
-            Request::Raft(call) => self.raft.answer(from, call).await,
+            Request::Raft(call) => self.raft.handle(from, call).await,
             Request::Propose { mut proposal, bulk, deadline_ms } => {
                 if is_never_forwarded(&proposal.command) {
                     return refuse_forwarded(consensus, from, &proposal.command).await;
@@ -180,35 +182,35 @@ impl MeshService for MasterService {
                 proposal.by = from;
                 let lane = if bulk { Lane::Bulk } else { Lane::Control };
                 let timeout = Duration::from_millis(deadline_ms);
-                Response::Proposed(consensus.propose_here(*proposal, lane, timeout).await)
+                Response::Proposed(consensus.propose_as_leader(*proposal, lane, timeout).await)
             }
-            Request::ReadIndex => Response::ReadIndex(consensus.read_index_here().await),
+            Request::ReadIndex => Response::ReadIndex(consensus.read_index_as_leader().await),
             Request::Probe => Response::Probe {
                 wall_unix_micros: consensus.clock().wall_unix_micros(),
                 sessions: presence.sessions_of(consensus.id()).unwrap_or(0),
                 version: env!("CARGO_PKG_VERSION").into(),
                 applied: consensus.revision(),
                 time: consensus.group().leading().is_self.then(|| consensus.now()),
-                room: Some(Box::new(consensus.space().room())),
+                room: Some(Box::new(consensus.space().disk_space())),
                 level: consensus.level(),
-                checks: consensus.own_checks(),
+                checks: consensus.own_state_hashes(),
                 latencies: consensus.latencies().own(),
                 runs: consensus.profile(),
-                secret: consensus.own_secret(),
+                secret: consensus.own_secret_epoch(),
                 lost_share: consensus.signer().lost_share(consensus.id()),
                 configured: self.configured.clone(),
             },
             Request::Presence(update) => Response::Presence(presence.handle_update(from, update)),
             Request::Quarantined(cause) => {
-                consensus.quarantines().handle_told(from, cause, consensus.clock().monotonic());
+                consensus.quarantines().handle_notice(from, cause, consensus.clock().monotonic());
                 Response::Done
             }
             Request::Rejoin(request) => {
-                let granted = match grant::examine_rejoin(consensus, from, &request) {
+                let granted = match grant::validate_rejoin(consensus, from, &request) {
                     Ok(applicant) => grant::issue(consensus, credentials, &applicant, None).await,
                     Err(refusal) => {
                         consensus
-                            .note_refused_joiner(
+                            .audit_refused_joiner(
                                 RefusedJoiner::Master(from),
                                 &request.joiner.name,
                                 &refusal,
@@ -219,12 +221,14 @@ impl MeshService for MasterService {
                 };
                 Response::Rejoined(granted.map(|(grant, _)| Granted(Box::new(grant))))
             }
-            Request::Known { master } => Response::Known(wiped::known(consensus, master).await),
+            Request::Known { master } => {
+                Response::Known(wiped::cluster_relies_on(consensus, master).await)
+            }
             Request::HandOver { to } => {
-                Response::HandingOver(change::hand_over_here(consensus, to).await)
+                Response::HandingOver(change::transfer_own_leadership(consensus, to).await)
             }
             Request::KeepSecret { epoch, secret } => or_failed(
-                secrets::accept(consensus, credentials, from, epoch, &secret.0).await,
+                secrets::accept_secret(consensus, credentials, from, epoch, &secret.0).await,
                 |()| Response::Done,
             ),
             Request::Dispatch { minions, to } => match self.sessions.get() {
@@ -232,41 +236,43 @@ impl MeshService for MasterService {
                 None => Response::Failed("this master is starting".into()),
             },
             Request::Files(request) => {
-                or_failed(files.answer(from, request).await, Response::Files)
+                or_failed(files.handle_peer_request(from, request).await, Response::Files)
             }
             Request::PillarSettings => Response::PillarSettings(pillar.settings_digest()),
-            Request::StateSecret => {
-                or_failed(secrets::give(consensus, credentials, from).await, Response::StateSecret)
-            }
+            Request::StateSecret => or_failed(
+                secrets::secret_for_peer(consensus, credentials, from).await,
+                Response::StateSecret,
+            ),
             Request::BeginSignature => {
-                or_failed(signing::begin_here(consensus, from), Response::SignatureBegun)
+                or_failed(signing::begin_signature(consensus, from), Response::SignatureBegun)
             }
             Request::FinishSignature(finish) => or_failed(
-                signing::finish_here(consensus, from, &finish).await,
+                signing::finish_signature(consensus, from, &finish).await,
                 Response::SignaturePart,
             ),
             Request::CommitToSharing { from: in_force, sharing: next } => or_failed(
-                sharing::commit_here(consensus, in_force, &next).await,
+                sharing::make_dealer_commitment(consensus, in_force, &next).await,
                 Response::DealerCommitment,
             ),
-            Request::FormShare { number } => match sharing::form_here(consensus, number).await {
+            Request::FormShare { number } => match sharing::form_own_share(consensus, number).await
+            {
                 Ok(public) => Response::ShareFormed(public),
-                Err(sharing::FormError::Dealers(faults)) => Response::DealersFailed(faults),
-                Err(sharing::FormError::Holder(cause)) => Response::Failed(cause),
+                Err(sharing::FormShareError::Dealers(faults)) => Response::DealersFailed(faults),
+                Err(sharing::FormShareError::Holder(cause)) => Response::Failed(cause),
             },
             Request::DealPart { number } => {
-                let part = sharing::deal_here(consensus, from, number).await;
-                or_failed(part, |part| Response::Part(Hidden(part.to_bytes())))
+                let part = sharing::deal_part(consensus, from, number).await;
+                or_failed(part, |part| Response::Part(SecretBytes(part.to_bytes())))
             }
         }
     }
 
-    fn expelled(&self, from: MasterId) -> Option<Response> {
-        let Above { consensus, .. } = self.above.get()?;
+    fn removal_notice(&self, from: MasterId) -> Option<Response> {
+        let RequestHandlers { consensus, .. } = self.handlers.get()?;
         let signed = consensus.tables().master_list()?;
         // Send the master list as proof of removal only if the peer is in neither the list nor the
         // Raft group. A group member that is not in this master's list may be new.
-        let is_listed = signed.peek().ok()?.master(from).is_some();
+        let is_listed = signed.decode_unverified().ok()?.master(from).is_some();
         (!is_listed && !self.raft.is_member(from)).then(|| Response::Expelled(Box::new(signed)))
     }
 
@@ -275,18 +281,18 @@ impl MeshService for MasterService {
     }
 
     fn note_expired(&self) {
-        if let Some(Above { consensus, .. }) = self.above.get() {
-            consensus.rejections().expire(Queue::Mesh);
+        if let Some(RequestHandlers { consensus, .. }) = self.handlers.get() {
+            consensus.rejections().count_expired(Queue::Mesh);
         }
     }
 
-    fn note_refused(&self, from: MasterId, refusal: Unfit) {
+    fn note_refused(&self, from: MasterId, refusal: PeerRejection) {
         let reason = match refusal {
-            Unfit::Stranger => Reason::MeshStranger,
-            Unfit::Malformed => Reason::MeshMalformed,
+            PeerRejection::NotMember => Reason::MeshUnknownPeer,
+            PeerRejection::Malformed => Reason::MeshMalformed,
         };
-        if let Some(Above { consensus, .. }) = self.above.get() {
-            consensus.rejections().refuse_of(reason, &format!("master {from}"));
+        if let Some(RequestHandlers { consensus, .. }) = self.handlers.get() {
+            consensus.rejections().count_and_report(reason, &format!("master {from}"));
         }
     }
 }

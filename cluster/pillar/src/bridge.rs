@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 /// A pool of Python processes that run stock Salt and are reused between pillar renderings. There
 /// is at most one process per concurrent rendering.
-pub(crate) struct Bridges {
+pub(crate) struct BridgePool {
     config: BridgeConfig,
     clock: Arc<dyn Clock>,
     idle: Mutex<Vec<Bridge>>,
@@ -27,13 +27,13 @@ pub(crate) struct Bridges {
 
 /// An adapter that passes Salt's function calls and log messages from Python to the current
 /// rendering.
-struct Answers<'a>(&'a dyn Host);
+struct HostPeer<'a>(&'a dyn Host);
 
 /// A file tree that refuses all reads. A Python process outlives revisions of the pillar tree, so
 /// it gets no access to their files.
 struct NoFiles;
 
-impl Bridges {
+impl BridgePool {
     pub(crate) fn new(config: BridgeConfig, clock: Arc<dyn Clock>) -> Self {
         Self { config, clock, idle: Mutex::default() }
     }
@@ -66,14 +66,14 @@ impl Bridges {
         let mut bridge = idle().pop().unwrap_or_else(|| self.new_bridge());
         if !matches!(request, Request::Lacks { .. }) {
             // Data that a module has stored in `__context__` may be from a much older rendering.
-            bridge.forget_minion();
+            bridge.reset_minion_data();
         }
 
         // Merge the options of the request over the configured ones.
         let configured = from_json(&self.config.options.clone().into(), false);
         let options = map_of(pairs(&configured).into_iter().chain(pairs(&minion.options)));
         let response =
-            bridge.request(&Minion { options, ..minion.clone() }, request, &Answers(host));
+            bridge.request(&Minion { options, ..minion.clone() }, request, &HostPeer(host));
         idle().push(bridge);
         response.map_err(|error| error.to_string())
     }
@@ -103,7 +103,7 @@ impl Bridges {
     }
 }
 
-impl Peer for Answers<'_> {
+impl Peer for HostPeer<'_> {
     fn tree(&self) -> &dyn Tree {
         &NoFiles
     }

@@ -3,7 +3,7 @@
 //! Entries are never invalidated. Instead, each use compares an entry with the current inputs and
 //! files. After a push, only the minions whose pillar read a changed file need a new rendering.
 
-use crate::error::Unrendered;
+use crate::error::RenderError;
 use crate::snapshot::{Revisions, Snapshot};
 use saltern_sls::Tree;
 use saltern_wire::MinionId;
@@ -18,14 +18,14 @@ const CACHE_BYTES_MAX: usize = 256 << 20;
 
 /// The maximum number of cache entries per minion. A minion needs several, because its jobs fetch
 /// their pillars concurrently while targeting and push checks use other revisions.
-const OF_MINION_MAX: usize = 8;
+const ENTRIES_PER_MINION_MAX: usize = 8;
 
 /// The age at which an entry is dropped when a newer one is added for the same minion. It is longer
 /// than the transfer of a pillar to the minion takes.
-const SUPERSEDED_FOR: Duration = Duration::from_secs(300);
+const SUPERSEDED_RETENTION: Duration = Duration::from_secs(300);
 
 /// The estimated memory for recording one file read, in bytes, not counting the path.
-const READ_BYTES: usize = 128;
+const READ_OVERHEAD_BYTES: usize = 128;
 
 /// The files and other data that a pillar rendering has read. They determine whether the cached
 /// result is still valid.
@@ -47,40 +47,40 @@ pub(crate) fn digest_of(paths: &[String]) -> blake3::Hash {
 }
 
 /// An encoded [`saltern_wire::pillar::Pillar`] with its digest.
-pub(crate) struct Rendered {
+pub(crate) struct EncodedPillar {
     pub encoded: Zeroizing<Vec<u8>>,
     pub digest: blake3::Hash,
 }
 
 /// The cached result of one pillar rendering.
-pub(crate) struct Entry {
+pub(crate) struct CacheEntry {
     /// The pillar or the error. An error is cached only for the request that caused it, because the
     /// caller may have timed out and will retry.
-    pub result: Result<Arc<Rendered>, Unrendered>,
+    pub result: Result<Arc<EncodedPillar>, RenderError>,
     /// A digest of the rendering's inputs, such as the minion's grains.
     pub inputs: blake3::Hash,
     /// The revision of each pillar environment that was rendered.
     pub revisions: Revisions,
     pub reads: Reads,
     /// The id of the minion's request that caused the rendering, if any.
-    pub asked: Option<u64>,
+    pub request_id: Option<u64>,
     /// The time of the rendering, on the monotonic clock.
-    pub made: Duration,
+    pub created_at: Duration,
 }
 
-impl Entry {
+impl CacheEntry {
     /// Returns whether this entry is still valid for the pillar files in `snapshot`.
     ///
     /// An entry is valid for the revisions that it was rendered from. A successful entry is also
     /// valid for other revisions of the same environments, if every file and file list that it read
     /// is unchanged.
-    pub(crate) fn holds_at(&self, snapshot: &Snapshot) -> bool {
+    pub(crate) fn is_valid_for(&self, snapshot: &Snapshot) -> bool {
         let Reads { files, lists, .. } = &self.reads;
         self.revisions == snapshot.revisions
             || self.result.is_ok()
                 && self.revisions.keys().eq(snapshot.revisions.keys())
                 && files.iter().all(|((environment, path), id)| {
-                    snapshot.id(environment, path).is_ok_and(|now| now == *id)
+                    snapshot.file_id(environment, path).is_ok_and(|now| now == *id)
                 })
                 && lists.iter().all(|(environment, digest)| {
                     snapshot.list(environment).is_ok_and(|now| digest_of(&now) == *digest)
@@ -94,8 +94,9 @@ impl Entry {
             Err(error) => error.cause().len(),
         };
         let paths = self.reads.files.keys();
-        let read_bytes: usize =
-            paths.map(|(environment, path)| environment.len() + path.len() + READ_BYTES).sum();
+        let read_bytes: usize = paths
+            .map(|(environment, path)| environment.len() + path.len() + READ_OVERHEAD_BYTES)
+            .sum();
         result_bytes + read_bytes
     }
 }
@@ -104,23 +105,23 @@ impl Entry {
 #[derive(Default)]
 pub(crate) struct Cache {
     /// The entries of each minion, newest first. No list is empty.
-    entries: BTreeMap<MinionId, VecDeque<Arc<Entry>>>,
+    entries: BTreeMap<MinionId, VecDeque<Arc<CacheEntry>>>,
     bytes: usize,
 }
 
 impl Cache {
     /// Returns the cached entries of `minion`, newest first.
-    pub(crate) fn get(&self, minion: &MinionId) -> VecDeque<Arc<Entry>> {
+    pub(crate) fn get(&self, minion: &MinionId) -> VecDeque<Arc<CacheEntry>> {
         self.entries.get(minion).cloned().unwrap_or_default()
     }
 
     /// Adds `entry` as the newest of `minion`, and evicts old entries to stay within the limits.
-    pub(crate) fn put(&mut self, minion: &MinionId, entry: Entry) {
+    pub(crate) fn put(&mut self, minion: &MinionId, entry: CacheEntry) {
         let minion_entries = self.entries.entry(minion.clone()).or_default();
         let retained = minion_entries
             .iter()
-            .take(OF_MINION_MAX - 1)
-            .take_while(|old| entry.made < old.made + SUPERSEDED_FOR)
+            .take(ENTRIES_PER_MINION_MAX - 1)
+            .take_while(|old| entry.created_at < old.created_at + SUPERSEDED_RETENTION)
             .count();
         self.bytes -= minion_entries.drain(retained..).map(|old| old.bytes()).sum::<usize>();
         self.bytes += entry.bytes();
@@ -128,10 +129,10 @@ impl Cache {
 
         // Evict the oldest entries of all minions until the cache fits.
         while self.bytes > CACHE_BYTES_MAX
-            && let Some((minion, minion_entries)) = self
-                .entries
-                .iter_mut()
-                .min_by_key(|(_, minion_entries)| minion_entries.back().map(|entry| entry.made))
+            && let Some((minion, minion_entries)) =
+                self.entries.iter_mut().min_by_key(|(_, minion_entries)| {
+                    minion_entries.back().map(|entry| entry.created_at)
+                })
         {
             self.bytes -= minion_entries.pop_back().map_or(0, |entry| entry.bytes());
             if minion_entries.is_empty() {
@@ -147,21 +148,21 @@ mod tests {
     use super::*;
 
     /// Returns an entry of 10 bytes with the creation time `created_at`.
-    fn entry(created_at: Duration) -> Entry {
+    fn entry(created_at: Duration) -> CacheEntry {
         let encoded = vec![0; 10];
-        let rendered = Rendered { digest: blake3::hash(&encoded), encoded: encoded.into() };
-        Entry {
+        let rendered = EncodedPillar { digest: blake3::hash(&encoded), encoded: encoded.into() };
+        CacheEntry {
             result: Ok(Arc::new(rendered)),
             inputs: blake3::hash(b""),
             revisions: Revisions::new(),
             reads: Reads::default(),
-            asked: None,
-            made: created_at,
+            request_id: None,
+            created_at,
         }
     }
 
     fn times(cache: &Cache, minion: &MinionId) -> Vec<Duration> {
-        cache.get(minion).iter().map(|entry| entry.made).collect()
+        cache.get(minion).iter().map(|entry| entry.created_at).collect()
     }
 
     #[test]
@@ -174,9 +175,9 @@ mod tests {
             cache.put(&minion, entry(*time));
         }
 
-        let newest: Vec<_> = made.into_iter().rev().take(OF_MINION_MAX).collect();
+        let newest: Vec<_> = made.into_iter().rev().take(ENTRIES_PER_MINION_MAX).collect();
         assert_eq!(times(&cache, &minion), newest);
-        assert_eq!(cache.bytes, 10 * OF_MINION_MAX);
+        assert_eq!(cache.bytes, 10 * ENTRIES_PER_MINION_MAX);
     }
 
     #[test]
@@ -187,9 +188,9 @@ mod tests {
         cache.put(&web, entry(Duration::ZERO));
         cache.put(&db, entry(Duration::ZERO));
 
-        cache.put(&web, entry(SUPERSEDED_FOR));
+        cache.put(&web, entry(SUPERSEDED_RETENTION));
 
-        assert_eq!(times(&cache, &web), [SUPERSEDED_FOR]);
+        assert_eq!(times(&cache, &web), [SUPERSEDED_RETENTION]);
         assert_eq!(times(&cache, &db), [Duration::ZERO]);
     }
 }

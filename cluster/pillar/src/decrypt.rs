@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 
 /// The maximum size of the cached plaintexts, in bytes. The cache is cleared when it grows beyond
 /// this.
-const KEPT_BYTES_MAX: usize = 16 << 20;
+const CACHE_BYTES_MAX: usize = 16 << 20;
 
 /// The estimated memory of a cache entry, in bytes, not counting its plaintext.
 const ENTRY_BYTES: usize = 128;
@@ -30,18 +30,18 @@ pub(crate) struct Decrypter {
     keydir: PathBuf,
     host_access: bool,
     /// The cached plaintexts, by the digest of their ciphertext.
-    plain: Mutex<BTreeMap<[u8; 32], Zeroizing<Vec<u8>>>>,
+    plaintexts: Mutex<BTreeMap<[u8; 32], Zeroizing<Vec<u8>>>>,
 }
 
 impl Decrypter {
     pub(crate) fn new(programs: Programs, keydir: PathBuf, host_access: bool) -> Self {
-        Self { programs, keydir, host_access, plain: Mutex::default() }
+        Self { programs, keydir, host_access, plaintexts: Mutex::default() }
     }
 
     /// Returns the plaintext of `ciphertext`, from the cache or by piping it through `command`.
     fn decrypt(&self, command: &mut Command, ciphertext: &str) -> Result<Vec<u8>, String> {
         let digest = *blake3::hash(ciphertext.as_bytes()).as_bytes();
-        if let Some(plain) = self.plain.lock().get(&digest) {
+        if let Some(plain) = self.plaintexts.lock().get(&digest) {
             return Ok(plain.to_vec());
         }
 
@@ -51,8 +51,8 @@ impl Decrypter {
             format!("{cause}; every master needs the key in {}", self.keydir.display())
         })?;
 
-        let mut cache = self.plain.lock();
-        if cache.values().map(|text| text.len() + ENTRY_BYTES).sum::<usize>() > KEPT_BYTES_MAX {
+        let mut cache = self.plaintexts.lock();
+        if cache.values().map(|text| text.len() + ENTRY_BYTES).sum::<usize>() > CACHE_BYTES_MAX {
             cache.clear();
         }
         cache.insert(digest, plain.clone().into());

@@ -1,7 +1,7 @@
 //! The errors of pillar rendering, and how much of an error each kind of reader may see.
 
 use saltern_consensus::pki::secrets::SecretError;
-use saltern_fileserver::Unavailable;
+use saltern_fileserver::RevisionUnavailable;
 use saltern_sls::secrets::Secrets;
 use saltern_sls::{ErrorKind, Feature};
 use saltern_store::StoreError;
@@ -14,7 +14,7 @@ const SHOWN_BYTES: usize = 500;
 
 /// The reason why a pillar could not be rendered. Secrets are masked in all of its messages.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum Unrendered {
+pub(crate) enum RenderError {
     /// A temporary failure of this master. A retry, here or on another master, may succeed.
     Later(String),
     /// An error in the pillar or in the request, which a retry does not fix.
@@ -32,7 +32,7 @@ pub(crate) enum Unrendered {
 /// Turns an error message of a template or program into one short line with its secrets masked.
 ///
 /// Masking comes before shortening, because a secret that was cut in two would not be recognized.
-pub(crate) fn shown(message: &str, secrets: &Secrets) -> String {
+pub(crate) fn sanitize_message(message: &str, secrets: &Secrets) -> String {
     let mut text = secrets.mask(message);
     if text.len() > 2 * SHOWN_BYTES {
         text.replace_range(
@@ -59,25 +59,29 @@ fn quotes_no_values(kind: ErrorKind) -> bool {
     }
 }
 
-impl Unrendered {
+impl RenderError {
     /// Creates a permanent error whose message every reader may see.
-    pub(crate) fn plainly(cause: impl Into<String>) -> Self {
+    pub(crate) fn public_error(cause: impl Into<String>) -> Self {
         Self::Broken { cause: cause.into(), place: None, is_public: true }
     }
 
     /// Creates the error for a source outside the pillar tree, such as an `ext_pillar`. Only admins
     /// may see its message.
     pub(crate) fn of_source(place: &str, cause: &str, secrets: &Secrets) -> Self {
-        Self::Broken { cause: shown(cause, secrets), place: Some(place.into()), is_public: false }
+        Self::Broken {
+            cause: sanitize_message(cause, secrets),
+            place: Some(place.into()),
+            is_public: false,
+        }
     }
 
     /// Creates the error for a template that failed. Its message is public only if this kind of
     /// error never quotes values.
     pub(crate) fn of_template(error: &saltern_sls::Error, secrets: &Secrets) -> Self {
         let is_public = quotes_no_values(error.kind);
-        let place =
-            (!error.place.file.is_empty()).then(|| shown(&error.place.to_string(), secrets));
-        Self::Broken { cause: shown(&error.to_string(), secrets), place, is_public }
+        let place = (!error.location.file.is_empty())
+            .then(|| sanitize_message(&error.location.to_string(), secrets));
+        Self::Broken { cause: sanitize_message(&error.to_string(), secrets), place, is_public }
     }
 
     /// Returns the full message, which only admins may see.
@@ -88,7 +92,7 @@ impl Unrendered {
 
     /// Returns the message for minions and for users who are not admins. A private reason is
     /// replaced by the location of the error.
-    pub(crate) fn public(&self, minion: &MinionId) -> String {
+    pub(crate) fn public_message(&self, minion: &MinionId) -> String {
         match self {
             Self::Broken { place: Some(_), is_public: false, .. } => self.without_cause(minion),
             Self::Broken { cause, .. } | Self::Later(cause) => cause.clone(),
@@ -112,7 +116,7 @@ impl Unrendered {
 
     /// Creates an API error with `message`. Its code is `Busy` for a temporary failure and
     /// `Conflict` otherwise.
-    pub(crate) fn failure(&self, message: String) -> ApiError {
+    pub(crate) fn to_api_error(&self, message: String) -> ApiError {
         ApiError::new(
             if matches!(self, Self::Later(_)) {
                 ApiErrorCode::Busy
@@ -124,23 +128,23 @@ impl Unrendered {
     }
 }
 
-impl From<StoreError> for Unrendered {
+impl From<StoreError> for RenderError {
     fn from(error: StoreError) -> Self {
         Self::Later(error.to_string())
     }
 }
 
-impl From<SecretError> for Unrendered {
+impl From<SecretError> for RenderError {
     fn from(error: SecretError) -> Self {
         Self::Later(error.to_string())
     }
 }
 
-impl From<Unavailable> for Unrendered {
-    fn from(unavailable: Unavailable) -> Self {
+impl From<RevisionUnavailable> for RenderError {
+    fn from(unavailable: RevisionUnavailable) -> Self {
         match unavailable {
-            Unavailable::Lacking(_) => Self::Later(unavailable.to_string()),
-            Unavailable::Unusable(_) => Self::plainly(unavailable.to_string()),
+            RevisionUnavailable::Missing(_) => Self::Later(unavailable.to_string()),
+            RevisionUnavailable::Unusable(_) => Self::public_error(unavailable.to_string()),
         }
     }
 }

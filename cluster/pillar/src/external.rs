@@ -3,13 +3,15 @@
 //! A source that fails makes the pillar fail. Salt would log the error and continue without the
 //! source's data.
 
-use crate::host::Host;
+use crate::host::RenderHost;
 use crate::programs::shell;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use saltern_bridge::Request;
-use saltern_config::pillar::{External, Http, Source, Vault, VaultPath, names_in};
+use saltern_config::pillar::{
+    ExtPillar, ExtPillarSource, Http, Vault, VaultPath, placeholder_names,
+};
 use saltern_consensus::pki::secrets;
-use saltern_sls::data::{self, Value, ValueKind, find, from_json, map_of, text};
+use saltern_sls::data::{self, Value, ValueKind, from_json, lookup_path, map_of, python_str};
 use saltern_wire::Value as Json;
 use saltern_wire::pillar::LABELS_GRAIN;
 
@@ -22,26 +24,26 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 /// Returns a map, or none if the source has no data. Fails if the source fails or returns anything
 /// else.
 pub(crate) fn read(
-    host: &Host,
-    External { name, source }: &External,
+    host: &RenderHost,
+    ExtPillar { name, source }: &ExtPillar,
     pillar: &Value,
 ) -> Result<Value, String> {
     let id = host.inputs.minion.as_str();
     let data = match source {
         // A minion id contains no shell metacharacters, but a program may mistake it for an option.
-        Source::Command(_) if id.starts_with('-') => {
+        ExtPillarSource::Command(_) if id.starts_with('-') => {
             return Err(format!("the id {id} would be read as an option"));
         }
-        Source::Command(line) => {
+        ExtPillarSource::Command(line) => {
             let output = host
                 .wait_for(|programs| programs.stdout(&mut shell(&line.replace("%s", id)), &[]))?;
             parse(name, &output)?
         }
-        Source::Http(http) => parse(name, &download(host, http)?)?,
-        Source::Vault(path) => from_vault(host, path, pillar)?,
-        Source::Module(arguments) => {
+        ExtPillarSource::Http(http) => parse(name, &download(host, http)?)?,
+        ExtPillarSource::Vault(path) => from_vault(host, path, pillar)?,
+        ExtPillarSource::Module(arguments) => {
             let request = Request::ExtPillar { name, arguments };
-            from_json(&host.ask_salt(&host.minion(pillar), &request)?, false)
+            from_json(&host.call_salt(&host.minion(pillar), &request)?, false)
         }
     };
 
@@ -54,13 +56,13 @@ pub(crate) fn read(
 
 /// Returns a warning for each unverified grain in the URL of an HTTP source. A minion could forge
 /// such a grain to get another minion's data.
-pub(crate) fn exposed(sources: &[External]) -> Vec<String> {
+pub(crate) fn forgeable_url_warnings(sources: &[ExtPillar]) -> Vec<String> {
     let mut warnings = Vec::new();
-    for (number, External { name, source }) in (1..).zip(sources) {
-        let Source::Http(Http { url, with_grains: true, .. }) = source else { continue };
+    for (number, ExtPillar { name, source }) in (1..).zip(sources) {
+        let ExtPillarSource::Http(Http { url, with_grains: true, .. }) = source else { continue };
         let is_verified =
             |grain: &str| matches!(grain.split(':').next(), Some("id" | LABELS_GRAIN));
-        for grain in names_in(url, ['<', '>']).filter(|grain| !is_verified(grain)) {
+        for grain in placeholder_names(url, ['<', '>']).filter(|grain| !is_verified(grain)) {
             warnings.push(format!(
                 "ext_pillar {number} ({name}): 'grains.{grain}' decides who gets which URL"
             ));
@@ -84,11 +86,12 @@ fn parse(name: &str, bytes: &[u8]) -> Result<Value, String> {
 
 /// Fetches the URL of an HTTP source. `%s` in the URL is replaced by the minion id and, with
 /// `with_grains`, `<name>` by a grain. Fails unless the status is 200.
-fn download(host: &Host, http: &Http) -> Result<Vec<u8>, String> {
+fn download(host: &RenderHost, http: &Http) -> Result<Vec<u8>, String> {
     let mut url = http.url.replace("%s", host.inputs.minion.as_str());
     if http.with_grains {
         let grains = from_json(&host.inputs.grains.clone().into(), false);
-        url = fill(&url, ['<', '>'], |grain| find(&grains, &grain.into(), ":"))?;
+        url =
+            fill_placeholders(&url, ['<', '>'], |grain| lookup_path(&grains, &grain.into(), ":"))?;
     }
 
     let mut options = vec![("url", url)];
@@ -111,7 +114,7 @@ fn download(host: &Host, http: &Http) -> Result<Vec<u8>, String> {
 ///
 /// Fails unless each value is a scalar that forms a single path segment, so that a value cannot
 /// lead to another path.
-fn fill(
+fn fill_placeholders(
     mut pattern: &str,
     [open, close]: [char; 2],
     lookup: impl Fn(&str) -> Option<Value>,
@@ -120,8 +123,9 @@ fn fill(
     while let Some((before, after_open)) = pattern.split_once(open)
         && let Some((name, rest)) = after_open.split_once(close)
     {
-        let value =
-            lookup(name).filter(|value| value.as_object().is_none()).map(|value| text(&value));
+        let value = lookup(name)
+            .filter(|value| value.as_object().is_none())
+            .map(|value| python_str(&value));
         let value =
             value.filter(|value| !value.trim_matches('.').is_empty() && !value.contains('/'));
         let value = value.ok_or_else(|| {
@@ -138,7 +142,7 @@ fn fill(
 /// Reads the data at `path` from Vault's key-value store, and nests it under `nesting_key` if that
 /// is set. `pillar` is the data merged before this source.
 fn from_vault(
-    host: &Host,
+    host: &RenderHost,
     VaultPath { path, nesting_key }: &VaultPath,
     pillar: &Value,
 ) -> Result<Value, String> {
@@ -150,24 +154,26 @@ fn from_vault(
         .ok_or("the master's configuration lacks the key `vault`")?;
 
     // The path may contain `{minion}` and `{pillar[key]}`.
-    let path = fill(path.trim_start_matches("path=").trim_matches('/'), ['{', '}'], |name| {
-        match name.strip_prefix("pillar[") {
-            Some(key) => find(pillar, &key.trim_end_matches(']').into(), "]["),
+    let path = fill_placeholders(
+        path.trim_start_matches("path=").trim_matches('/'),
+        ['{', '}'],
+        |name| match name.strip_prefix("pillar[") {
+            Some(key) => lookup_path(pillar, &key.trim_end_matches(']').into(), "]["),
             None => (name == "minion").then(|| host.inputs.minion.as_str().into()),
-        }
-    })?;
+        },
+    )?;
 
     // Look up the store that contains the path. Version 2 of the key-value store needs `data/`
     // after the mount point, and nests its response in another `data`.
-    let mount = ask_vault(host, vault, &format!("sys/internal/ui/mounts/{path}"))?;
+    let mount = vault_get(host, vault, &format!("sys/internal/ui/mounts/{path}"))?;
     let prefix =
         mount["path"].as_str().ok_or_else(|| format!("{} has no store at {path}", vault.url))?;
     let data = match path.strip_prefix(prefix) {
         Some(rest) if mount["options"]["version"] == "2" => {
             let rest = rest.strip_prefix("data/").unwrap_or(rest);
-            ask_vault(host, vault, &format!("{prefix}data/{rest}"))?["data"].clone()
+            vault_get(host, vault, &format!("{prefix}data/{rest}"))?["data"].clone()
         }
-        _ => ask_vault(host, vault, &path)?,
+        _ => vault_get(host, vault, &path)?,
     };
 
     let value = from_json(&data, false);
@@ -179,7 +185,7 @@ fn from_vault(
 
 /// Sends a GET request for `path` to Vault and returns the `data` field of the response. Returns
 /// null if Vault has nothing at this path.
-fn ask_vault(host: &Host, vault: &Vault, path: &str) -> Result<Json, String> {
+fn vault_get(host: &RenderHost, vault: &Vault, path: &str) -> Result<Json, String> {
     let token = secrets::read(host.master.tables(), &host.master.ring, &vault.token_secret)
         .map_err(|error| error.to_string())?;
     let url = format!("{}/v1/{path}", vault.url.trim_end_matches('/'));
@@ -212,7 +218,7 @@ mod tests {
     use serde_json::json;
 
     fn url_with_role(role: &str) -> Result<String, String> {
-        fill("https://cmdb/<role>/pillar", ['<', '>'], |_| Some(role.into()))
+        fill_placeholders("https://cmdb/<role>/pillar", ['<', '>'], |_| Some(role.into()))
     }
 
     #[test]
@@ -232,7 +238,7 @@ mod tests {
         let http = json!({"url": "https://cmdb/<id>/<labels:site>/<role>", "with_grains": true});
         let source = serde_json::from_value(json!({"http_json": http})).unwrap();
 
-        let warnings = exposed(&[source]);
+        let warnings = forgeable_url_warnings(&[source]);
 
         assert_eq!(
             warnings,

@@ -5,13 +5,13 @@
 //! rendering holds its permits until it finishes, even if its caller has given up. The caller's
 //! next attempt then finds the result in the cache.
 
-use crate::cache::Rendered;
-use crate::error::Unrendered;
-use crate::master::Master;
+use crate::cache::EncodedPillar;
+use crate::error::RenderError;
+use crate::master::PillarMaster;
 use crate::programs::Programs;
-use crate::render::{Order, Rendering};
+use crate::render::{RenderRequest, Rendering};
 use crate::snapshot::Revisions;
-use crate::turn::Turn;
+use crate::turn::RenderPermit;
 use parking_lot::Mutex;
 use saltern_config::pillar::PillarConfig;
 use saltern_consensus::pki::ring::Keyring;
@@ -42,44 +42,46 @@ pub(crate) const RENDERINGS_MAX: usize = 64;
 
 /// The maximum number of renderings that compute at a time, each holding a permit. This is also
 /// the number of worker processes, and the limit on concurrent cache lookups.
-pub(crate) const TURNS_MAX: usize = 8;
+pub(crate) const ACTIVE_RENDERINGS_MAX: usize = 8;
 
 /// The maximum number of concurrent renderings for all push checks and `doctor` runs together. With
 /// a slow template, these renderings outlast their requests. The limit keeps the other half of the
 /// workers free for minions.
-pub(crate) const CHECKS_MAX: usize = TURNS_MAX / 2;
+pub(crate) const CHECKS_MAX: usize = ACTIVE_RENDERINGS_MAX / 2;
 
 /// The handle for rendering pillars on this master. It is cheap to clone, and starts no thread or
 /// process until a pillar is requested.
 #[derive(Clone)]
 pub struct Pillars {
-    pub(crate) master: Arc<Master>,
+    pub(crate) master: Arc<PillarMaster>,
     /// The permits for renderings that check a push or serve `doctor`.
     pub(crate) checks: Arc<Semaphore>,
     /// The permits for rendering threads.
     threads: Arc<Semaphore>,
     /// The permits for renderings that are computing rather than waiting.
-    turns: Arc<Semaphore>,
+    active: Arc<Semaphore>,
     /// The permits for cache lookups.
     lookups: Arc<Semaphore>,
     /// A semaphore with one permit for each minion whose pillar is currently requested.
-    own_turns: Arc<Mutex<BTreeMap<MinionId, Arc<Semaphore>>>>,
+    minion_locks: Arc<Mutex<BTreeMap<MinionId, Arc<Semaphore>>>>,
 }
 
 impl Pillars {
     /// Creates the handle. Must be called inside the Tokio runtime that should run external
     /// programs such as `gpg` and `curl`.
     pub fn new(config: PillarConfig, files: Files, ring: Arc<Keyring>, io: Io) -> Self {
-        let master = Arc::new(Master::new(config, files, ring, io, Programs(Handle::current())));
+        let master =
+            Arc::new(PillarMaster::new(config, files, ring, io, Programs(Handle::current())));
         let [threads, turns, lookups] =
-            [RENDERINGS_MAX, TURNS_MAX, TURNS_MAX].map(|max| Arc::new(Semaphore::new(max)));
+            [RENDERINGS_MAX, ACTIVE_RENDERINGS_MAX, ACTIVE_RENDERINGS_MAX]
+                .map(|max| Arc::new(Semaphore::new(max)));
         Self {
             master,
             checks: Arc::new(Semaphore::new(CHECKS_MAX)),
             threads,
-            turns,
+            active: turns,
             lookups,
-            own_turns: Arc::default(),
+            minion_locks: Arc::default(),
         }
     }
 
@@ -108,27 +110,27 @@ impl Pillars {
     ) -> std::io::Result<Option<String>> {
         match self.master.workers.check_syntax(path, content) {
             Ok(()) => Ok(None),
-            Err(Unrendered::Later(cause)) => Err(std::io::Error::other(cause)),
+            Err(RenderError::Later(cause)) => Err(std::io::Error::other(cause)),
             // A location without a line number means that the worker died, not that the parser
             // found an error.
-            Err(Unrendered::Broken { cause, place: Some(place), .. }) if place == path => {
+            Err(RenderError::Broken { cause, place: Some(place), .. }) if place == path => {
                 Ok(Some(format!("{cause}; or exempt it by sls_check_ignore")))
             }
-            Err(Unrendered::Broken { place: Some(place), .. }) if confidential => {
+            Err(RenderError::Broken { place: Some(place), .. }) if confidential => {
                 Ok(Some(format!("{place}: syntax error")))
             }
-            Err(Unrendered::Broken { cause, .. }) => Ok(Some(cause)),
+            Err(RenderError::Broken { cause, .. }) => Ok(Some(cause)),
         }
     }
 
     /// Returns the current revision of each pillar environment, once their files are on this
     /// master's disk.
-    pub(crate) async fn current(&self) -> Result<Revisions, Unrendered> {
+    pub(crate) async fn current_revisions(&self) -> Result<Revisions, RenderError> {
         self.require(self.master.tables().revisions().pillar).await
     }
 
     /// Makes sure that the files of `revisions` are on this master's disk, and returns `revisions`.
-    pub(crate) async fn require(&self, revisions: Revisions) -> Result<Revisions, Unrendered> {
+    pub(crate) async fn require(&self, revisions: Revisions) -> Result<Revisions, RenderError> {
         for revision in revisions.values() {
             self.master.files.require(TreeKind::Pillar, *revision).await?;
         }
@@ -137,17 +139,17 @@ impl Pillars {
 
     /// Returns the pillar for the minion's request `request_id`, from the cache or by rendering it.
     /// A cache hit does not wait for the renderings of other minions.
-    pub(crate) async fn rendered(
+    pub(crate) async fn get_or_render(
         &self,
-        order: Order,
+        order: RenderRequest,
         request_id: u64,
-    ) -> Result<Arc<Rendered>, Unrendered> {
-        let minion_permit = self.own_turn(&order.minion).acquire_owned().await.ok();
+    ) -> Result<Arc<EncodedPillar>, RenderError> {
+        let minion_permit = self.minion_lock(&order.minion).acquire_owned().await.ok();
         match self.look_up(order.clone(), request_id).await? {
             Some(found) => Ok(found),
             None => {
                 self.queue(minion_permit, order, move |rendering| {
-                    rendering.cached(Some(request_id))
+                    rendering.cached_or_render(Some(request_id))
                 })
                 .await
             }
@@ -158,13 +160,13 @@ impl Pillars {
     /// otherwise.
     pub(crate) async fn look_up(
         &self,
-        order: Order,
+        order: RenderRequest,
         request_id: u64,
-    ) -> Result<Option<Arc<Rendered>>, Unrendered> {
+    ) -> Result<Option<Arc<EncodedPillar>>, RenderError> {
         let master = Arc::clone(&self.master);
         let lookup = Arc::clone(&self.lookups).acquire_owned().await.ok();
         let look_up = move || {
-            Rendering::prepare(&master, order, Turn::new(lookup))?.look_up(Some(request_id))
+            Rendering::prepare(&master, order, RenderPermit::new(lookup))?.look_up(Some(request_id))
         };
         self.master
             .files
@@ -174,20 +176,24 @@ impl Pillars {
             .disk_work()
             .run(look_up)
             .await
-            .map_err(later)?
+            .map_err(temporary_error)?
     }
 
     /// Runs `work` on its own thread, as soon as the limits on concurrent renderings allow. The
     /// work is skipped if the caller has dropped this future by then.
-    pub(crate) async fn with<T: Send + 'static>(
+    pub(crate) async fn with_rendering<T: Send + 'static>(
         &self,
-        order: Order,
-        work: impl FnOnce(Rendering) -> Result<T, Unrendered> + Send + 'static,
-    ) -> Result<T, Unrendered> {
-        let minion_permit = self.own_turn(&order.minion).acquire_owned().await.ok();
+        order: RenderRequest,
+        work: impl FnOnce(Rendering) -> Result<T, RenderError> + Send + 'static,
+    ) -> Result<T, RenderError> {
+        let minion_permit = self.minion_lock(&order.minion).acquire_owned().await.ok();
         let (caller, _caller_alive) = oneshot::channel::<()>();
         self.queue(minion_permit, order, move |rendering| {
-            if caller.is_closed() { Err(later("its caller has left")) } else { work(rendering) }
+            if caller.is_closed() {
+                Err(temporary_error("its caller has left"))
+            } else {
+                work(rendering)
+            }
         })
         .await
     }
@@ -197,13 +203,13 @@ impl Pillars {
     async fn queue<T: Send + 'static>(
         &self,
         minion_permit: Option<OwnedSemaphorePermit>,
-        order: Order,
-        work: impl FnOnce(Rendering) -> Result<T, Unrendered> + Send + 'static,
-    ) -> Result<T, Unrendered> {
+        order: RenderRequest,
+        work: impl FnOnce(Rendering) -> Result<T, RenderError> + Send + 'static,
+    ) -> Result<T, RenderError> {
         if self.master.files.consensus().group().machine().disk_work().runtime().is_none() {
             // The simulation has no runtime, and its clocks work only on its single thread. Run the
             // work inline.
-            return work(Rendering::prepare(&self.master, order, Turn::new(None))?);
+            return work(Rendering::prepare(&self.master, order, RenderPermit::new(None))?);
         }
 
         // A weak reference lets the master close its tables while renderings are still queued.
@@ -211,12 +217,13 @@ impl Pillars {
 
         // Wait in a separate task, so that the rendering starts even if the caller gives up.
         let threads = Arc::clone(&self.threads);
-        let active = Arc::clone(&self.turns);
+        let active = Arc::clone(&self.active);
         let (result_sender, result_receiver) = oneshot::channel();
         let start = self.master.programs.0.spawn(async move {
             let permits = (minion_permit, threads.acquire_owned().await);
-            let render_permit = Turn::new(active.acquire_owned().await.ok());
-            let master = master.upgrade().ok_or_else(|| later("this master is stopping"))?;
+            let render_permit = RenderPermit::new(active.acquire_owned().await.ok());
+            let master =
+                master.upgrade().ok_or_else(|| temporary_error("this master is stopping"))?;
             let render = move || {
                 let _permits = permits;
                 // Sending fails if the caller has given up, which is fine.
@@ -229,26 +236,26 @@ impl Pillars {
                 .stack_size(STACK_BYTES)
                 .spawn(render)
                 .map(drop)
-                .map_err(later)
+                .map_err(temporary_error)
         });
 
         // The sender is dropped without a result only if the thread panics.
-        start.await.map_err(later)??;
+        start.await.map_err(temporary_error)??;
         result_receiver.await.unwrap_or_else(|_| {
-            Err(Unrendered::plainly("the renderer has crashed: see the master's log"))
+            Err(RenderError::public_error("the renderer has crashed: see the master's log"))
         })
     }
 
     /// Returns the semaphore that limits `minion` to one rendering at a time. Also removes the
     /// semaphores that are no longer in use.
-    fn own_turn(&self, minion: &MinionId) -> Arc<Semaphore> {
-        let mut locks = self.own_turns.lock();
+    fn minion_lock(&self, minion: &MinionId) -> Arc<Semaphore> {
+        let mut locks = self.minion_locks.lock();
         locks.retain(|_, lock| Arc::strong_count(lock) > 1);
         Arc::clone(locks.entry(minion.clone()).or_insert_with(|| Arc::new(Semaphore::new(1))))
     }
 }
 
 /// Creates a temporary error, after which the caller may retry.
-fn later(cause: impl ToString) -> Unrendered {
-    Unrendered::Later(cause.to_string())
+fn temporary_error(cause: impl ToString) -> RenderError {
+    RenderError::Later(cause.to_string())
 }

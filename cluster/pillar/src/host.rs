@@ -5,11 +5,11 @@
 //! that setting, anyone who may push pillar can also read the master's keys.
 
 use crate::cache::{Reads, digest_of};
-use crate::master::Master;
+use crate::master::PillarMaster;
 use crate::programs::{Programs, shell};
 use crate::snapshot::Snapshot;
-use crate::turn::Turn;
-use crate::worker::{Answer, Answers, Question, Subject};
+use crate::turn::RenderPermit;
+use crate::worker::{MasterAccess, MasterResponse, TaskInputs, WorkerRequest};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use parking_lot::Mutex;
@@ -19,9 +19,9 @@ use saltern_sls::data::{self, from_json, map_of, pack, unpack};
 use saltern_sls::pillar::{EXTERNAL_PATH_KEYS, HOST_FUNCTIONS, MINE_FUNCTIONS};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::top::{PILLARENV_NARROWS, UNMERGED_PILLAR_TOPS};
-use saltern_sls::{Decrypt, Foreign, Host as _, Minion, Tree, pillar};
+use saltern_sls::{Decrypt, Host as _, Minion, SlsSource, Tree, pillar};
 use saltern_store::view::MineReader;
-use saltern_wire::access::Sight;
+use saltern_wire::access::ReadScope;
 use saltern_wire::function::Invocation;
 use saltern_wire::io::draw;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
@@ -41,7 +41,7 @@ const MINE_BYTES_MAX: usize = 2 * PILLAR_BYTES_MAX;
 
 /// The inputs of one pillar rendering. Their digest is part of the cache key.
 #[derive(Serialize)]
-pub(crate) struct Inputs {
+pub(crate) struct RenderInputs {
     pub minion: MinionId,
     pub grains: Map,
     pub labels: Labels,
@@ -54,32 +54,33 @@ pub(crate) struct Inputs {
     pub only_narrows: bool,
     /// The job's `pillar=` argument, if it is trusted to influence what the minion gets. Empty
     /// otherwise.
-    pub given: Map,
+    #[serde(rename = "given")]
+    pub job_pillar: Map,
     /// The environments whose top file is not merged with the top file of `base`.
     pub unmerged: Vec<String>,
 }
 
 /// The master's side of one pillar rendering. It serves the files and functions that templates
 /// request, and records what they read.
-pub(crate) struct Host {
-    pub master: Arc<Master>,
+pub(crate) struct RenderHost {
+    pub master: Arc<PillarMaster>,
     pub snapshot: Arc<Snapshot>,
-    pub inputs: Inputs,
+    pub inputs: RenderInputs,
     pub secrets: Secrets,
     pub reads: Mutex<Reads>,
-    pub turn: Turn,
+    pub turn: RenderPermit,
     /// The master's single permit for a large decoded pillar, held once this rendering has such a
     /// pillar in memory.
-    pub large_place: Mutex<Option<OwnedSemaphorePermit>>,
+    pub large_permit: Mutex<Option<OwnedSemaphorePermit>>,
     /// The budget for target matching that all `mine.get` calls of this rendering share. It is
     /// needed because their targets may come from the minion's grains.
     pub target_budget: Mutex<Budget>,
 }
 
-impl Host {
+impl RenderHost {
     /// Records that the pillar depends on data whose changes cannot be tracked, so that later jobs
     /// do not take it from the cache.
-    pub(crate) fn note_volatile(&self) {
+    pub(crate) fn mark_volatile(&self) {
         self.reads.lock().volatile = true;
     }
 
@@ -94,16 +95,16 @@ impl Host {
     pub(crate) fn minion(&self, pillar: &data::Value) -> Minion {
         let [grains, options] =
             [self.inputs.grains.clone(), self.options()].map(|map| from_json(&map.into(), false));
-        Minion { grains, pillar: self.with_given(pillar), options }
+        Minion { grains, pillar: self.with_job_pillar(pillar), options }
     }
 
     /// Returns the data that a worker process needs to render for the minion. The job's `pillar=`
     /// argument is merged over `pillar`.
-    pub(crate) fn subject(&self, pillar: &data::Value) -> Subject {
-        Subject {
+    pub(crate) fn subject(&self, pillar: &data::Value) -> TaskInputs {
+        TaskInputs {
             revisions: self.snapshot.revisions.clone(),
             grains: self.inputs.grains.clone(),
-            pillar: pack(&self.with_given(pillar)),
+            pillar: pack(&self.with_job_pillar(pillar)),
             options: self.options(),
             secrets: self.inputs.secrets.clone(),
             host_access: self.master.config.host_access,
@@ -112,8 +113,12 @@ impl Host {
     }
 
     /// Returns a copy of `pillar` with the job's `pillar=` argument merged over it.
-    pub(crate) fn with_given(&self, pillar: &data::Value) -> data::Value {
-        pillar::with_given(pillar, &from_json(&self.inputs.given.clone().into(), false), false)
+    pub(crate) fn with_job_pillar(&self, pillar: &data::Value) -> data::Value {
+        pillar::with_overrides(
+            pillar,
+            &from_json(&self.inputs.job_pillar.clone().into(), false),
+            false,
+        )
     }
 
     /// Returns the `opts` that templates see: the configured options plus those of this rendering.
@@ -130,20 +135,28 @@ impl Host {
     }
 
     /// Sends `request` to stock Salt in a Python process, and marks the pillar as volatile.
-    pub(crate) fn ask_salt(&self, minion: &Minion, request: &Request<'_>) -> Result<Value, String> {
-        self.note_volatile();
+    pub(crate) fn call_salt(
+        &self,
+        minion: &Minion,
+        request: &Request<'_>,
+    ) -> Result<Value, String> {
+        self.mark_volatile();
         self.master.bridges.request(self, minion, request)
     }
 
     /// Sends a request to stock Salt for code that a pillar file invokes. Fails unless
     /// `pillar_host_access` is set.
-    fn ask_salt_for_tree(&self, minion: &Minion, request: &Request<'_>) -> Result<Value, String> {
+    fn call_salt_from_template(
+        &self,
+        minion: &Minion,
+        request: &Request<'_>,
+    ) -> Result<Value, String> {
         if !self.master.config.host_access {
             return Err("Python would run on the master: set `pillar_host_access: \
                         true` on all masters"
                 .into());
         }
-        self.ask_salt(minion, request)
+        self.call_salt(minion, request)
     }
 
     /// Returns whether calls of the execution function `function` are passed to stock Salt.
@@ -158,7 +171,7 @@ impl Host {
     /// Also returns `true` if Salt cannot be queried. The template's call then goes ahead and fails
     /// with the real reason.
     fn salt_has(&self, function: &str) -> bool {
-        let lacks = self.ask_salt_for_tree(
+        let lacks = self.call_salt_from_template(
             &self.minion(&map_of::<&str>([])),
             &Request::Lacks { function, state: false },
         );
@@ -166,9 +179,9 @@ impl Host {
     }
 
     /// Runs `mine.get`. `first` is the index of its first positional argument in `call`.
-    fn mine(&self, call: &Invocation, first: usize) -> Result<Value, String> {
+    fn mine_get(&self, call: &Invocation, first: usize) -> Result<Value, String> {
         let kind = argument(call, first + 2, "tgt_type").unwrap_or("glob");
-        let kind = TargetKind::named(kind)
+        let kind = TargetKind::from_name(kind)
             .ok_or_else(|| format!("the tgt_type '{kind}' is not built in"))?;
         let target = Target { kind, expression: argument(call, first, "tgt")?.into() };
         let function = argument(call, first + 1, "fun")?;
@@ -179,20 +192,22 @@ impl Host {
 
         // The matcher is dropped before the next call, so a loop in a template uses up the budget's
         // steps but not its memory.
-        let matcher = target.stored_matcher(budget).map_err(failed)?;
-        let owners = tables.select(&matcher, &Sight::default(), budget).map_err(failed)?;
+        let matcher = target.stored_matcher(budget).map_err(error_message)?;
+        let owners =
+            tables.select(&matcher, &ReadScope::default(), budget).map_err(error_message)?;
 
         // Collect the mine entries of these minions that this minion may read.
         let reader =
             MineReader { minion: &self.inputs.minion, grains: &self.inputs.grains, budget };
-        let entries =
-            tables.gather_mine(&owners, function, Some(reader), MINE_BYTES_MAX).map_err(failed)?;
+        let entries = tables
+            .gather_mine(&owners, function, Some(reader), MINE_BYTES_MAX)
+            .map_err(error_message)?;
         Ok(entries.into_iter().map(|entry| (entry.minion.to_string(), entry.value)).collect())
     }
 
     /// Runs a `cmd.*` execution function on the master. The command goes through a shell unless
     /// `python_shell=False` is given.
-    fn command(&self, call: &Invocation) -> Result<Value, String> {
+    fn run_command(&self, call: &Invocation) -> Result<Value, String> {
         if let Some(other) = call
             .keywords
             .keys()
@@ -223,14 +238,18 @@ impl Host {
 
     /// Runs an execution function that a pillar template calls, if masters allow it.
     fn run_function(&self, call: Invocation) -> Result<Value, String> {
-        self.note_volatile();
+        self.mark_volatile();
         let path = || argument(&call, 0, "path").map(Path::new);
         match call.function.as_str() {
-            "mine.get" => self.mine(&call, 0),
-            "saltutil.runner" if argument(&call, 0, "name")? == "mine.get" => self.mine(&call, 1),
+            "mine.get" => self.mine_get(&call, 0),
+            "saltutil.runner" if argument(&call, 0, "name")? == "mine.get" => {
+                self.mine_get(&call, 1)
+            }
             function if self.is_bridged(function) => {
-                let reply = self
-                    .ask_salt_for_tree(&self.minion(&map_of::<&str>([])), &Request::Call(&call))?;
+                let reply = self.call_salt_from_template(
+                    &self.minion(&map_of::<&str>([])),
+                    &Request::Call(&call),
+                )?;
                 Ok(reply["value"].clone())
             }
             function if !HOST_FUNCTIONS.contains(&function) => {
@@ -248,63 +267,67 @@ impl Host {
                 // size limits of programs.
                 let bytes =
                     self.master.programs.stdout(Command::new("cat").arg("--").arg(path()?), &[])?;
-                String::from_utf8(bytes).map(Value::from).map_err(failed)
+                String::from_utf8(bytes).map(Value::from).map_err(error_message)
             }
-            _ => self.command(&call),
+            _ => self.run_command(&call),
         }
     }
 }
 
-impl Answers for Host {
-    fn answer(&self, request: Question) -> Result<Answer, String> {
+impl MasterAccess for RenderHost {
+    fn handle(&self, request: WorkerRequest) -> Result<MasterResponse, String> {
         Ok(match request {
-            Question::Read { environment, path } => self
+            WorkerRequest::Read { environment, path } => self
                 .snapshot
                 .read(&environment, &path)
-                .map_err(failed)?
-                .map_or(Answer::Value(Value::Null), Answer::Bytes),
-            Question::List { environment } => {
-                let paths = self.snapshot.list(&environment).map_err(failed)?;
+                .map_err(error_message)?
+                .map_or(MasterResponse::Value(Value::Null), MasterResponse::Bytes),
+            WorkerRequest::List { environment } => {
+                let paths = self.snapshot.list(&environment).map_err(error_message)?;
                 self.reads.lock().lists.insert(environment, digest_of(&paths));
-                Answer::Value(paths.into())
+                MasterResponse::Value(paths.into())
             }
-            Question::Has(function) => Answer::Value(self.has(&function).into()),
-            Question::Call(call) => Answer::Value(self.run_function(call)?),
-            Question::Foreign { environment, sls, path, source, data } => {
+            WorkerRequest::Has(function) => {
+                MasterResponse::Value(self.has_function(&function).into())
+            }
+            WorkerRequest::Call(call) => MasterResponse::Value(self.run_function(call)?),
+            WorkerRequest::Foreign { environment, sls, path, source, data } => {
                 let [grains, pillar, options, names] = data.each_ref().map(unpack);
-                let sls = Foreign {
+                let sls = SlsSource {
                     environment: &environment,
                     sls: &sls,
                     path: &path,
                     source: &source,
-                    names: &names,
+                    variables: &names,
                 };
 
-                Answer::Value(
-                    self.ask_salt_for_tree(
-                        &Minion { grains, pillar, options },
-                        &Request::from(&sls),
-                    )?,
-                )
+                MasterResponse::Value(self.call_salt_from_template(
+                    &Minion { grains, pillar, options },
+                    &Request::from(&sls),
+                )?)
             }
-            Question::Now => Answer::Value(self.now().timestamp().as_microsecond().into()),
-            Question::Random => Answer::Value(self.random().into()),
-            Question::Log { level, message } => {
+            WorkerRequest::Now => {
+                MasterResponse::Value(self.now().timestamp().as_microsecond().into())
+            }
+            WorkerRequest::Random => MasterResponse::Value(self.random().into()),
+            WorkerRequest::Log { level, message } => {
                 self.log(&level, &message);
-                Answer::Value(Value::Null)
+                MasterResponse::Value(Value::Null)
             }
-            Question::Hide(texts) => {
+            WorkerRequest::Hide(texts) => {
                 self.secrets.hide(texts);
-                Answer::Value(Value::Null)
+                MasterResponse::Value(Value::Null)
             }
-            Question::Gpg(message) => Answer::Bytes(self.master.decrypter.gpg(&message)?),
-            Question::Sops(file) => Answer::Bytes(self.master.decrypter.sops(&file)?),
+            WorkerRequest::Gpg(message) => {
+                MasterResponse::Bytes(self.master.decrypter.gpg(&message)?)
+            }
+            WorkerRequest::Sops(file) => MasterResponse::Bytes(self.master.decrypter.sops(&file)?),
         })
     }
 }
 
-impl saltern_sls::Host for Host {
-    fn has(&self, function: &str) -> bool {
+impl saltern_sls::Host for RenderHost {
+    fn has_function(&self, function: &str) -> bool {
         MINE_FUNCTIONS.contains(&function)
             || HOST_FUNCTIONS.contains(&function)
             || (self.is_bridged(function) && self.salt_has(function))
@@ -317,13 +340,13 @@ impl saltern_sls::Host for Host {
     /// Returns the current time in UTC, so that masters in different time zones render the same
     /// pillar.
     fn now(&self) -> Zoned {
-        self.note_volatile();
+        self.mark_volatile();
         let micros = self.master.io.clock.wall_unix_micros().cast_signed();
         Timestamp::from_microsecond(micros).unwrap_or_default().to_zoned(TimeZone::UTC)
     }
 
     fn random(&self) -> u64 {
-        self.note_volatile();
+        self.mark_volatile();
         u64::from_be_bytes(draw(&*self.master.io.entropy))
     }
 
@@ -345,6 +368,6 @@ fn argument<'a>(call: &'a Invocation, index: usize, name: &str) -> Result<&'a st
 }
 
 /// Converts an error to its message, for use with `map_err`.
-fn failed(cause: impl ToString) -> String {
+fn error_message(cause: impl ToString) -> String {
     cause.to_string()
 }

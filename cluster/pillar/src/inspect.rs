@@ -4,21 +4,21 @@
 //! Secrets are masked before a pillar is shown or matched, so a target cannot be used to guess a
 //! secret. A target whose result depends on a masked value is refused.
 
-use crate::error::Unrendered;
+use crate::error::RenderError;
 use crate::external;
-use crate::handle::{CHECKS_MAX, Pillars, RENDERINGS_MAX, TURNS_MAX};
+use crate::handle::{ACTIVE_RENDERINGS_MAX, CHECKS_MAX, Pillars, RENDERINGS_MAX};
 use crate::matching::PillarTarget;
-use crate::render::{Merging, Order, Rendering, has_reported};
+use crate::render::{PillarBuilder, RenderRequest, Rendering, has_reported_grains};
 use crate::snapshot::Revisions;
 use futures::{StreamExt, stream};
 use roaring::RoaringBitmap;
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::pki::secrets::DataKeys;
-use saltern_sls::data::{find, to_json, unpack, unpack_to_json};
-use saltern_sls::top::TOP;
+use saltern_sls::data::{lookup_path, to_json, unpack, unpack_to_json};
+use saltern_sls::top::TOP_FILE;
 use saltern_sls::{BASE, Tree};
-use saltern_wire::access::Sight;
+use saltern_wire::access::ReadScope;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::pillar::{Pillar, PillarReport, PillarView};
@@ -31,10 +31,10 @@ use tokio::sync::OwnedSemaphorePermit;
 
 /// The time for which a check renders pillars. It is short because a push or `saltern doctor` waits
 /// for the result.
-const CHECK_WITHIN: Duration = Duration::from_secs(3);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time that another master has to report the digest of its pillar settings.
-const ASK_WITHIN: Duration = Duration::from_secs(1);
+const SETTINGS_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum number of distinct errors that a check reports.
 const ERRORS_MAX: usize = 20;
@@ -52,19 +52,19 @@ impl Pillars {
         &self,
         matcher: Matcher,
         budget: Budget,
-        scope: &Sight,
+        scope: &ReadScope,
         workers: &FairWorkers,
         caller: &str,
     ) -> Result<RoaringBitmap, ApiError> {
         let target = &PillarTarget::new(matcher, budget, workers, caller);
-        let revisions = &self.current().await.map_err(for_admins)?;
+        let revisions = &self.current_revisions().await.map_err(to_admin_error)?;
         let mut candidates = self.master.tables().accepted();
-        candidates.retain(|(_, minion)| scope.has(minion));
+        candidates.retain(|(_, minion)| scope.contains(minion));
 
         let decide = |(ordinal, minion)| async move {
-            (self.is_meant(&minion, target, revisions).await, ordinal)
+            (self.matches_target(&minion, target, revisions).await, ordinal)
         };
-        let mut results = stream::iter(candidates).map(decide).buffered(self.at_once());
+        let mut results = stream::iter(candidates).map(decide).buffered(self.target_concurrency());
         let mut matched = RoaringBitmap::new();
         while let Some((is_match, ordinal)) = results.next().await {
             matched.extend(is_match?.then_some(ordinal.0));
@@ -90,9 +90,9 @@ impl Pillars {
             return Err(ApiError::new(ApiErrorCode::NotFound, message));
         }
 
-        let order = Order::of_admin(
+        let order = RenderRequest::of_admin(
             minion,
-            &self.current().await.map_err(for_admins)?,
+            &self.current_revisions().await.map_err(to_admin_error)?,
             environment.as_ref(),
         );
         let absent = format!(
@@ -100,9 +100,9 @@ impl Pillars {
             key.as_deref().unwrap_or("")
         );
         let view = self
-            .with(order, move |rendering| view(&rendering, key.as_deref()))
+            .with_rendering(order, move |rendering| view(&rendering, key.as_deref()))
             .await
-            .map_err(for_admins)?;
+            .map_err(to_admin_error)?;
         view.ok_or_else(|| ApiError::new(ApiErrorCode::NotFound, absent))
     }
 
@@ -121,7 +121,7 @@ impl Pillars {
 
         let PillarReport { mut errors, rendered, skipped, .. } =
             self.render_all(&revisions, None, for_admin).await;
-        if self.unmerged(&revisions).await.contains(&environment.to_string()) {
+        if self.ignored_top_files(&revisions).await.contains(&environment.to_string()) {
             // This environment's top file is not merged, so the run above did not use it. Try it
             // only for an admin. Other users must not run their templates on the secrets of minions
             // that `base` does not assign to them.
@@ -151,25 +151,31 @@ impl Pillars {
     /// Fails if the current pillar files are unavailable on this master or the secrets cannot be
     /// read.
     pub async fn report(&self) -> Result<PillarReport, ApiError> {
-        let revisions = self.current().await.map_err(for_admins)?;
+        let revisions = self.current_revisions().await.map_err(to_admin_error)?;
         let mut report = PillarReport::default();
         if !revisions.is_empty() || !self.master.config.external.is_empty() {
-            (report, report.exposed) =
-                futures::join!(self.render_all(&revisions, None, true), self.exposed(&revisions));
+            (report, report.exposed) = futures::join!(
+                self.render_all(&revisions, None, true),
+                self.grain_exposures(&revisions)
+            );
         }
 
-        report.exposed.extend(external::exposed(&self.master.config.external));
+        report.exposed.extend(external::forgeable_url_warnings(&self.master.config.external));
         report.trusts_job_pillar = self.master.config.trusts_job_pillar;
         report.trusts_pillarenv = self.master.config.trusts_pillarenv;
-        report.unmerged = self.unmerged(&revisions).await;
-        report.differing = self.differing().await;
-        self.judge_secrets(&mut report).map_err(for_admins)?;
+        report.unmerged = self.ignored_top_files(&revisions).await;
+        report.differing = self.masters_with_other_settings().await;
+        self.check_secrets(&mut report).map_err(to_admin_error)?;
         Ok(report)
     }
 
     /// Returns how many pillars may be rendered concurrently to resolve one target.
-    fn at_once(&self) -> usize {
-        if self.master.config.external.is_empty() { TURNS_MAX / 2 } else { RENDERINGS_MAX / 2 }
+    fn target_concurrency(&self) -> usize {
+        if self.master.config.external.is_empty() {
+            ACTIVE_RENDERINGS_MAX / 2
+        } else {
+            RENDERINGS_MAX / 2
+        }
     }
 
     /// Returns the environments whose top file is ignored unless an admin selects them with
@@ -177,8 +183,8 @@ impl Pillars {
     ///
     /// An environment is left out if it has no top file, or if the top file of `base_top` has a section
     /// for it. Returns an empty list if the files cannot be read.
-    async fn unmerged(&self, revisions: &Revisions) -> Vec<String> {
-        let mut environments = self.master.unmerged(revisions);
+    async fn ignored_top_files(&self, revisions: &Revisions) -> Vec<String> {
+        let mut environments = self.master.unmerged_environments(revisions);
         if environments.is_empty() {
             return Vec::new();
         }
@@ -187,9 +193,11 @@ impl Pillars {
         let revisions = revisions.clone();
         let find_ignored = move || {
             let snapshot = master.snapshot(&revisions).ok()?;
-            environments.retain(|environment| matches!(snapshot.id(environment, TOP), Ok(Some(_))));
+            environments.retain(|environment| {
+                matches!(snapshot.file_id(environment, TOP_FILE), Ok(Some(_)))
+            });
             let base_top =
-                String::from_utf8(snapshot.read(BASE, TOP).ok()?.unwrap_or_default()).ok()?;
+                String::from_utf8(snapshot.read(BASE, TOP_FILE).ok()?.unwrap_or_default()).ok()?;
             environments.retain(|environment| {
                 !base_top.lines().any(|line| line.starts_with(&format!("{environment}:")))
             });
@@ -211,20 +219,20 @@ impl Pillars {
 
     /// Returns whether `minion` has reported its grains, without which it has no pillar.
     fn has_pillar(&self, minion: &MinionId) -> bool {
-        self.master.tables().grains(minion).is_ok_and(|grains| has_reported(&grains))
+        self.master.tables().grains(minion).is_ok_and(|grains| has_reported_grains(&grains))
     }
 
     /// Returns whether `minion` matches `target`. Renders its pillar only if its id and grains do
     /// not decide the result.
-    async fn is_meant(
+    async fn matches_target(
         &self,
         minion: &MinionId,
         target: &PillarTarget<'_>,
         revisions: &Revisions,
     ) -> Result<bool, ApiError> {
-        let to_api_error = |error: Unrendered| {
-            let reason = self.told(&error, minion);
-            error.failure(format!(
+        let to_api_error = |error: RenderError| {
+            let reason = self.message_for_non_admin(&error, minion);
+            error.to_api_error(format!(
                 "the target needs the pillar of {minion}: {reason}; \
                  mend it, or add 'and not {minion}' with -C"
             ))
@@ -234,15 +242,18 @@ impl Pillars {
         let grains = Arc::new(
             self.master.tables().grains(minion).map_err(|error| to_api_error(error.into()))?,
         );
-        let is_match = target.decides(minion, &grains, Value::Null).await?;
-        if is_match.is_none() && has_reported(&grains) {
-            let pillar =
-                self.with(Order::plain(minion, revisions), |rendering| masked(&rendering)).await;
+        let is_match = target.matches(minion, &grains, Value::Null).await?;
+        if is_match.is_none() && has_reported_grains(&grains) {
+            let pillar = self
+                .with_rendering(RenderRequest::plain(minion, revisions), |rendering| {
+                    masked_pillar(&rendering)
+                })
+                .await;
             let (pillar, _large_permit) = pillar.map_err(to_api_error)?;
-            let is_match = target.decides(minion, &grains, pillar).await?;
+            let is_match = target.matches(minion, &grains, pillar).await?;
             let reason =
                 "what the target compares holds a secret, and only KEY:* can be asked of that";
-            return is_match.ok_or_else(|| to_api_error(Unrendered::plainly(reason)));
+            return is_match.ok_or_else(|| to_api_error(RenderError::public_error(reason)));
         }
 
         Ok(is_match == Some(true))
@@ -268,11 +279,11 @@ impl Pillars {
             if !self.has_pillar(&minion) {
                 return None;
             }
-            let order = Order::of_admin(&minion, revisions, pillarenv);
+            let order = RenderRequest::of_admin(&minion, revisions, pillarenv);
             let permit = self.checks.clone().acquire_owned().await;
-            let rendered = self.with(order, move |rendering| {
+            let rendered = self.with_rendering(order, move |rendering| {
                 let _permit = permit;
-                rendering.cached(None)
+                rendering.cached_or_render(None)
             });
             Some((rendered.await.err(), minion))
         };
@@ -280,10 +291,10 @@ impl Pillars {
         let results = stream::iter(minions)
             .map(render)
             .buffer_unordered(CHECKS_MAX)
-            .take_until(tokio::time::sleep(CHECK_WITHIN));
+            .take_until(tokio::time::sleep(CHECK_TIMEOUT));
 
         // Count the results, and group the failed minions by error message.
-        let mut by_message: BTreeMap<String, BTreeMap<MinionId, Unrendered>> = BTreeMap::new();
+        let mut by_message: BTreeMap<String, BTreeMap<MinionId, RenderError>> = BTreeMap::new();
         for result in results.collect::<Vec<_>>().await {
             report.skipped -= 1;
             report.rendered += u64::from(result.is_some());
@@ -311,12 +322,14 @@ impl Pillars {
     ///
     /// The top files are rendered for the first minion that has a pillar. Returns an empty list if
     /// that fails or times out.
-    async fn exposed(&self, revisions: &Revisions) -> Vec<String> {
+    async fn grain_exposures(&self, revisions: &Revisions) -> Vec<String> {
         let first =
             self.master.tables().accepted().into_iter().find(|(_, minion)| self.has_pillar(minion));
         let Some((_, minion)) = first else { return Vec::new() };
-        let search = self.with(Order::plain(&minion, revisions), |rendering| rendering.exposed());
-        tokio::time::timeout(CHECK_WITHIN * 2, search)
+        let search = self.with_rendering(RenderRequest::plain(&minion, revisions), |rendering| {
+            rendering.grain_exposures()
+        });
+        tokio::time::timeout(CHECK_TIMEOUT * 2, search)
             .await
             .ok()
             .and_then(Result::ok)
@@ -324,19 +337,20 @@ impl Pillars {
     }
 
     /// Returns the names of the reachable masters whose pillar settings differ from this master's.
-    async fn differing(&self) -> Vec<String> {
+    async fn masters_with_other_settings(&self) -> Vec<String> {
         let consensus = self.master.files.consensus();
         let own_digest = &self.master.config.digest();
 
         // The master list comes from the replicated state, so its signature was already verified.
-        let master_list = consensus.tables().master_list().and_then(|signed| signed.peek().ok());
+        let master_list =
+            consensus.tables().master_list().and_then(|signed| signed.decode_unverified().ok());
         let mut others = master_list.map(|master_list| master_list.masters).unwrap_or_default();
         others.retain(|master| master.id != consensus.id());
 
         let requests = others.into_iter().map(|master| async move {
             let response = consensus
                 .mesh()
-                .ask(master.id, Channel::Work, &Request::PillarSettings, ASK_WITHIN)
+                .call(master.id, Channel::Work, &Request::PillarSettings, SETTINGS_REQUEST_TIMEOUT)
                 .await;
             matches!(response, Ok(Response::PillarSettings(digest)) if digest != *own_digest)
                 .then_some(master.name)
@@ -346,13 +360,13 @@ impl Pillars {
 
     /// Adds to `report` the secrets that cannot be decrypted and those that are encrypted with an
     /// old key.
-    fn judge_secrets(&self, report: &mut PillarReport) -> Result<(), Unrendered> {
+    fn check_secrets(&self, report: &mut PillarReport) -> Result<(), RenderError> {
         let secrets = self.master.tables().sealed_secrets()?;
         if secrets.is_empty() {
             return Ok(());
         }
 
-        let keys = DataKeys::of(self.master.tables(), &self.master.ring)?;
+        let keys = DataKeys::load(self.master.tables(), &self.master.ring)?;
         for secret in secrets {
             match keys.open(&secret) {
                 Ok(_) if keys.is_current(&secret) => {}
@@ -365,22 +379,24 @@ impl Pillars {
 }
 
 /// Converts `error` to an API error with the full message, which only admins may see.
-fn for_admins(error: Unrendered) -> ApiError {
-    error.failure(error.cause().into())
+fn to_admin_error(error: RenderError) -> ApiError {
+    error.to_api_error(error.cause().into())
 }
 
 /// Returns the minion's pillar with its secrets masked.
 ///
 /// A large pillar comes with the master's permit for large pillars. The caller must hold that
 /// permit until it drops the pillar.
-fn masked(rendering: &Rendering) -> Result<(Value, Option<OwnedSemaphorePermit>), Unrendered> {
-    let rendered = rendering.cached(None)?;
-    let held_permit = rendering.host.large_place.lock().take();
+fn masked_pillar(
+    rendering: &Rendering,
+) -> Result<(Value, Option<OwnedSemaphorePermit>), RenderError> {
+    let rendered = rendering.cached_or_render(None)?;
+    let held_permit = rendering.host.large_permit.lock().take();
     let permit =
         held_permit.or_else(|| rendering.host.master.workers.large.admit(rendered.encoded.len()));
 
     let pillar: Pillar =
-        decode(&rendered.encoded).map_err(|error| Unrendered::plainly(error.to_string()))?;
+        decode(&rendered.encoded).map_err(|error| RenderError::public_error(error.to_string()))?;
     let mut data = unpack_to_json(pillar.data);
     rendering.host.secrets.hide(pillar.derived.into_iter().chain(pillar.secrets.into_values()));
     rendering.host.secrets.mask_json(&mut data);
@@ -389,10 +405,10 @@ fn masked(rendering: &Rendering) -> Result<(Value, Option<OwnedSemaphorePermit>)
 
 /// Renders the pillar, or only its `key`, with origins and with secrets masked. Returns `None` if
 /// there is no such key.
-fn view(rendering: &Rendering, key: Option<&str>) -> Result<Option<PillarView>, Unrendered> {
-    let Merging { data, mut origins, .. } = rendering.render(key)?;
+fn view(rendering: &Rendering, key: Option<&str>) -> Result<Option<PillarView>, RenderError> {
+    let PillarBuilder { data, mut origins, .. } = rendering.render(key)?;
     let found = match key {
-        Some(key) => find(&unpack(&data), &key.into(), ":").as_ref().map(to_json),
+        Some(key) => lookup_path(&unpack(&data), &key.into(), ":").as_ref().map(to_json),
         None => Some(unpack_to_json(data)),
     };
     let Some(mut value) = found else { return Ok(None) };

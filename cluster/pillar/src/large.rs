@@ -15,15 +15,15 @@ const SMALL_ENCODED_BYTES: usize = 256 << 10;
 pub(crate) const SMALL_WEIGHT_BYTES: usize = 16 << 20;
 
 /// A semaphore with a single permit, which a rendering needs in order to decode a large pillar.
-pub(crate) struct LargePlace(Arc<Semaphore>);
+pub(crate) struct LargePillarLimit(Arc<Semaphore>);
 
-impl Default for LargePlace {
+impl Default for LargePillarLimit {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(1)))
     }
 }
 
-impl LargePlace {
+impl LargePillarLimit {
     /// Blocks until data of `encoded_bytes` may be decoded. Returns the permit, or `None` if the
     /// data is small enough not to need it.
     pub(crate) fn admit(&self, encoded_bytes: usize) -> Option<OwnedSemaphorePermit> {

@@ -1,9 +1,9 @@
 //! The state that all pillar renderings of one master share. Every method may block.
 
-use crate::bridge::Bridges;
+use crate::bridge::BridgePool;
 use crate::cache::Cache;
 use crate::decrypt::Decrypter;
-use crate::error::Unrendered;
+use crate::error::RenderError;
 use crate::programs::Programs;
 use crate::snapshot::{Revisions, Snapshot};
 use crate::worker::Workers;
@@ -31,31 +31,31 @@ use zeroize::Zeroizing;
 const SNAPSHOTS_MAX: NonZeroUsize = NonZeroUsize::new(4).expect("not zero");
 
 /// The configuration, caches and helper processes that all pillar renderings of one master share.
-pub(crate) struct Master {
+pub(crate) struct PillarMaster {
     pub config: PillarConfig,
     pub files: Files,
     pub ring: Arc<Keyring>,
     pub io: Io,
     pub programs: Programs,
     pub decrypter: Decrypter,
-    pub bridges: Bridges,
+    pub bridges: BridgePool,
     pub workers: Arc<Workers>,
     pub cache: Mutex<Cache>,
     /// The number of pillars rendered so far.
     pub renderings: AtomicU64,
     snapshots: Mutex<LruCache<Revisions, Arc<Snapshot>>>,
-    secrets: Mutex<Opened>,
+    secrets: Mutex<DecryptedSecrets>,
 }
 
 /// A cache of the decrypted secrets of the replicated state.
 #[derive(Default)]
-struct Opened {
+struct DecryptedSecrets {
     /// The time of the last change to the secrets when this cache was filled.
     changed: Option<LogicalTime>,
     values: Vec<(SecretRecord, Zeroizing<String>)>,
 }
 
-impl Master {
+impl PillarMaster {
     pub(crate) fn new(
         config: PillarConfig,
         files: Files,
@@ -69,7 +69,7 @@ impl Master {
 
         let (cache, renderings, secrets) = Default::default();
         let snapshots = Mutex::new(LruCache::new(SNAPSHOTS_MAX));
-        let bridges = Bridges::new(config.bridge.clone(), io.clock.clone());
+        let bridges = BridgePool::new(config.bridge.clone(), io.clock.clone());
         Self {
             bridges,
             workers,
@@ -92,7 +92,7 @@ impl Master {
 
     /// Returns the pillar files at `revisions`. A cached snapshot is reused unless a read from it
     /// has failed.
-    pub(crate) fn snapshot(&self, revisions: &Revisions) -> Result<Arc<Snapshot>, Unrendered> {
+    pub(crate) fn snapshot(&self, revisions: &Revisions) -> Result<Arc<Snapshot>, RenderError> {
         let mut snapshots = self.snapshots.lock();
         if let Some(cached) = snapshots.get(revisions)
             && !cached.is_damaged()
@@ -101,7 +101,7 @@ impl Master {
         }
 
         let snapshot = Snapshot::open(&self.files, revisions)
-            .map_err(|error| Unrendered::Later(error.to_string()))?;
+            .map_err(|error| RenderError::Later(error.to_string()))?;
         let snapshot = Arc::new(snapshot);
         snapshots.put(revisions.clone(), Arc::clone(&snapshot));
         Ok(snapshot)
@@ -112,7 +112,7 @@ impl Master {
     ///
     /// `base` is always merged. By default, so is an environment whose sources are all named in
     /// `master.yaml`. `pillar_merge_top_files` overrides this default.
-    pub(crate) fn unmerged(&self, revisions: &Revisions) -> Vec<String> {
+    pub(crate) fn unmerged_environments(&self, revisions: &Revisions) -> Vec<String> {
         let others = revisions.iter().filter(|(name, _)| name.as_str() != BASE);
         let unmerged = others.filter(|(name, commit)| {
             !self.config.merges_tops.unwrap_or_else(|| self.is_configured(name, **commit))
@@ -139,16 +139,16 @@ impl Master {
         &self,
         minion: &MinionId,
         labels: &Labels,
-    ) -> Result<BTreeMap<String, String>, Unrendered> {
+    ) -> Result<BTreeMap<String, String>, RenderError> {
         let mut decrypted = self.secrets.lock();
         let changed = self.tables().secrets_changed()?;
         if changed != decrypted.changed {
             let sealed = self.tables().sealed_secrets()?;
-            let keys = DataKeys::of(self.tables(), &self.ring)?;
+            let keys = DataKeys::load(self.tables(), &self.ring)?;
             let values = sealed
                 .iter()
                 .filter_map(|secret| Some((secret.record.clone(), keys.open(secret).ok()?)));
-            *decrypted = Opened { changed, values: values.collect() };
+            *decrypted = DecryptedSecrets { changed, values: values.collect() };
         }
 
         let readable =

@@ -31,7 +31,7 @@ impl<'a> PillarTarget<'a> {
     ///
     /// Returns `None` if the result depends on a secret or on the missing pillar. Fails if the
     /// budget is exhausted.
-    pub(crate) async fn decides(
+    pub(crate) async fn matches(
         &self,
         minion: &MinionId,
         grains: &Arc<Map>,
@@ -44,7 +44,8 @@ impl<'a> PillarTarget<'a> {
 
         // Try a small budget inline first.
         let mut quick = Budget::quick();
-        let result = self.matcher.decides(minion, grains, pillar.as_object(), &mut quick);
+        let result =
+            self.matcher.matches_with_pillar(minion, grains, pillar.as_object(), &mut quick);
         budget.spend(quick.steps()).map_err(too_expensive)?;
         if let Ok(result) = result {
             return Ok(result);
@@ -54,11 +55,12 @@ impl<'a> PillarTarget<'a> {
         let matcher = Arc::clone(&self.matcher);
         let minion = minion.clone();
         let grains = Arc::clone(grains);
-        let decide = move || matcher.decides(&minion, &grains, pillar.as_object(), &mut budget);
+        let decide =
+            move || matcher.matches_with_pillar(&minion, &grains, pillar.as_object(), &mut budget);
         self.workers.run(self.caller, decide).await?.map_err(too_expensive)
     }
 }
 
 fn too_expensive(over: OverBudget) -> ApiError {
-    ApiError::new(ApiErrorCode::Invalid, TargetError::Cost(over).to_string())
+    ApiError::new(ApiErrorCode::Invalid, TargetError::TooExpensive(over).to_string())
 }

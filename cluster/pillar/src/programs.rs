@@ -14,11 +14,11 @@ use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
 
 /// The time limit for one program.
-const WITHIN: Duration = Duration::from_secs(15);
+const PROGRAM_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The maximum size of standard error that an error message quotes, in bytes. Longer output is
 /// omitted rather than cut, because a cut could split a secret before it is masked.
-const SAID_BYTES_MAX: usize = 64 << 10;
+const STDERR_BYTES_MAX: usize = 64 << 10;
 
 /// The options for `curl`. Redirects are not followed, because that would send the headers to
 /// another server.
@@ -39,9 +39,13 @@ impl Programs {
 
         let output = self.0.block_on(async {
             let mut child = command.spawn()?;
-            let timed_out =
-                |_| Err(io::Error::other(format!("it has not ended after {} s", WITHIN.as_secs())));
-            let output = tokio::time::timeout(WITHIN, converse(&mut child, input))
+            let timed_out = |_| {
+                Err(io::Error::other(format!(
+                    "it has not ended after {} s",
+                    PROGRAM_TIMEOUT.as_secs()
+                )))
+            };
+            let output = tokio::time::timeout(PROGRAM_TIMEOUT, communicate(&mut child, input))
                 .await
                 .unwrap_or_else(timed_out);
 
@@ -67,7 +71,7 @@ impl Programs {
         }
 
         let details = match stderr.len() {
-            ..=SAID_BYTES_MAX => String::from_utf8_lossy(&stderr).trim().to_owned(),
+            ..=STDERR_BYTES_MAX => String::from_utf8_lossy(&stderr).trim().to_owned(),
             bytes => format!("it wrote {bytes} bytes of errors"),
         };
         Err(format!("{} ended with {status}: {details}", command.as_std().get_program().display()))
@@ -100,7 +104,7 @@ pub(crate) fn shell(line: &str) -> Command {
 }
 
 /// Writes `input` to `child`, collects its output, and waits for it to exit.
-async fn converse(child: &mut Child, input: &[u8]) -> io::Result<Output> {
+async fn communicate(child: &mut Child, input: &[u8]) -> io::Result<Output> {
     let stdin = child.stdin.take();
     let feed = async {
         if let Some(mut stdin) = stdin {
@@ -110,13 +114,16 @@ async fn converse(child: &mut Child, input: &[u8]) -> io::Result<Output> {
         Ok(())
     };
 
-    let ((), stdout, stderr) =
-        tokio::try_join!(feed, bounded(child.stdout.take()), bounded(child.stderr.take()))?;
+    let ((), stdout, stderr) = tokio::try_join!(
+        feed,
+        read_bounded(child.stdout.take()),
+        read_bounded(child.stderr.take())
+    )?;
     Ok(Output { status: child.wait().await?, stdout, stderr })
 }
 
 /// Reads `stream` to its end. Fails if it has more than `PILLAR_BYTES_MAX` bytes.
-async fn bounded(stream: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
+async fn read_bounded(stream: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if let Some(stream) = stream
         && stream.take(PILLAR_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).await?

@@ -1,22 +1,22 @@
 //! One rendering of a minion's pillar, which merges the pillar tree with the external sources.
 //! Every function here may block.
 
-use crate::cache::{Entry, Rendered};
-use crate::error::Unrendered;
+use crate::cache::{CacheEntry, EncodedPillar};
+use crate::error::RenderError;
 use crate::external;
-use crate::host::{Host, Inputs};
+use crate::host::{RenderHost, RenderInputs};
 use crate::large::SMALL_WEIGHT_BYTES;
-use crate::master::Master;
+use crate::master::PillarMaster;
 use crate::snapshot::Revisions;
-use crate::turn::Turn;
-use crate::worker::{Output, Task};
+use crate::turn::RenderPermit;
+use crate::worker::{TaskOutput, WorkerTask};
 use parking_lot::Mutex;
-use saltern_sls::data::{Value, find, from_json, map_of, pack, to_json, unpack};
+use saltern_sls::data::{Value, from_json, lookup_path, map_of, pack, to_json, unpack};
 use saltern_sls::pillar;
 use saltern_sls::secrets::Secrets;
 use saltern_wire::files::Environment;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
-use saltern_wire::pillar::{LABELS_GRAIN, Origin, Pillar, set_labels};
+use saltern_wire::pillar::{LABELS_GRAIN, Pillar, PillarOrigin, set_labels};
 use saltern_wire::value::check_depth;
 use saltern_wire::{Map, MinionId, Value as Json, encode};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,7 @@ use std::time::Duration;
 
 /// The time for which targeting and checks reuse a cached pillar that depends on untracked sources,
 /// such as commands or the mine. Jobs never reuse such a pillar.
-const RECENT: Duration = Duration::from_secs(600);
+const VOLATILE_CACHE_TTL: Duration = Duration::from_secs(600);
 
 /// The memory use of a pillar, in bytes, above which its rendering keeps its permit while it waits
 /// for external sources. This limits how many such pillars are in memory at once.
@@ -34,31 +34,31 @@ const LIGHT_BYTES_MAX: usize = 4 << 20;
 
 /// A request to render the pillar of one minion.
 #[derive(Clone)]
-pub(crate) struct Order {
+pub(crate) struct RenderRequest {
     pub minion: MinionId,
     pub revisions: Revisions,
     /// The `pillarenv` to render with.
     pub environment: Option<String>,
     /// Whether an admin chose `environment`. If so, the environment's own top file applies, unless
     /// the top file of `base` names the environment.
-    pub is_environment_of_admin: bool,
+    pub is_admin_environment: bool,
     /// The job's `pillar=` argument, if it is trusted to influence what the minion gets. Trusted or
     /// not, the minion merges the argument over the result.
-    pub given: Map,
+    pub job_pillar: Map,
     /// The grains to render with. `None` uses the grains that the minion has when the rendering
     /// begins.
     pub grains: Option<Map>,
 }
 
-impl Order {
+impl RenderRequest {
     /// Creates a request without a `pillarenv` and without any data from a job.
     pub(crate) fn plain(minion: &MinionId, revisions: &Revisions) -> Self {
         Self {
             minion: minion.clone(),
             revisions: revisions.clone(),
             environment: None,
-            is_environment_of_admin: false,
-            given: Map::new(),
+            is_admin_environment: false,
+            job_pillar: Map::new(),
             grains: None,
         }
     }
@@ -71,19 +71,19 @@ impl Order {
         environment: Option<&Environment>,
     ) -> Self {
         let environment = environment.map(ToString::to_string);
-        Self { environment, is_environment_of_admin: true, ..Self::plain(minion, revisions) }
+        Self { environment, is_admin_environment: true, ..Self::plain(minion, revisions) }
     }
 }
 
 /// Returns whether a minion has reported its `grains`. The labels grain does not count, because
 /// operators set it.
-pub(crate) fn has_reported(grains: &Map) -> bool {
+pub(crate) fn has_reported_grains(grains: &Map) -> bool {
     grains.keys().any(|name| name != LABELS_GRAIN)
 }
 
 /// One rendering of a minion's pillar, with all of its inputs collected.
 pub(crate) struct Rendering {
-    pub host: Arc<Host>,
+    pub host: Arc<RenderHost>,
 }
 
 impl Rendering {
@@ -93,22 +93,22 @@ impl Rendering {
     /// Fails with a temporary error if the minion has not reported its grains yet or an input
     /// cannot be read.
     pub(crate) fn prepare(
-        master: &Arc<Master>,
-        request: Order,
-        permit: Turn,
-    ) -> Result<Self, Unrendered> {
-        let Order {
+        master: &Arc<PillarMaster>,
+        request: RenderRequest,
+        permit: RenderPermit,
+    ) -> Result<Self, RenderError> {
+        let RenderRequest {
             minion,
             revisions,
             environment,
-            is_environment_of_admin,
-            given: job_pillar,
+            is_admin_environment: is_admin_environment,
+            job_pillar: job_pillar,
             grains,
         } = request;
         let mut grains = grains.map_or_else(|| master.tables().grains(&minion), Ok)?;
         let labels = master.tables().labels(&minion)?;
-        if !has_reported(&grains) {
-            return Err(Unrendered::Later(format!("{minion} has not reported its grains yet")));
+        if !has_reported_grains(&grains) {
+            return Err(RenderError::Later(format!("{minion} has not reported its grains yet")));
         }
 
         // Overwrite the id and labels, so that the minion cannot forge them.
@@ -116,34 +116,34 @@ impl Rendering {
         set_labels(&mut grains, &labels);
 
         // Only an admin's `pillarenv` activates a top file that is otherwise ignored.
-        let mut unmerged = master.unmerged(&revisions);
-        if is_environment_of_admin {
+        let mut unmerged = master.unmerged_environments(&revisions);
+        if is_admin_environment {
             unmerged.retain(|name| Some(name) != environment.as_ref());
         }
 
         let only_narrows =
-            environment.is_some() && !is_environment_of_admin && !master.config.trusts_pillarenv;
-        let inputs = Inputs {
+            environment.is_some() && !is_admin_environment && !master.config.trusts_pillarenv;
+        let inputs = RenderInputs {
             secrets: master.secrets_of(&minion, &labels)?,
             minion,
             grains,
             labels,
             environment,
             only_narrows,
-            given: job_pillar,
+            job_pillar,
             unmerged,
         };
 
         let snapshot = master.snapshot(&revisions)?;
         let secrets = Secrets::default();
-        let host = Host {
+        let host = RenderHost {
             master: Arc::clone(master),
             snapshot,
             inputs,
             secrets,
             reads: Mutex::default(),
             turn: permit,
-            large_place: Mutex::default(),
+            large_permit: Mutex::default(),
             target_budget: Mutex::default(),
         };
 
@@ -159,45 +159,54 @@ impl Rendering {
     pub(crate) fn look_up(
         &self,
         request_id: Option<u64>,
-    ) -> Result<Option<Arc<Rendered>>, Unrendered> {
-        let Host { master, snapshot, inputs, .. } = &*self.host;
+    ) -> Result<Option<Arc<EncodedPillar>>, RenderError> {
+        let RenderHost { master, snapshot, inputs, .. } = &*self.host;
         let digest = self.digest_of_inputs();
         let now = master.io.clock.monotonic();
-        let is_reusable = |entry: &Entry| match request_id {
-            Some(_) => entry.asked == request_id || (entry.result.is_ok() && !entry.reads.volatile),
-            None => entry.result.is_ok() && (!entry.reads.volatile || now < entry.made + RECENT),
+        let is_reusable = |entry: &CacheEntry| match request_id {
+            Some(_) => {
+                entry.request_id == request_id || (entry.result.is_ok() && !entry.reads.volatile)
+            }
+            None => {
+                entry.result.is_ok()
+                    && (!entry.reads.volatile || now < entry.created_at + VOLATILE_CACHE_TTL)
+            }
         };
         let entries = master.cache.lock().get(&inputs.minion);
-        let found = entries
-            .iter()
-            .find(|entry| entry.inputs == digest && is_reusable(entry) && entry.holds_at(snapshot));
+        let found = entries.iter().find(|entry| {
+            entry.inputs == digest && is_reusable(entry) && entry.is_valid_for(snapshot)
+        });
         found.map(|entry| entry.result.clone()).transpose()
     }
 
     /// Returns the pillar from the cache, or else renders and caches it. `request_id` identifies a
     /// minion's request, and is `None` for targeting and checks.
-    pub(crate) fn cached(&self, request_id: Option<u64>) -> Result<Arc<Rendered>, Unrendered> {
+    pub(crate) fn cached_or_render(
+        &self,
+        request_id: Option<u64>,
+    ) -> Result<Arc<EncodedPillar>, RenderError> {
         if let Some(found) = self.look_up(request_id)? {
             return Ok(found);
         }
 
-        let Host { master, snapshot, inputs, reads, .. } = &*self.host;
+        let RenderHost { master, snapshot, inputs, reads, .. } = &*self.host;
         let result = self.render(None).and_then(|merged| {
-            self.note_files(merged.files)?;
+            self.record_files_read(merged.files)?;
             let encoded = self.encode(merged.data)?;
-            Ok(Arc::new(Rendered { digest: blake3::hash(&encoded), encoded: encoded.into() }))
+            Ok(Arc::new(EncodedPillar { digest: blake3::hash(&encoded), encoded: encoded.into() }))
         });
 
         // Cache every success. Cache a permanent error only for a minion's request, whose retry
         // needs it.
-        if matches!((&result, request_id), (Ok(_), _) | (Err(Unrendered::Broken { .. }), Some(_))) {
-            let entry = Entry {
+        if matches!((&result, request_id), (Ok(_), _) | (Err(RenderError::Broken { .. }), Some(_)))
+        {
+            let entry = CacheEntry {
                 result: result.clone(),
                 inputs: self.digest_of_inputs(),
                 revisions: snapshot.revisions.clone(),
                 reads: std::mem::take(&mut reads.lock()),
-                asked: request_id,
-                made: master.io.clock.monotonic(),
+                request_id,
+                created_at: master.io.clock.monotonic(),
             };
             master.cache.lock().put(&inputs.minion, entry);
         }
@@ -207,11 +216,14 @@ impl Rendering {
 
     /// Renders the pillar without using the cache. If `key` is given, the result also records where
     /// the values of that key came from.
-    pub(crate) fn render<'a>(&'a self, key: Option<&'a str>) -> Result<Merging<'a>, Unrendered> {
+    pub(crate) fn render<'a>(
+        &'a self,
+        key: Option<&'a str>,
+    ) -> Result<PillarBuilder<'a>, RenderError> {
         self.host.master.renderings.fetch_add(1, Ordering::Relaxed);
-        self.host.secrets.give(self.host.inputs.secrets.clone());
+        self.host.secrets.set_named(self.host.inputs.secrets.clone());
 
-        let mut merging = Merging {
+        let mut merging = PillarBuilder {
             rendering: self,
             key,
             unnarrowed: None,
@@ -229,7 +241,7 @@ impl Rendering {
         }
 
         // Merge the tree and the external sources in the configured order.
-        let mut steps = [Merging::add_tree, Merging::add_external];
+        let mut steps = [PillarBuilder::add_tree, PillarBuilder::add_external];
         if self.host.master.config.external_first {
             steps.reverse();
         }
@@ -238,7 +250,7 @@ impl Rendering {
 
         // If the repository failed, the fault is this master's, and the result cannot be trusted.
         if self.host.snapshot.is_damaged() {
-            return Err(Unrendered::Later(
+            return Err(RenderError::Later(
                 "this master cannot read its copy of the pillar: ask another one".into(),
             ));
         }
@@ -251,14 +263,14 @@ impl Rendering {
     ///
     /// An external source may take its path from a pillar key. If one environment overrides the key
     /// that another sets, a caller could otherwise use `pillarenv` to choose between the two paths.
-    fn unnarrowed_tree(&self) -> Result<Option<Json>, Unrendered> {
+    fn unnarrowed_tree(&self) -> Result<Option<Json>, RenderError> {
         let config = &self.host.master.config;
         if !self.host.inputs.only_narrows || config.external.is_empty() || config.external_first {
             return Ok(None);
         }
 
         let subject = self.host.subject(&map_of::<&str>([]));
-        let tree = self.perform(Task::Render { subject, environment: None, key: None })?;
+        let tree = self.perform(WorkerTask::Render { subject, environment: None, key: None })?;
         if tree.weight > LIGHT_BYTES_MAX {
             self.host.turn.hold();
         }
@@ -266,12 +278,12 @@ impl Rendering {
     }
 
     /// Returns the locations where a grain, which a minion can forge, decides who gets pillar data.
-    pub(crate) fn exposed(&self) -> Result<Vec<String>, Unrendered> {
-        Ok(self.perform(Task::Exposed(self.host.subject(&map_of::<&str>([]))))?.exposed)
+    pub(crate) fn grain_exposures(&self) -> Result<Vec<String>, RenderError> {
+        Ok(self.perform(WorkerTask::Exposed(self.host.subject(&map_of::<&str>([]))))?.exposed)
     }
 
     /// Runs `task` in a worker process.
-    fn perform(&self, task: Task) -> Result<Output, Unrendered> {
+    fn perform(&self, task: WorkerTask) -> Result<TaskOutput, RenderError> {
         self.host.master.workers.perform(task, self.host.clone())
     }
 
@@ -281,15 +293,18 @@ impl Rendering {
 
     /// Records the object id of each file in `files` (paths by environment), so that the cache can
     /// tell later whether the pillar is still valid.
-    fn note_files(&self, files: BTreeMap<String, BTreeSet<String>>) -> Result<(), Unrendered> {
-        let Host { snapshot, reads, .. } = &*self.host;
+    fn record_files_read(
+        &self,
+        files: BTreeMap<String, BTreeSet<String>>,
+    ) -> Result<(), RenderError> {
+        let RenderHost { snapshot, reads, .. } = &*self.host;
         // Reads in environments that do not exist need no record, because a new environment
         // invalidates every cache entry anyway.
         for environment in snapshot.revisions.keys().map(|name| name.as_str()) {
             for path in files.get(environment).into_iter().flatten() {
                 let id = snapshot
-                    .id(environment, path)
-                    .map_err(|error| Unrendered::Later(error.to_string()))?;
+                    .file_id(environment, path)
+                    .map_err(|error| RenderError::Later(error.to_string()))?;
                 reads.lock().files.insert((environment.into(), path.clone()), id);
             }
         }
@@ -298,8 +313,8 @@ impl Rendering {
 
     /// Encodes the pillar `data` for the minion, together with its labels, secrets and
     /// `master_tops`. Fails if the result is too deep or too large.
-    fn encode(&self, data: Json) -> Result<Vec<u8>, Unrendered> {
-        let Inputs { labels, secrets, .. } = &self.host.inputs;
+    fn encode(&self, data: Json) -> Result<Vec<u8>, RenderError> {
+        let RenderInputs { labels, secrets, .. } = &self.host.inputs;
 
         // The minion must also mask the strings that templates derived from secrets.
         let mut derived = self.host.secrets.hidden();
@@ -313,14 +328,15 @@ impl Rendering {
             derived,
         };
 
-        check_depth([&pillar.data]).map_err(|error| Unrendered::plainly(error.to_string()))?;
+        check_depth([&pillar.data])
+            .map_err(|error| RenderError::public_error(error.to_string()))?;
         let encoded = encode(&pillar);
         if encoded.len() > PILLAR_BYTES_MAX {
             let cause = format!(
                 "it has {} bytes, the limit is {PILLAR_BYTES_MAX}: serve large data as files",
                 encoded.len()
             );
-            return Err(Unrendered::plainly(cause));
+            return Err(RenderError::public_error(cause));
         }
 
         Ok(encoded)
@@ -328,25 +344,25 @@ impl Rendering {
 
     /// Returns the SLS names that `master_tops` assigns to the minion, by environment. `packed` is
     /// the minion's pillar.
-    fn tops(&self, packed: &Json) -> Result<BTreeMap<String, Vec<String>>, Unrendered> {
+    fn tops(&self, packed: &Json) -> Result<BTreeMap<String, Vec<String>>, RenderError> {
         let host = &*self.host;
         if host.master.config.bridge.tops.is_empty() {
             return Ok(BTreeMap::new());
         }
 
-        host.note_volatile();
+        host.mark_volatile();
         host.master.bridges.tops(host, &host.minion(&unpack(packed))).map_err(|cause| {
-            Unrendered::of_source("master_tops", &format!("master_tops {cause}"), &host.secrets)
+            RenderError::of_source("master_tops", &format!("master_tops {cause}"), &host.secrets)
         })
     }
 }
 
 /// A pillar whose sources are being merged one after another.
-pub(crate) struct Merging<'a> {
+pub(crate) struct PillarBuilder<'a> {
     /// The data merged so far, packed into JSON as it comes from a worker and goes to the minion.
     pub data: Json,
     /// The locations that have set `key` so far.
-    pub origins: Vec<Origin>,
+    pub origins: Vec<PillarOrigin>,
     /// The paths that templates have read or looked for, by environment.
     files: BTreeMap<String, BTreeSet<String>>,
     /// The packed pillar of all environments, which external sources see instead of `data`. See
@@ -357,14 +373,14 @@ pub(crate) struct Merging<'a> {
     key: Option<&'a str>,
 }
 
-impl Merging<'_> {
+impl PillarBuilder<'_> {
     /// Renders the pillar tree in a worker process and merges it over the data so far.
-    fn add_tree(&mut self) -> Result<(), Unrendered> {
+    fn add_tree(&mut self) -> Result<(), RenderError> {
         let host = &self.rendering.host;
         let current = unpack(&self.data);
         let environment = host.inputs.environment.clone();
         let key = self.key.map(str::to_owned);
-        let tree = self.rendering.perform(Task::Render {
+        let tree = self.rendering.perform(WorkerTask::Render {
             subject: host.subject(&current),
             environment,
             key,
@@ -375,7 +391,7 @@ impl Merging<'_> {
 
         // Keep the large-pillar permit only for a large result. The `hold` above has then pinned
         // the render permit, so this rendering never waits for one while it blocks large pillars.
-        *host.large_place.lock() = tree.large_place.filter(|_| tree.weight > SMALL_WEIGHT_BYTES);
+        *host.large_permit.lock() = tree.large_permit.filter(|_| tree.weight > SMALL_WEIGHT_BYTES);
         self.origins.extend(tree.origins);
         self.files = tree.files;
         self.data =
@@ -384,33 +400,33 @@ impl Merging<'_> {
     }
 
     /// Merges `over` into `under` with the configured strategy, and returns the packed result.
-    fn merged(&self, under: &Value, over: &Value) -> Result<Json, Unrendered> {
+    fn merged(&self, under: &Value, over: &Value) -> Result<Json, RenderError> {
         let options = from_json(&self.rendering.host.master.config.options.clone().into(), false);
         pillar::merge(&options, under, over)
             .map(|()| pack(under))
-            .map_err(|error| Unrendered::plainly(error.to_string()))
+            .map_err(|error| RenderError::public_error(error.to_string()))
     }
 
     /// Reads each `ext_pillar` source in order and merges its data over the pillar so far.
-    fn add_external(&mut self) -> Result<(), Unrendered> {
+    fn add_external(&mut self) -> Result<(), RenderError> {
         let host = &self.rendering.host;
         for (number, source) in (1..).zip(&host.master.config.external) {
-            host.note_volatile();
+            host.mark_volatile();
             let location = format!("ext_pillar {number} ({})", source.name);
             let current = unpack(&self.data);
             let unnarrowed = self.unnarrowed.as_ref().map(unpack);
             let data = external::read(
                 host,
                 source,
-                &host.with_given(unnarrowed.as_ref().unwrap_or(&current)),
+                &host.with_job_pillar(unnarrowed.as_ref().unwrap_or(&current)),
             )
             .map_err(|reason| {
-                Unrendered::of_source(&location, &format!("{location}: {reason}"), &host.secrets)
+                RenderError::of_source(&location, &format!("{location}: {reason}"), &host.secrets)
             })?;
 
             // Record the source as an origin if it sets the requested key.
-            if let Some(value) = self.key.and_then(|key| find(&data, &key.into(), ":")) {
-                self.origins.push(Origin {
+            if let Some(value) = self.key.and_then(|key| lookup_path(&data, &key.into(), ":")) {
+                self.origins.push(PillarOrigin {
                     environment: String::new(),
                     location,
                     via: Vec::new(),

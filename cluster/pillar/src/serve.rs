@@ -6,10 +6,10 @@
 //! An older revision is never rendered with grains that the minion reported after its job was
 //! opened, unless these grains make no difference. Labels and secrets are always the current ones.
 
-use crate::cache::Rendered;
-use crate::error::Unrendered;
+use crate::cache::EncodedPillar;
+use crate::error::RenderError;
 use crate::handle::Pillars;
-use crate::render::Order;
+use crate::render::RenderRequest;
 use saltern_wire::files::Environment;
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::limits::PILLAR_PART_BYTES_MAX;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The time that this master may take to catch up with the master that sent the minion its job.
-const CATCH_UP_WITHIN: Duration = Duration::from_secs(3);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The delay after which a minion retries if this master could not render its pillar, in
 /// milliseconds.
@@ -50,18 +50,24 @@ impl Pillars {
         }
 
         part.map_err(|error| match &error {
-            Unrendered::Later(cause) => {
+            RenderError::Later(cause) => {
                 tracing::debug!(%minion, cause, "a pillar has to wait");
                 CallError::Busy { retry_after_ms: RETRY_AFTER_MS }
             }
-            Unrendered::Broken { .. } => CallError::Invalid(self.told(&error, minion)),
+            RenderError::Broken { .. } => {
+                CallError::Invalid(self.message_for_non_admin(&error, minion))
+            }
         })
     }
 
     /// Returns the message of `error` for a reader who is not an admin. It has the full text only
     /// if that is public or `pillar_safe_render_error` is off.
-    pub(crate) fn told(&self, error: &Unrendered, minion: &MinionId) -> String {
-        if self.master.config.tells_causes { error.cause().into() } else { error.public(minion) }
+    pub(crate) fn message_for_non_admin(&self, error: &RenderError, minion: &MinionId) -> String {
+        if self.master.config.tells_causes {
+            error.cause().into()
+        } else {
+            error.public_message(minion)
+        }
     }
 
     /// Renders the pillar for `request` and returns the part that starts at the request's offset.
@@ -70,14 +76,14 @@ impl Pillars {
         minion: &MinionId,
         ordinal: Ordinal,
         request: PillarRequest,
-    ) -> Result<PillarPart, Unrendered> {
+    ) -> Result<PillarPart, RenderError> {
         let PillarRequest { job, environment, asked: request_id, offset } = request;
         let job = match job {
-            Some(jid) => Some(self.owed_job(jid, ordinal).await?),
+            Some(jid) => Some(self.job_awaiting_return(jid, ordinal).await?),
             None => None,
         };
-        let order = self.order(minion, job.as_ref(), environment).await?;
-        let rendering = self.rendered_for(job.as_ref(), order, request_id);
+        let order = self.build_request(minion, job.as_ref(), environment).await?;
+        let rendering = self.render_for_job(job.as_ref(), order, request_id);
         let Ok(rendered) = tokio::time::timeout(PENDING_AFTER, rendering).await else {
             return Ok(PillarPart::PENDING);
         };
@@ -93,12 +99,12 @@ impl Pillars {
 
     /// Builds the render request for `minion`. This decides which revisions to use, and whether the
     /// `pillarenv` and the job's `pillar=` argument are trusted.
-    async fn order(
+    async fn build_request(
         &self,
         minion: &MinionId,
         job: Option<&Job>,
         environment: Option<Environment>,
-    ) -> Result<Order, Unrendered> {
+    ) -> Result<RenderRequest, RenderError> {
         let job_revisions = job.and_then(|job| job.revisions.as_ref());
         if job_revisions.is_none() {
             self.catch_up().await?;
@@ -109,25 +115,25 @@ impl Pillars {
         let grains = Some(self.master.tables().grains(minion)?);
         let revisions = match job_revisions {
             Some(job_revisions) => self.require(job_revisions.pillar.clone()).await?,
-            None => self.current().await?,
+            None => self.current_revisions().await?,
         };
 
         // The `pillarenv` counts as an admin's choice only if an admin's job names the same one.
         let environment = environment.map(|name| name.to_string());
         let admin_job = job.filter(|job| job.by_admin);
         let admins_environment = admin_job.and_then(|job| job.keywords.get("pillarenv")?.as_str());
-        let is_environment_of_admin = admins_environment == environment.as_deref();
+        let is_admin_environment = admins_environment == environment.as_deref();
 
         let trusted_job = if self.master.config.trusts_job_pillar { job } else { admin_job };
         let job_pillar = trusted_job
             .and_then(|job| job.keywords.get("pillar")?.as_object().cloned())
             .unwrap_or_default();
-        Ok(Order {
+        Ok(RenderRequest {
             minion: minion.clone(),
             revisions,
             environment,
-            is_environment_of_admin,
-            given: job_pillar,
+            is_admin_environment,
+            job_pillar,
             grains,
         })
     }
@@ -138,60 +144,63 @@ impl Pillars {
     /// file. The minion must not exploit the old top file with grains that are newer than the job.
     /// In that case, this function uses the older grains, unless the new ones are harmless. It
     /// fails if the older grains are unknown and the pillar depends on grains.
-    async fn rendered_for(
+    async fn render_for_job(
         &self,
         job: Option<&Job>,
-        order: Order,
+        order: RenderRequest,
         request_id: u64,
-    ) -> Result<Arc<Rendered>, Unrendered> {
+    ) -> Result<Arc<EncodedPillar>, RenderError> {
         // The current grains are safe if the job uses the current pillar tree.
         let tables = self.master.tables();
         let current = tables.revisions().pillar;
         let Some(job) = job.filter(|job| job.revisions.is_some() && order.revisions != current)
         else {
-            return self.rendered(order, request_id).await;
+            return self.get_or_render(order, request_id).await;
         };
 
         // They are also safe if they have not changed since the job's revisions were chosen.
-        let former_grains = tables.grains_at(&order.minion, self.revisions_chosen(job)?)?;
+        let former_grains = tables.grains_at(&order.minion, self.revisions_chosen_at(job)?)?;
         let mut current_grains = order.grains.clone().unwrap_or_default();
         current_grains.shift_remove(LABELS_GRAIN);
         if former_grains.as_ref() == Some(&current_grains) {
-            return self.rendered(order, request_id).await;
+            return self.get_or_render(order, request_id).await;
         }
 
         // A job that sets a grain expects it to take effect. That is safe if no file that this
         // pillar reads has changed. In that case, the cached rendering of the current tree is also
         // valid for the job's revisions.
-        let at_current = Order { revisions: self.require(current).await?, ..order.clone() };
-        match self.rendered(at_current, request_id).await {
+        let at_current = RenderRequest { revisions: self.require(current).await?, ..order.clone() };
+        match self.get_or_render(at_current, request_id).await {
             Ok(newest) => {
                 let cached = self.look_up(order.clone(), request_id).await?;
                 if cached.is_some_and(|cached| cached.digest == newest.digest) {
                     return Ok(newest);
                 }
             }
-            Err(Unrendered::Broken { .. }) => {}
-            Err(temporary @ Unrendered::Later(_)) => return Err(temporary),
+            Err(RenderError::Broken { .. }) => {}
+            Err(temporary @ RenderError::Later(_)) => return Err(temporary),
         }
 
         // Otherwise, use the grains that the minion had when the revisions were chosen.
         if former_grains.is_some() {
-            return self.rendered(Order { grains: former_grains, ..order }, request_id).await;
+            return self
+                .get_or_render(RenderRequest { grains: former_grains, ..order }, request_id)
+                .await;
         }
 
         // The former grains are unknown, so only a pillar that does not depend on grains is safe.
         // Render it with and without grains, and compare.
         let only_id = Map::from_iter([("id".to_owned(), order.minion.as_str().into())]);
-        let without_grains =
-            self.rendered(Order { grains: Some(only_id), ..order.clone() }, request_id).await;
-        match (without_grains, self.rendered(order, request_id).await) {
+        let without_grains = self
+            .get_or_render(RenderRequest { grains: Some(only_id), ..order.clone() }, request_id)
+            .await;
+        match (without_grains, self.get_or_render(order, request_id).await) {
             (Ok(without), Ok(with)) if without.digest == with.digest => Ok(without),
-            (Err(temporary @ Unrendered::Later(_)), _)
-            | (_, Err(temporary @ Unrendered::Later(_))) => Err(temporary),
-            (Ok(_) | Err(Unrendered::Broken { .. }), Ok(_) | Err(Unrendered::Broken { .. })) => {
+            (Err(temporary @ RenderError::Later(_)), _)
+            | (_, Err(temporary @ RenderError::Later(_))) => Err(temporary),
+            (Ok(_) | Err(RenderError::Broken { .. }), Ok(_) | Err(RenderError::Broken { .. })) => {
                 let jid = job.jid;
-                Err(Unrendered::plainly(format!(
+                Err(RenderError::public_error(format!(
                     "both the pillar tree and this minion's grains have changed since the job \
                      {jid} was opened: start it again"
                 )))
@@ -201,7 +210,7 @@ impl Pillars {
 
     /// Returns the time at which the pillar revisions of `job` were chosen. This is when the job
     /// was opened or, for a job that applies a plan, when the plan was made.
-    fn revisions_chosen(&self, job: &Job) -> Result<LogicalTime, Unrendered> {
+    fn revisions_chosen_at(&self, job: &Job) -> Result<LogicalTime, RenderError> {
         if job.function != APPLY_PLAN {
             return Ok(job.opened);
         }
@@ -211,12 +220,14 @@ impl Pillars {
 
         // The plan comes from the replicated state, so a master has already verified its signature.
         // If the plan was pruned, time zero is returned, for which no grains are known.
-        Ok(plan.and_then(|signed| signed.peek().ok()).map_or(LogicalTime::ZERO, |plan| plan.opened))
+        Ok(plan
+            .and_then(|signed| signed.decode_unverified().ok())
+            .map_or(LogicalTime::ZERO, |plan| plan.opened))
     }
 
     /// Returns the job `jid` if it still waits for a return from the minion `ordinal`, and fails
     /// otherwise. Catches up with the leader first if this master does not know that yet.
-    async fn owed_job(&self, jid: JobId, ordinal: Ordinal) -> Result<Job, Unrendered> {
+    async fn job_awaiting_return(&self, jid: JobId, ordinal: Ordinal) -> Result<Job, RenderError> {
         let tables = self.master.tables();
         let awaits_return = || {
             tables
@@ -229,20 +240,20 @@ impl Pillars {
 
         // The job comes from the replicated state, so a master has already verified its signature.
         let job = if awaits_return()? {
-            tables.signed_job(&jid)?.and_then(|signed| signed.peek().ok())
+            tables.signed_job(&jid)?.and_then(|signed| signed.decode_unverified().ok())
         } else {
             None
         };
         job.ok_or_else(|| {
-            Unrendered::plainly(format!(
+            RenderError::public_error(format!(
                 "the job {jid} is not open for this minion: start it again"
             ))
         })
     }
 
     /// Waits until this master has applied all committed log entries.
-    async fn catch_up(&self) -> Result<(), Unrendered> {
-        let confirmed = self.master.files.consensus().confirm(CATCH_UP_WITHIN).await;
-        confirmed.map(drop).map_err(|error| Unrendered::Later(error.to_string()))
+    async fn catch_up(&self) -> Result<(), RenderError> {
+        let confirmed = self.master.files.consensus().confirm(CATCH_UP_TIMEOUT).await;
+        confirmed.map(drop).map_err(|error| RenderError::Later(error.to_string()))
     }
 }

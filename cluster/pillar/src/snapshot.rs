@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 /// The total size of the files that a snapshot caches, in bytes. Further files are read from the
 /// repository each time.
-const KEPT_BYTES_MAX: usize = 16 << 20;
+const CACHED_BYTES_MAX: usize = 16 << 20;
 
 /// The git commit of each pillar environment.
 pub(crate) type Revisions = BTreeMap<Environment, ObjectId>;
@@ -54,7 +54,7 @@ impl Snapshot {
     }
 
     /// Returns the git object id of the file at `path`, or `None` if there is no such file.
-    pub(crate) fn id(&self, environment: &str, path: &str) -> io::Result<Option<ObjectId>> {
+    pub(crate) fn file_id(&self, environment: &str, path: &str) -> io::Result<Option<ObjectId>> {
         let Some(view) = self.views.get(environment).filter(|_| split_path(path).is_ok()) else {
             return Ok(None);
         };
@@ -87,7 +87,7 @@ impl Tree for Snapshot {
     }
 
     fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
-        let Some(id) = self.id(environment, path)? else { return Ok(None) };
+        let Some(id) = self.file_id(environment, path)? else { return Ok(None) };
         if let Some(content) = self.contents.read().get(&id) {
             return Ok(Some(content.clone()));
         }
@@ -102,7 +102,7 @@ impl Tree for Snapshot {
         }
 
         let content = self.checked(repository.read(id))?.content;
-        if self.bytes_read.fetch_add(content.len(), Ordering::Relaxed) < KEPT_BYTES_MAX {
+        if self.bytes_read.fetch_add(content.len(), Ordering::Relaxed) < CACHED_BYTES_MAX {
             self.contents.write().insert(id, content.clone());
         }
 

@@ -7,13 +7,13 @@ use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// A rendering's permit to compute. It can be released temporarily while the rendering waits.
-pub(crate) struct Turn {
+pub(crate) struct RenderPermit {
     permit: Mutex<Option<OwnedSemaphorePermit>>,
     /// The permit after `hold` was called. It stays here until the rendering finishes.
     held: Mutex<Vec<OwnedSemaphorePermit>>,
 }
 
-impl Turn {
+impl RenderPermit {
     pub(crate) fn new(permit: Option<OwnedSemaphorePermit>) -> Self {
         Self { permit: Mutex::new(permit), held: Mutex::default() }
     }

@@ -34,7 +34,7 @@ const VIEW_BYTES: usize = 100;
 
 /// The time limit for computing the line diff of one file. If it runs out, the diff is still
 /// correct but may not be the shortest.
-const DIFF_WITHIN: Duration = Duration::from_millis(50);
+const DIFF_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The minimum number of hex digits in a commit id prefix that selects a revision.
 const DIGITS_MIN: usize = 4;
@@ -77,7 +77,7 @@ impl Browser<'_> {
         after: String,
     ) -> Result<Vec<FileView>, ApiError> {
         let path = split_path(path).map_err(invalid)?.join("/");
-        let commit = self.find(at)?.0;
+        let commit = self.find_revision(at)?.0;
         let must_exist = !path.is_empty() && after.is_empty();
 
         let top = path.clone();
@@ -100,7 +100,7 @@ impl Browser<'_> {
         at: Option<&str>,
         path: &str,
     ) -> Result<(u64, DuplexStream, impl Future<Output = ()> + use<>), ApiError> {
-        let commit = self.find(at)?.0;
+        let commit = self.find_revision(at)?.0;
         let file_path = path.to_owned();
         let find_id_and_size = move |repository: &Arc<dyn Repository>| {
             let entry = View::open(Arc::clone(repository), commit)?.entry(&file_path)?;
@@ -115,20 +115,21 @@ impl Browser<'_> {
             self.read(&[commit], find_id_and_size).await?.ok_or_else(|| self.no_file(path))?;
 
         // The copy streams the blob through a pipe, and holds a read slot until it ends.
-        let slot = self.sources.turn_to_read(&self.reader, self.tree).await?;
+        let slot = self.sources.acquire_read_slot(&self.reader, self.tree).await?;
         let (content, writer) = tokio::io::duplex(256 * 1024);
 
         let sources = Arc::clone(self.sources);
         let tree = self.tree;
         let mut writer = SyncIoBridge::new(writer);
         let copy = async move {
-            let copied =
-                sources.with(tree, move |repository| match repository.copy(id, &mut writer) {
+            let copied = sources.with_repository(tree, move |repository| {
+                match repository.copy(id, &mut writer) {
                     // Ignore I/O errors, because a client that disconnected is no reason to verify
                     // the repository.
                     Err(RepositoryError::Io(_)) => Ok(()),
                     other => other,
-                });
+                }
+            });
 
             if let Err(failure) = copied.await {
                 tracing::warn!(%failure, "a file was not sent to its end");
@@ -154,10 +155,10 @@ impl Browser<'_> {
         to: Option<&str>,
         after: String,
     ) -> Result<Vec<FileChange>, ApiError> {
-        let (to, before) = self.find(to)?;
-        let from = if from.is_some() { Some(self.find(from)?.0) } else { before };
+        let (to, before) = self.find_revision(to)?;
+        let from = if from.is_some() { Some(self.find_revision(from)?.0) } else { before };
         self.read(&[to, from.unwrap_or(to)], move |repository| {
-            changes(repository, from, to, &after)
+            diff_page(repository, from, to, &after)
         })
         .await
     }
@@ -169,7 +170,7 @@ impl Browser<'_> {
         commits: &[ObjectId],
         read: impl FnOnce(&Arc<dyn Repository>) -> Result<T, RepositoryError> + Send + 'static,
     ) -> Result<T, ApiError> {
-        let slot = self.sources.turn_to_read(&self.reader, self.tree).await?;
+        let slot = self.sources.acquire_read_slot(&self.reader, self.tree).await?;
         for commit in commits {
             self.sources.files.require(self.tree, *commit).await?;
         }
@@ -181,7 +182,10 @@ impl Browser<'_> {
     /// Returns the revision whose id begins with `digits`, or the current one for `None`, together
     /// with its predecessor if there is one. Fails with `NotFound` unless exactly one revision
     /// matches.
-    fn find(&self, digits: Option<&str>) -> Result<(ObjectId, Option<ObjectId>), ApiError> {
+    fn find_revision(
+        &self,
+        digits: Option<&str>,
+    ) -> Result<(ObjectId, Option<ObjectId>), ApiError> {
         let log: Vec<ObjectId> = self.log()?.iter().map(|revision| revision.commit).collect();
         let Some(digits) = digits else { return Ok((log[0], log.get(1).copied())) };
         let has_prefix = |commit: &ObjectId| {
@@ -211,12 +215,12 @@ impl Browser<'_> {
 }
 
 /// The complete listing of a revision's files and directories, with their sizes and modes.
-struct Described {
+struct RevisionListing {
     checked: Checked,
     modes: Modes,
 }
 
-impl Described {
+impl RevisionListing {
     fn of(repository: &Arc<dyn Repository>, commit: ObjectId) -> Result<Self, RepositoryError> {
         let view = View::open(Arc::clone(repository), commit)?;
         Ok(Self { checked: layer::check(&view)?, modes: view.modes()? })
@@ -234,7 +238,7 @@ impl Described {
     /// none.
     fn view(&self, path: &str) -> Option<FileView> {
         let entry = self.checked.listing.get(path)?;
-        let mode = format!("{:04o}", self.modes.of(path, entry.kind));
+        let mode = format!("{:04o}", self.modes.mode_of(path, entry.kind));
         Some(FileView {
             path: path.into(),
             size: self.checked.sizes.get(&entry.id).copied(),
@@ -252,7 +256,7 @@ fn list_page(
     top: &str,
     after: &str,
 ) -> Result<Vec<FileView>, RepositoryError> {
-    let all = Described::of(repository, commit)?;
+    let all = RevisionListing::of(repository, commit)?;
     let below = format!("{top}/");
 
     let mut page = Vec::new();
@@ -274,14 +278,14 @@ fn list_page(
 /// Returns one page of the files that differ between the revisions `from` and `to`, starting after
 /// the path `after`. Without `from`, every file counts as added. The first small text files also
 /// get a unified diff.
-fn changes(
+fn diff_page(
     repository: &Arc<dyn Repository>,
     from: Option<ObjectId>,
     to: ObjectId,
     after: &str,
 ) -> Result<Vec<FileChange>, RepositoryError> {
-    let older = from.map(|from| Described::of(repository, from)).transpose()?;
-    let newer = Described::of(repository, to)?;
+    let older = from.map(|from| RevisionListing::of(repository, from)).transpose()?;
+    let newer = RevisionListing::of(repository, to)?;
 
     // Merge the paths of both revisions into one sorted list.
     let mut paths: Vec<&str> =
@@ -303,14 +307,14 @@ fn changes(
         // Compute a line diff if both versions are small text files and the page's limits allow it.
         let compares_lines = page.len() < DIFFS_MAX && diffs_bytes < DIFFS_BYTES_MAX;
         let texts = if compares_lines {
-            text(repository, old.as_ref())?.zip(text(repository, new.as_ref())?)
+            diffable_text(repository, old.as_ref())?.zip(diffable_text(repository, new.as_ref())?)
         } else {
             None
         };
 
         let diff = texts.map(|(old, new)| {
             similar::TextDiff::configure()
-                .timeout(DIFF_WITHIN)
+                .timeout(DIFF_TIMEOUT)
                 .diff_lines(&old, &new)
                 .unified_diff()
                 .to_string()
@@ -331,7 +335,7 @@ fn changes(
 
 /// Returns the content of `file` for a line diff, or `None` if it is too large or not text. An
 /// absent file counts as empty.
-fn text(
+fn diffable_text(
     repository: &Arc<dyn Repository>,
     file: Option<&FileView>,
 ) -> Result<Option<String>, RepositoryError> {

@@ -24,7 +24,7 @@ const SLS_BYTES_MAX: u64 = 128 * 1024;
 
 /// The time limit for checking the files of a revision. The remaining files are skipped with a
 /// warning, so that a push cannot occupy a worker for hours.
-const CHECK_WITHIN: Duration = Duration::from_secs(300);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The inputs for building and checking a new revision.
 pub(crate) struct Candidate {
@@ -46,7 +46,7 @@ pub(crate) struct Candidate {
 
 /// A revision that has been stored and is within the size limits of a tree, but whose file content
 /// has not been checked yet.
-pub(crate) struct Built {
+pub(crate) struct BuiltRevision {
     candidate: Candidate,
     revision: ObjectId,
     to_check: Vec<ChangedFile>,
@@ -61,7 +61,7 @@ struct ChangedFile {
     is_sls: bool,
 }
 
-impl Built {
+impl BuiltRevision {
     /// Checks the changed files for SLS syntax errors and Git LFS pointers. Returns the revision's
     /// id and its warnings.
     ///
@@ -71,7 +71,7 @@ impl Built {
         repository: &dyn Repository,
     ) -> Result<(ObjectId, Vec<String>), RepositoryError> {
         let Self { candidate, revision, to_check, mut warnings } = self;
-        let deadline = candidate.clock.monotonic() + CHECK_WITHIN;
+        let deadline = candidate.clock.monotonic() + CHECK_TIMEOUT;
 
         let mut findings = Vec::new();
         for ChangedFile { path, id, is_sls } in to_check {
@@ -80,15 +80,15 @@ impl Built {
             }
 
             if candidate.clock.monotonic() >= deadline {
-                let seconds = CHECK_WITHIN.as_secs();
+                let seconds = CHECK_TIMEOUT.as_secs();
                 warnings.push(format!(
                     "{path} and the files after it are not checked: the check took {seconds} s"
                 ));
                 break;
             }
 
-            let content = repository.read(id).map_err(|error| error.at(&path))?.content;
-            findings.extend(candidate.finding(&path, &content, is_sls)?);
+            let content = repository.read(id).map_err(|error| error.with_path(&path))?.content;
+            findings.extend(candidate.check_file(&path, &content, is_sls)?);
         }
 
         if findings.is_empty() {
@@ -102,7 +102,10 @@ impl Built {
 impl Candidate {
     /// Overlays the layers into a revision, stores it, and checks it against the size limits of a
     /// tree. At most two file listings are in memory at a time.
-    pub(crate) fn build(self, repository: &Arc<dyn Repository>) -> Result<Built, RepositoryError> {
+    pub(crate) fn build(
+        self,
+        repository: &Arc<dyn Repository>,
+    ) -> Result<BuiltRevision, RepositoryError> {
         let open = |commit| View::open(Arc::clone(repository), commit);
         let all_layers: Vec<_> = self.sources.iter().map(|source| source.layer).collect();
         let changed_layers = self.sources.iter().filter(|source| source.kind == self.changed);
@@ -140,7 +143,7 @@ impl Candidate {
             warnings.extend(hidden.take(FINDINGS_MAX).map(warn));
         }
 
-        Ok(Built { candidate: self, revision, to_check, warnings })
+        Ok(BuiltRevision { candidate: self, revision, to_check, warnings })
     }
 
     /// Compares the new listing with the previous one. Returns the changed files whose content must
@@ -170,7 +173,12 @@ impl Candidate {
 
     /// Checks the content of one file. Returns an error message if it is a Git LFS pointer or an
     /// SLS file with a syntax error, and `None` if it is fine.
-    fn finding(&self, path: &str, content: &[u8], is_sls: bool) -> std::io::Result<Option<String>> {
+    fn check_file(
+        &self,
+        path: &str,
+        content: &[u8],
+        is_sls: bool,
+    ) -> std::io::Result<Option<String>> {
         if content.starts_with(LFS_POINTER.0) {
             return Ok(Some(format!(
                 "{path} is a pointer of Git LFS: run `git lfs pull`, then `saltern files push`"

@@ -4,7 +4,7 @@
 use crate::check::FINDINGS_MAX;
 use crate::publish::{Sources, invalid};
 use crate::remote::Remotes;
-use crate::roots::{Watched, removal};
+use crate::roots::{RootsWatcher, removal_command};
 use crate::unwatched::UnwatchedRoots;
 use saltern_consensus::pki::Credentials;
 use saltern_repository::dir::Directory;
@@ -22,7 +22,7 @@ use tokio_util::task::TaskTracker;
 
 /// The interval at which a master with git remotes checks whether it is the leader and should fetch
 /// them. This is also the minimum pause between two fetches.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The interval at which orphaned sources are checked again while there are any. A source is
 /// orphaned if it is still served but is no longer in this master's configuration.
@@ -34,7 +34,7 @@ pub struct Followers {
     pub sources: Arc<Sources>,
     /// The name of this master.
     master: String,
-    watched: Vec<Mutex<Watched>>,
+    watched: Vec<Mutex<RootsWatcher>>,
     remotes: Vec<Mutex<Remotes>>,
     /// The signal that a webhook has requested a fetch of the remotes.
     webhook: Notify,
@@ -74,7 +74,7 @@ impl Followers {
         for tree in TreeKind::ALL {
             for (environment, paths) in config.roots(tree) {
                 let dirs = paths.iter().map(|path| dir(tree, path)).collect();
-                watched.push(Mutex::new(Watched::new(
+                watched.push(Mutex::new(RootsWatcher::new(
                     tree,
                     environment.clone(),
                     master.clone(),
@@ -93,7 +93,7 @@ impl Followers {
         }
 
         if !this.remotes.is_empty() {
-            tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&this).poll()));
+            tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&this).poll_remotes()));
         }
 
         tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&this).report_orphans()));
@@ -147,12 +147,12 @@ impl Followers {
     ///
     /// A follower also fetches at that interval while its last attempt failed. Otherwise its error
     /// report would never be cleared.
-    async fn poll(self: Arc<Self>) {
+    async fn poll_remotes(self: Arc<Self>) {
         let consensus = self.sources.consensus();
         let mut due = Duration::ZERO;
         loop {
             let webhook_called =
-                tokio::time::timeout(LOOK_EVERY, self.webhook.notified()).await.is_ok();
+                tokio::time::timeout(POLL_INTERVAL, self.webhook.notified()).await.is_ok();
             let should_poll =
                 consensus.quorum().leader == Some(consensus.id()) || self.remotes_failed().await;
             if webhook_called || (should_poll && consensus.clock().monotonic() >= due) {
@@ -166,12 +166,12 @@ impl Followers {
 
                 // Retry soon after a transient failure, and otherwise wait for the full interval.
                 let pause = if failures.iter().any(is_transient) {
-                    LOOK_EVERY
+                    POLL_INTERVAL
                 } else {
                     self.sources.config.update_interval
                 };
                 due = consensus.clock().monotonic().saturating_add(pause);
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }
@@ -187,7 +187,7 @@ impl Followers {
 
     /// Publishes the changes in one environment's directories, records any failure for the cluster
     /// status, and returns it.
-    async fn update_dirs(&self, watched: &mut Watched) -> Vec<ApiError> {
+    async fn update_dirs(&self, watched: &mut RootsWatcher) -> Vec<ApiError> {
         let failure = watched.update(&self.sources).await.err();
         self.report(watched.tree, &watched.key(), Vec::from_iter(failure))
     }
@@ -200,7 +200,7 @@ impl Followers {
             let mut remotes = remotes.lock().await;
             let failures = remotes.update(&self.sources).await;
             remotes.has_failed = !failures.is_empty();
-            all.extend(self.report(remotes.tree, remotes.key(), failures));
+            all.extend(self.report(remotes.tree, remotes.config_key(), failures));
         }
         all
     }
@@ -244,7 +244,7 @@ impl Followers {
             };
 
             for Source { kind, name, .. } in record.current.sources.iter().filter(is_unconfigured) {
-                let removal = removal(tree, &record.name, *kind);
+                let removal = removal_command(tree, &record.name, *kind);
                 orphans.push(invalid(format!(
                     "{name} is served, but this master does not follow it: add its key, \
                      or run `{removal}`"

@@ -3,14 +3,14 @@
 
 use crate::accounts::Accounts;
 use crate::check::{Candidate, FINDINGS_MAX};
-use crate::turns::{Turn, Turns};
+use crate::turns::{WorkSlot, WorkSlots};
 use saltern_config::sources::SourcesConfig;
 use saltern_consensus::handle::Consensus;
 use saltern_fileserver::Files;
 use saltern_pillar::Pillars;
 use saltern_repository::{GitRepository, Repository, RepositoryError};
 use saltern_wire::access::{Actor, Grant, Role};
-use saltern_wire::api::files::{Pushed, RemoveSources};
+use saltern_wire::api::files::{PushResult, RemoveSources};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{Advance, ENVIRONMENTS_MAX, FileRevision, Source, SourceKind};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The longest time to wait for a majority to confirm that this master is up to date.
-const CONFIRM_WITHIN: Duration = Duration::from_secs(5);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum number of attempts to publish a change. An attempt is repeated if a source of
 /// another kind changed the environment meanwhile.
@@ -49,9 +49,9 @@ pub struct Sources {
     pub(crate) data_dir: PathBuf,
     pillars: Pillars,
     pub(crate) accounts: Accounts,
-    pushes: Turns,
-    reads: Turns,
-    walks: Turns,
+    pushes: WorkSlots,
+    reads: WorkSlots,
+    walks: WorkSlots,
 }
 
 /// An operator who pushes or reads files, with their permissions. The permissions are checked early
@@ -65,13 +65,13 @@ pub struct Pusher {
 }
 
 /// A request to replace all sources of one kind in one environment.
-pub(crate) struct Change {
+pub(crate) struct SourceChange {
     pub(crate) tree: TreeKind,
     pub(crate) environment: Environment,
     pub(crate) kind: SourceKind,
     /// The sources of this kind that the change is based on. The change fails with a conflict if
     /// they have been replaced meanwhile.
-    pub(crate) seen: Vec<Source>,
+    pub(crate) expected: Vec<Source>,
     /// The new sources of this kind.
     pub(crate) sources: Vec<Source>,
     /// A one-line description of the change.
@@ -92,9 +92,9 @@ impl Sources {
         config: SourcesConfig,
         data_dir: &Path,
     ) -> Arc<Self> {
-        let pushes = Turns::new(TRANSFERS_MAX, WAITING_MAX.0);
-        let reads = Turns::new(TRANSFERS_MAX, WAITING_MAX.0);
-        let walks = Turns::new(WALKS_MAX, WALKS_WAITING_MAX);
+        let pushes = WorkSlots::new(TRANSFERS_MAX, WAITING_MAX.0);
+        let reads = WorkSlots::new(TRANSFERS_MAX, WAITING_MAX.0);
+        let walks = WorkSlots::new(WALKS_MAX, WALKS_WAITING_MAX);
         let accounts = Accounts::default();
         Arc::new(Self {
             files,
@@ -118,9 +118,9 @@ impl Sources {
         &self,
         pusher: &Pusher,
         request: RemoveSources,
-    ) -> Result<Pushed, ApiError> {
+    ) -> Result<PushResult, ApiError> {
         let RemoveSources { tree, environment, source } = request;
-        self.permit(pusher, tree, &environment, true).await?;
+        self.require_push_permission(pusher, tree, &environment, true).await?;
         self.confirm().await?;
 
         let current =
@@ -128,7 +128,7 @@ impl Sources {
         let actor = Some(pusher.actor.clone());
         let Some(kind) = source else {
             self.files.remove(actor, tree, environment.clone(), current.version, None).await?;
-            return Ok(Pushed {
+            return Ok(PushResult {
                 tree,
                 environment,
                 commit: None,
@@ -138,14 +138,14 @@ impl Sources {
         };
 
         // Removing one kind is a change that replaces its sources with none.
-        let _writing = self.files.writing(tree).await;
-        let seen = self.of_kind(tree, &environment, kind);
+        let _writing = self.files.block_collection(tree).await;
+        let seen = self.sources_of_kind(tree, &environment, kind);
         let subject = format!("removed the source {}", kind.as_str());
-        self.publish(Change {
+        self.publish(SourceChange {
             tree,
             environment,
             kind,
-            seen,
+            expected: seen,
             sources: Vec::new(),
             subject,
             forced: true,
@@ -163,13 +163,13 @@ impl Sources {
     ///
     /// Fails with `Conflict` if sources of the same kind were changed meanwhile, with `Invalid` if
     /// the revision fails its checks, or if it cannot be replicated and committed.
-    pub(crate) async fn publish(&self, change: Change) -> Result<Pushed, ApiError> {
+    pub(crate) async fn publish(&self, change: SourceChange) -> Result<PushResult, ApiError> {
         let mut attempt = 1;
         loop {
             self.confirm().await?;
             let current = self.current(change.tree, &change.environment);
             let sources = change.applied_to(current.as_ref())?;
-            match self.advance(&change, current, sources).await {
+            match self.try_publish(&change, current, sources).await {
                 Err(failure)
                     if failure.code == ApiErrorCode::Conflict && attempt < ATTEMPTS_MAX =>
                 {
@@ -183,12 +183,12 @@ impl Sources {
     /// Makes one attempt to build a revision from `sources`, check it, and commit it as the
     /// successor of `current`. `sources` is the environment's complete list of sources after
     /// `change`.
-    async fn advance(
+    async fn try_publish(
         &self,
-        change: &Change,
+        change: &SourceChange,
         current: Option<FileRevision>,
         sources: Vec<Source>,
-    ) -> Result<Pushed, ApiError> {
+    ) -> Result<PushResult, ApiError> {
         let tree = change.tree;
         let environment = change.environment.clone();
         let actor = change.actor.clone();
@@ -199,7 +199,7 @@ impl Sources {
             if let Some(previous) = previous {
                 self.files.remove(actor, tree, environment, previous, None).await?;
             }
-            return Ok(Pushed { changed: previous.is_some(), ..change.outcome() });
+            return Ok(PushResult { changed: previous.is_some(), ..change.unchanged_outcome() });
         }
 
         // Find the current revision on this master, to compare the new one with it.
@@ -211,7 +211,10 @@ impl Sources {
                     if current.sources == sources
                         && self.is_on_majority(tree, current.commit).await =>
                 {
-                    return Ok(Pushed { commit: Some(current.commit), ..change.outcome() });
+                    return Ok(PushResult {
+                        commit: Some(current.commit),
+                        ..change.unchanged_outcome()
+                    });
                 }
                 Ok(()) => held_current = Some(current.commit),
                 // The change brings every layer, so the current revision is not needed.
@@ -237,9 +240,11 @@ impl Sources {
 
         let built =
             self.walk(tree, actor.as_ref(), move |repository| candidate.build(repository)).await?;
-        let (commit, warnings) =
-            self.with(tree, move |repository| built.check_content(&**repository)).await?;
-        let mut pushed = Pushed { commit: Some(commit), changed: true, ..change.outcome() };
+        let (commit, warnings) = self
+            .with_repository(tree, move |repository| built.check_content(&**repository))
+            .await?;
+        let mut pushed =
+            PushResult { commit: Some(commit), changed: true, ..change.unchanged_outcome() };
         pushed.warnings.extend(warnings);
 
         // For a pillar that an operator pushed, add the warnings of the pillar service.
@@ -276,7 +281,8 @@ impl Sources {
     /// have lost can only be rebuilt after each of its sources has been sent to this master again.
     async fn require_layers(&self, tree: TreeKind, sources: &[Source]) -> Result<(), ApiError> {
         let layers: Vec<_> = sources.iter().map(|source| source.layer).collect();
-        let missing = self.with(tree, move |repository| repository.missing(&layers)).await?;
+        let missing =
+            self.with_repository(tree, move |repository| repository.missing(&layers)).await?;
         let Some(Source { kind, .. }) =
             sources.iter().find(|source| missing.contains(&source.layer))
         else {
@@ -292,7 +298,7 @@ impl Sources {
 
     /// Fails with `Forbidden` unless `pusher` may push to the environment, with force if `force` is
     /// set. A denied attempt is recorded in the audit log.
-    pub(crate) async fn permit(
+    pub(crate) async fn require_push_permission(
         &self,
         pusher: &Pusher,
         tree: TreeKind,
@@ -307,15 +313,15 @@ impl Sources {
         let action = if force { "files.force-push" } else { "files.push" };
         let target = format!("{tree}/{environment}");
         self.consensus()
-            .note_denied(pusher.actor.clone(), action.into(), target, denied.to_string())
+            .audit_denied_request(pusher.actor.clone(), action.into(), target, denied.to_string())
             .await;
         Err(ApiError::new(ApiErrorCode::Forbidden, denied.to_string()))
     }
 
     /// Waits for a slot for one push. Fails with `Busy` if the wait is too long or `pusher` has too
     /// many pushes waiting.
-    pub(crate) async fn turn_to_push(&self, pusher: &Pusher) -> Result<Turn, ApiError> {
-        turn(&self.pushes, pusher).await
+    pub(crate) async fn acquire_push_slot(&self, pusher: &Pusher) -> Result<WorkSlot, ApiError> {
+        acquire_transfer_slot(&self.pushes, pusher).await
     }
 
     /// Checks that `reader` may read `tree`, and waits for a slot for one read.
@@ -326,15 +332,15 @@ impl Sources {
     ///
     /// Fails with `Forbidden`, which is recorded in the audit log, or with `Busy` if no slot
     /// becomes free.
-    pub(crate) async fn turn_to_read(
+    pub(crate) async fn acquire_read_slot(
         &self,
         reader: &Pusher,
         tree: TreeKind,
-    ) -> Result<Turn, ApiError> {
-        if reader.grant.pushes_to(tree)
-            || (tree == TreeKind::Files && reader.grant.sight().is_whole())
+    ) -> Result<WorkSlot, ApiError> {
+        if reader.grant.can_push_to_tree(tree)
+            || (tree == TreeKind::Files && reader.grant.read_scope().is_unrestricted())
         {
-            return turn(&self.reads, reader).await;
+            return acquire_transfer_slot(&self.reads, reader).await;
         }
 
         let who = &reader.actor.name;
@@ -342,7 +348,7 @@ impl Sources {
             "{who} may not read the tree {tree}: ask an admin for a token with --push {tree}/base"
         );
         self.consensus()
-            .note_denied(
+            .audit_denied_request(
                 reader.actor.clone(),
                 "files.read".into(),
                 tree.to_string(),
@@ -356,7 +362,10 @@ impl Sources {
     /// master itself. The wait needs no timeout, because every walk has a deadline.
     ///
     /// Fails with `Busy` if `actor` has too many walks waiting.
-    pub(crate) async fn turn_to_walk(&self, actor: Option<&Actor>) -> Result<Turn, ApiError> {
+    pub(crate) async fn acquire_walk_slot(
+        &self,
+        actor: Option<&Actor>,
+    ) -> Result<WorkSlot, ApiError> {
         self.walks.enter(actor.map_or("", |actor| &actor.name)).await.ok_or_else(busy)
     }
 
@@ -368,9 +377,9 @@ impl Sources {
         actor: Option<&Actor>,
         work: impl FnOnce(&Arc<dyn Repository>) -> Result<T, RepositoryError> + Send + 'static,
     ) -> Result<T, ApiError> {
-        let slot = self.turn_to_walk(actor).await?;
+        let slot = self.acquire_walk_slot(actor).await?;
         // Move the slot into the work, which continues even if the request is cancelled.
-        self.with(tree, move |repository| work(repository).inspect(|_| drop(slot))).await
+        self.with_repository(tree, move |repository| work(repository).inspect(|_| drop(slot))).await
     }
 
     pub(crate) fn consensus(&self) -> &Consensus {
@@ -380,7 +389,7 @@ impl Sources {
     /// Waits until this master has applied everything that was committed. Fails if no majority
     /// confirms that in time.
     pub(crate) async fn confirm(&self) -> Result<(), ApiError> {
-        self.consensus().confirm(CONFIRM_WITHIN).await?;
+        self.consensus().confirm(CONFIRM_TIMEOUT).await?;
         Ok(())
     }
 
@@ -394,7 +403,7 @@ impl Sources {
     }
 
     /// Returns the sources of `kind` in the current revision of `environment`.
-    pub(crate) fn of_kind(
+    pub(crate) fn sources_of_kind(
         &self,
         tree: TreeKind,
         environment: &Environment,
@@ -409,7 +418,7 @@ impl Sources {
     /// `environment`.
     pub(crate) async fn is_lost(&self, tree: TreeKind, environment: &Environment) -> bool {
         let Some(current) = self.current(tree, environment) else { return false };
-        if self.files.figures(tree).lacking == 0 {
+        if self.files.stats(tree).missing == 0 {
             return false;
         }
 
@@ -422,16 +431,16 @@ impl Sources {
 
     /// Runs `work` on the repository of `tree`, on a thread that may block, and converts its error
     /// for the API.
-    pub(crate) async fn with<T: Send + 'static>(
+    pub(crate) async fn with_repository<T: Send + 'static>(
         &self,
         tree: TreeKind,
         work: impl FnOnce(&Arc<dyn Repository>) -> Result<T, RepositoryError> + Send + 'static,
     ) -> Result<T, ApiError> {
-        self.files.with(tree, work).await.map_err(failure)
+        self.files.with_repository(tree, work).await.map_err(repository_error_to_api)
     }
 }
 
-impl Change {
+impl SourceChange {
     /// Returns all sources of the environment after this change, in overlay order.
     ///
     /// Fails with `Conflict` if the current sources of this kind are neither the expected ones nor
@@ -440,8 +449,8 @@ impl Change {
         let all = current.into_iter().flat_map(|current| &current.sources).cloned();
         let (replaced, mut sources): (Vec<_>, Vec<_>) =
             all.partition(|source| source.kind == self.kind);
-        if replaced != self.seen && replaced != self.sources {
-            return Err(overtaken(self.tree, &self.environment, current));
+        if replaced != self.expected && replaced != self.sources {
+            return Err(concurrent_change_error(self.tree, &self.environment, current));
         }
 
         sources.extend(self.sources.iter().cloned());
@@ -450,9 +459,9 @@ impl Change {
     }
 
     /// Returns the result to report if this change turns out to change nothing.
-    fn outcome(&self) -> Pushed {
+    fn unchanged_outcome(&self) -> PushResult {
         let warnings = self.notes.iter().take(FINDINGS_MAX).cloned().collect();
-        Pushed {
+        PushResult {
             tree: self.tree,
             environment: self.environment.clone(),
             commit: None,
@@ -464,7 +473,7 @@ impl Change {
 
 /// Waits for one of `slots` for a limited time. Fails with `Busy` on a timeout, or if `caller` has
 /// too many requests waiting.
-async fn turn(slots: &Turns, caller: &Pusher) -> Result<Turn, ApiError> {
+async fn acquire_transfer_slot(slots: &WorkSlots, caller: &Pusher) -> Result<WorkSlot, ApiError> {
     let entered = tokio::time::timeout(WAITING_MAX.1, slots.enter(&caller.actor.name)).await;
     entered.ok().flatten().ok_or_else(busy)
 }
@@ -478,7 +487,7 @@ fn busy() -> ApiError {
 
 /// Builds the `Conflict` error for a change that another change to the same environment has
 /// preceded.
-pub(crate) fn overtaken(
+pub(crate) fn concurrent_change_error(
     tree: TreeKind,
     environment: &Environment,
     current: Option<&FileRevision>,
@@ -505,7 +514,7 @@ pub(crate) fn invalid(message: impl ToString) -> ApiError {
 
 /// Converts a repository error to an API error. Missing or corrupt objects become `Busy`, because
 /// another master may have them.
-pub(crate) fn failure(error: impl Into<RepositoryError>) -> ApiError {
+pub(crate) fn repository_error_to_api(error: impl Into<RepositoryError>) -> ApiError {
     let error = error.into();
     let code = match error {
         RepositoryError::Refused(_) => ApiErrorCode::Invalid,
@@ -522,13 +531,15 @@ pub(crate) async fn blocking<T: Send + 'static>(
 ) -> Result<T, ApiError> {
     tokio::task::spawn_blocking(work)
         .await
-        .map_err(|error| failure(std::io::Error::from(error)))?
-        .map_err(failure)
+        .map_err(|error| repository_error_to_api(std::io::Error::from(error)))?
+        .map_err(repository_error_to_api)
 }
 
 /// Returns `repository` as a git repository on disk. Fails for other implementations, such as the
 /// in-memory one of tests.
-pub(crate) fn git(repository: &Arc<dyn Repository>) -> Result<&GitRepository, RepositoryError> {
-    GitRepository::of(&**repository)
+pub(crate) fn as_git_repository(
+    repository: &Arc<dyn Repository>,
+) -> Result<&GitRepository, RepositoryError> {
+    GitRepository::downcast(&**repository)
         .ok_or_else(|| RepositoryError::Io("this master does not keep files in git".into()))
 }

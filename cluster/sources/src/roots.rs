@@ -5,8 +5,8 @@
 //! file systems. A change is published once two consecutive scans agree, so that a checkout in
 //! progress is not mistaken for a finished tree.
 
-use crate::publish::{Change, Sources, blocking, invalid};
-use crate::spool::Room;
+use crate::publish::{SourceChange, Sources, blocking, invalid};
+use crate::spool::SpaceAllowance;
 use saltern_consensus::handle::Consensus;
 use saltern_repository::dir::{Directory, Hashed, Scan};
 use saltern_repository::{MemoryRepository, layer};
@@ -18,11 +18,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The time for which the directories must stay unchanged before a change is published.
-const QUIET: Duration = Duration::from_millis(300);
+const SETTLE_TIME: Duration = Duration::from_millis(300);
 
 /// The number of consecutive differing scans after which the directories are reported as constantly
 /// changing.
-const RESTLESS_SCANS_MAX: usize = 30;
+const UNSETTLED_SCANS_MAX: usize = 30;
 
 /// The minimum pause between two scans of the watched directories.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
@@ -36,7 +36,7 @@ const PAUSE_PER_SCAN: u32 = 20;
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// The watcher of one environment's `file_roots` or `pillar_roots`.
-pub(crate) struct Watched {
+pub(crate) struct RootsWatcher {
     pub(crate) tree: TreeKind,
     environment: Environment,
     /// The name of this master.
@@ -45,13 +45,13 @@ pub(crate) struct Watched {
     /// The file hashes of each directory from when it was last read, so that unchanged files need
     /// not be hashed again.
     hashed: Vec<Option<Arc<Hashed>>>,
-    last: Option<Attempt>,
+    last: Option<PublishAttempt>,
     /// The duration of the last scan, which determines the pause until the next.
     scan_took: Duration,
 }
 
 /// The last attempt to publish the directories.
-struct Attempt {
+struct PublishAttempt {
     scans: Vec<Scan>,
     /// The time of the attempt, on the monotonic clock.
     at: Duration,
@@ -59,7 +59,7 @@ struct Attempt {
     outcome: Result<Vec<Source>, ApiError>,
 }
 
-impl Watched {
+impl RootsWatcher {
     pub(crate) fn new(
         tree: TreeKind,
         environment: Environment,
@@ -86,8 +86,9 @@ impl Watched {
     /// Fails if another master watches the environment, if the directories cannot be read, keep
     /// changing or were emptied, or if publishing fails.
     pub(crate) async fn update(&mut self, sources: &Sources) -> Result<(), ApiError> {
-        let current_sources = sources.of_kind(self.tree, &self.environment, SourceKind::Roots);
-        self.require_own(sources, &current_sources)?;
+        let current_sources =
+            sources.sources_of_kind(self.tree, &self.environment, SourceKind::Roots);
+        self.require_sole_watcher(sources, &current_sources)?;
 
         let scans = self.scan(sources).await?;
         let now = sources.consensus().clock().monotonic();
@@ -113,15 +114,19 @@ impl Watched {
 
         // Wait until the directories stop changing, then publish them.
         sources.confirm().await?;
-        let scans = self.settle(sources, scans).await?;
+        let scans = self.wait_until_stable(sources, scans).await?;
         let outcome = self.publish(sources, &scans, current_sources).await;
-        self.last = Some(Attempt { scans, at: now, outcome: outcome.clone() });
+        self.last = Some(PublishAttempt { scans, at: now, outcome: outcome.clone() });
         outcome.map(drop)
     }
 
     /// Fails if another member of the cluster watches this environment. If the previous watcher has
     /// left the cluster, this master takes over.
-    fn require_own(&self, sources: &Sources, current_sources: &[Source]) -> Result<(), ApiError> {
+    fn require_sole_watcher(
+        &self,
+        sources: &Sources,
+        current_sources: &[Source],
+    ) -> Result<(), ApiError> {
         let mut watchers = current_sources.iter().filter_map(|source| source.master.as_ref());
         let other = watchers
             .find(|name| **name != self.master && member_id(sources.consensus(), name).is_some());
@@ -129,7 +134,7 @@ impl Watched {
         Err(invalid(format!(
             "the master {other} watches this environment: remove the key here; \
              or remove it there, and run `{}`",
-            removal(self.tree, &self.environment, SourceKind::Roots)
+            removal_command(self.tree, &self.environment, SourceKind::Roots)
         )))
     }
 
@@ -163,13 +168,13 @@ impl Watched {
 
     /// Scans repeatedly until two consecutive scans are equal, starting from `scans`, and returns
     /// the result. Fails if the files keep changing.
-    async fn settle(
+    async fn wait_until_stable(
         &mut self,
         sources: &Sources,
         mut scans: Vec<Scan>,
     ) -> Result<Vec<Scan>, ApiError> {
-        for _ in 0..RESTLESS_SCANS_MAX {
-            tokio::time::sleep(QUIET).await;
+        for _ in 0..UNSETTLED_SCANS_MAX {
+            tokio::time::sleep(SETTLE_TIME).await;
             let next = self.scan(sources).await?;
             if next == scans {
                 return Ok(scans);
@@ -199,17 +204,17 @@ impl Watched {
         }
 
         // Block garbage collection until the new layers are part of a held revision.
-        let _writing = sources.files.writing(tree).await;
+        let _writing = sources.files.block_collection(tree).await;
         let mut layers = Vec::new();
         for (index, scan) in scans.iter().enumerate() {
-            layers.push(self.store(sources, index, scan.clone()).await?);
+            layers.push(self.store_layer(sources, index, scan.clone()).await?);
         }
 
-        let change = Change {
+        let change = SourceChange {
             tree,
             environment: self.environment.clone(),
             kind,
-            seen: current_sources,
+            expected: current_sources,
             sources: layers.clone(),
             subject: format!("{} on {}", self.key(), self.master),
             forced: false,
@@ -226,7 +231,7 @@ impl Watched {
 
     /// Stores the files of `self.dirs[index]`, as listed in `scan`, in the repository as a layer.
     /// Returns the source that describes the layer.
-    async fn store(
+    async fn store_layer(
         &mut self,
         sources: &Sources,
         index: usize,
@@ -257,13 +262,14 @@ impl Watched {
 
         // Check that the repository has space for the new objects, then store them.
         let ids = hashed.ids();
-        let missing = sources.with(tree, move |repository| repository.missing(&ids)).await?;
-        Room::of(sources, tree, None).await?.require(hashed.bytes_of(&missing))?;
+        let missing =
+            sources.with_repository(tree, move |repository| repository.missing(&ids)).await?;
+        SpaceAllowance::of(sources, tree, None).await?.require(hashed.bytes_of(&missing))?;
 
         let name = dir.path.display().to_string();
         let rank = sources.config.rank(tree, kind, index);
         let layer = sources
-            .with(tree, move |repository| dir.store(&hashed, &missing, &**repository))
+            .with_repository(tree, move |repository| dir.store(&hashed, &missing, &**repository))
             .await?;
         Ok(Source { kind, name, rank, layer, commit: None, master: Some(self.master.clone()) })
     }
@@ -276,7 +282,11 @@ fn emptied(what: &str) -> ApiError {
 
 /// Returns the command line with which an operator removes the sources of `kind` from an
 /// environment.
-pub(crate) fn removal(tree: TreeKind, environment: &Environment, kind: SourceKind) -> String {
+pub(crate) fn removal_command(
+    tree: TreeKind,
+    environment: &Environment,
+    kind: SourceKind,
+) -> String {
     let flag = if tree == TreeKind::Pillar { " --pillar" } else { "" };
     format!("saltern files remove --env {environment} --source {}{flag}", kind.as_str())
 }
@@ -292,6 +302,6 @@ pub(crate) fn configuration_key(tree: TreeKind) -> &'static str {
 /// Returns the id of the master called `name`, or `None` if the cluster has no such master.
 pub(crate) fn member_id(consensus: &Consensus, name: &str) -> Option<MasterId> {
     // The state machine verified the list of masters when it stored it.
-    let master_list = consensus.tables().master_list()?.peek().ok()?;
+    let master_list = consensus.tables().master_list()?.decode_unverified().ok()?;
     master_list.masters.iter().filter(|master| master.name == name).map(|master| master.id).max()
 }

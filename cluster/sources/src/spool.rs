@@ -6,7 +6,7 @@
 //! that only its own revisions need, and of what it has sent to this master since the last garbage
 //! collection (ADR 50).
 
-use crate::publish::{Sources, failure, git, invalid};
+use crate::publish::{Sources, as_git_repository, invalid, repository_error_to_api};
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::files::TreeKind;
@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
 /// The longest time that a client may take to send one part of a request body. It is long because
 /// git sends nothing while it compresses a large file.
-pub(crate) const PART_WITHIN: Duration = Duration::from_secs(180);
+pub(crate) const PART_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The size of the parts in which a request body is read, in bytes.
 const PART_BYTES: u64 = 256 * 1024;
@@ -28,35 +28,35 @@ const PART_BYTES: u64 = 256 * 1024;
 const SMALL_PUSH_BYTES: u64 = 1 << 20;
 
 /// The fraction of a repository that is reserved for admins and configured sources, as a divisor.
-const RESERVED_PART: u64 = 10;
+const RESERVED_DIVISOR: u64 = 10;
 
 /// The fraction of a repository, as a divisor, by which small pushes may take a token beyond the
 /// largest allowed share.
-const OVERDRAFT_PART: u64 = 100;
+const OVERDRAFT_DIVISOR: u64 = 100;
 
 /// The fraction of a repository's capacity, as a divisor, below which a token's usage is not
 /// measured. The token is then assumed to use the entire repository, which saves a walk through the
 /// git history.
-const UNMEASURED_PART: u64 = 20;
+const UNMEASURED_DIVISOR: u64 = 20;
 
 /// The amount by which one push may grow a repository.
-pub(crate) struct Room<'a> {
+pub(crate) struct SpaceAllowance<'a> {
     sources: &'a Sources,
     tree: TreeKind,
     left_bytes: u64,
     /// The token's share of the repository, or `None` for admins and configured sources.
-    share: Option<Share>,
+    share: Option<TokenShare>,
 }
 
 /// The part of a repository that one API token may use.
-struct Share {
+struct TokenShare {
     name: String,
     /// The token's usage counter, which all of its pushes share.
     used_bytes: Arc<AtomicU64>,
     bytes_max: u64,
 }
 
-impl<'a> Room<'a> {
+impl<'a> SpaceAllowance<'a> {
     /// Measures how much `actor` may add to the repository of `tree`. `None` stands for the
     /// configured sources.
     ///
@@ -68,7 +68,7 @@ impl<'a> Room<'a> {
     ) -> Result<Self, ApiError> {
         let capacity = sources.config.repository_bytes_max;
         let collections = sources.files.collections(tree);
-        let size = sources.with(tree, |repository| repository.size_bytes()).await?;
+        let size = sources.with_repository(tree, |repository| repository.size_bytes()).await?;
 
         // Admins and configured sources may use the entire capacity.
         let Some(Actor { name, .. }) = actor.filter(|actor| actor.role != Role::Admin) else {
@@ -77,16 +77,16 @@ impl<'a> Room<'a> {
         };
 
         // A token's usage is the larger of the measurement and the counter of its recent pushes.
-        let measured = if size < capacity / UNMEASURED_PART {
+        let measured = if size < capacity / UNMEASURED_DIVISOR {
             size
         } else {
-            measure(sources, tree, name).await?
+            measure_token_usage(sources, tree, name).await?
         };
         let used_bytes = sources.accounts.used_bytes(tree, name, collections);
         let used = used_bytes.fetch_max(measured, Ordering::Relaxed).max(measured);
 
         let left_bytes = left_of_share(capacity, size, used);
-        let share = Share { name: name.clone(), used_bytes, bytes_max: used + left_bytes };
+        let share = TokenShare { name: name.clone(), used_bytes, bytes_max: used + left_bytes };
         Ok(Self { sources, tree, left_bytes, share: Some(share) })
     }
 
@@ -96,7 +96,7 @@ impl<'a> Room<'a> {
         let Some(share) = &self.share else { return Ok(()) };
         let add = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= share.bytes_max);
         let reserved = share.used_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
-        reserved.map(drop).map_err(|_| self.refuse())
+        reserved.map(drop).map_err(|_| self.out_of_space_error())
     }
 
     /// Charges `bytes` that are already stored to the token, without checking its share.
@@ -112,10 +112,10 @@ impl<'a> Room<'a> {
     /// disk's reserve, which the Raft log needs.
     pub(crate) fn require(&self, bytes: u64) -> Result<(), ApiError> {
         if bytes > self.left_bytes {
-            return Err(self.refuse());
+            return Err(self.out_of_space_error());
         }
 
-        let disk = self.sources.consensus().space().room();
+        let disk = self.sources.consensus().space().disk_space();
         if bytes > disk.free_bytes.saturating_sub(disk.reserve_bytes) {
             let message = format!(
                 "this master has no room for {bytes} bytes of files: free space on its disk"
@@ -131,7 +131,7 @@ impl<'a> Room<'a> {
     /// the file cannot be written.
     pub(crate) async fn spool(&self, mut body: impl AsyncRead + Unpin) -> Result<File, ApiError> {
         let mut file = tokio::fs::File::from_std(
-            tempfile::tempfile_in(&self.sources.data_dir).map_err(failure)?,
+            tempfile::tempfile_in(&self.sources.data_dir).map_err(repository_error_to_api)?,
         );
         let mut size = 0;
         loop {
@@ -146,11 +146,11 @@ impl<'a> Room<'a> {
                 self.discard(body).await;
                 return Err(refusal);
             }
-            file.write_all(&part).await.map_err(failure)?;
+            file.write_all(&part).await.map_err(repository_error_to_api)?;
         }
 
-        file.flush().await.map_err(failure)?;
-        file.rewind().await.map_err(failure)?;
+        file.flush().await.map_err(repository_error_to_api)?;
+        file.rewind().await.map_err(repository_error_to_api)?;
         Ok(file.into_std().await)
     }
 
@@ -163,14 +163,14 @@ impl<'a> Room<'a> {
 
     /// Builds the error for a push that exceeds the token's share or the repository's capacity.
     /// Also requests a garbage collection, which may free enough space.
-    fn refuse(&self) -> ApiError {
+    fn out_of_space_error(&self) -> ApiError {
         let Self { sources, tree, .. } = *self;
         sources.files.request_collection(tree);
 
         let remedy = "take large files out of trees and their history, remove environments, \
                       or raise repository_mib";
         match &self.share {
-            Some(Share { name, used_bytes, bytes_max }) => invalid(format!(
+            Some(TokenShare { name, used_bytes, bytes_max }) => invalid(format!(
                 "token {name:?} would exceed its share of {} MiB of the repository of {tree}, \
                  of which it uses {} MiB, with refused and removed pushes until the next clean-up: \
                  {remedy}",
@@ -188,7 +188,7 @@ impl<'a> Room<'a> {
 /// Returns how many bytes a token may still add to a repository. `capacity` is the repository's
 /// size limit, `size` its current size, and `used` the token's usage, all in bytes.
 fn left_of_share(capacity: u64, size: u64, used: u64) -> u64 {
-    let for_tokens = capacity - capacity / RESERVED_PART;
+    let for_tokens = capacity - capacity / RESERVED_DIVISOR;
     let largest_share = for_tokens / 2;
 
     // `used` counts git deltas at their expanded size, so it can be larger than `size`.
@@ -196,13 +196,21 @@ fn left_of_share(capacity: u64, size: u64, used: u64) -> u64 {
 
     // After adding `left`, the token still leaves as much free as it uses.
     let left = free.saturating_sub(used) / 2;
-    if used < largest_share + capacity / OVERDRAFT_PART { left.max(SMALL_PUSH_BYTES) } else { left }
+    if used < largest_share + capacity / OVERDRAFT_DIVISOR {
+        left.max(SMALL_PUSH_BYTES)
+    } else {
+        left
+    }
 }
 
 /// Returns the bytes in this master's repository that only the revisions pushed by the token `name`
 /// need.
-async fn measure(sources: &Sources, tree: TreeKind, name: &str) -> Result<u64, ApiError> {
-    let name = saltern_wire::audit::words(name);
+async fn measure_token_usage(
+    sources: &Sources,
+    tree: TreeKind,
+    name: &str,
+) -> Result<u64, ApiError> {
+    let name = saltern_wire::audit::truncate_audit_text(name);
     let mut own = Vec::new();
     let mut others = Vec::new();
     for record in
@@ -213,7 +221,11 @@ async fn measure(sources: &Sources, tree: TreeKind, name: &str) -> Result<u64, A
             commits.push(revision.commit);
         }
     }
-    sources.with(tree, move |repository| git(repository)?.exclusive_bytes(&own, &others)).await
+    sources
+        .with_repository(tree, move |repository| {
+            as_git_repository(repository)?.exclusive_bytes(&own, &others)
+        })
+        .await
 }
 
 /// Reads the next `bytes` bytes of `body`, or fewer at its end. Fails with `Invalid` if the
@@ -223,7 +235,7 @@ pub(crate) async fn read_part(
     bytes: u64,
 ) -> Result<Vec<u8>, ApiError> {
     let mut part = Vec::new();
-    match tokio::time::timeout(PART_WITHIN, body.take(bytes).read_to_end(&mut part)).await {
+    match tokio::time::timeout(PART_TIMEOUT, body.take(bytes).read_to_end(&mut part)).await {
         Ok(Ok(_)) => Ok(part),
         Ok(Err(_)) | Err(_) => Err(invalid("the request broke off or stalled: try again")),
     }

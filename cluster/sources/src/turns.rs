@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 
 /// A pool of slots for expensive work, of which one caller may hold at most half. Waiting callers
 /// are served round robin.
-pub(crate) struct Turns {
+pub(crate) struct WorkSlots {
     all: FairSemaphore<String>,
     /// The semaphore of each caller that holds or waits for a slot. It limits the caller to its
     /// share.
@@ -18,13 +18,13 @@ pub(crate) struct Turns {
 }
 
 /// A slot for expensive work. Dropping it frees the slot.
-pub(crate) struct Turn {
+pub(crate) struct WorkSlot {
     _slot: Permit<String>,
     _of_share: Permit<()>,
     _share: Arc<FairSemaphore<()>>,
 }
 
-impl Turns {
+impl WorkSlots {
     /// Creates a pool of `slots` slots, which must be at least two. Each caller may have
     /// `waiting_max` requests waiting.
     pub(crate) fn new(slots: usize, waiting_max: usize) -> Self {
@@ -37,11 +37,11 @@ impl Turns {
     }
 
     /// Waits for a slot. Returns `None` if too many requests of `caller` are waiting. Cancel safe.
-    pub(crate) async fn enter(&self, caller: &str) -> Option<Turn> {
+    pub(crate) async fn enter(&self, caller: &str) -> Option<WorkSlot> {
         let share = self.share_of(caller);
-        let of_share = share.enter(()).await.ok()?;
-        let slot = self.all.enter(caller.to_owned()).await.ok()?;
-        Some(Turn { _slot: slot, _of_share: of_share, _share: share })
+        let of_share = share.acquire(()).await.ok()?;
+        let slot = self.all.acquire(caller.to_owned()).await.ok()?;
+        Some(WorkSlot { _slot: slot, _of_share: of_share, _share: share })
     }
 
     /// Returns the semaphore that limits `caller` to its share, and creates it if necessary.
@@ -65,7 +65,7 @@ mod tests {
 
     #[tokio::test]
     async fn one_caller_leaves_half_of_the_slots_to_the_others() {
-        let slots = Turns::new(4, 8);
+        let slots = WorkSlots::new(4, 8);
         let enter_now = async |caller| {
             tokio::time::timeout(Duration::ZERO, slots.enter(caller)).await.ok().flatten()
         };

@@ -1,7 +1,7 @@
 //! Watched directories whose master is offline or has left the cluster. Edits in them are no longer
 //! published.
 
-use crate::roots::{configuration_key, member_id, removal};
+use crate::roots::{configuration_key, member_id, removal_command};
 use saltern_consensus::handle::Consensus;
 use saltern_wire::MasterId;
 use saltern_wire::environment::SourceKind;
@@ -53,7 +53,7 @@ impl UnwatchedRoots {
                  set `{key}` on another master"
             )
         } else {
-            let removal = removal(self.tree, &self.environment, SourceKind::Roots);
+            let removal = removal_command(self.tree, &self.environment, SourceKind::Roots);
             format!(
                 "set `{key}` on another master and restart it, \
                  or stop serving these files with `{removal}`"

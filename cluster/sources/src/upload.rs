@@ -1,11 +1,13 @@
 //! The master's side of `saltern files push`. The client hashes its directory, queries which git
 //! objects this master is missing, and uploads only those.
 
-use crate::publish::{Change, Pusher, Sources, failure, git, invalid};
-use crate::spool::Room;
+use crate::publish::{
+    Pusher, SourceChange, Sources, as_git_repository, invalid, repository_error_to_api,
+};
+use crate::spool::SpaceAllowance;
 use saltern_repository::{RepositoryError, layer};
 use saltern_wire::api::ApiError;
-use saltern_wire::api::files::{PushNeeds, PushOffer, Pushed};
+use saltern_wire::api::files::{PushNeeds, PushOffer, PushResult};
 use saltern_wire::environment::{Source, SourceKind};
 use saltern_wire::files::{Environment, ObjectId, Root, TreeKind};
 use saltern_wire::limits::TREE_FILES_MAX;
@@ -37,20 +39,20 @@ pub struct Upload {
 ///
 /// Fails with `Forbidden` if `pusher` may not push to the environment, and with `Busy` if no push
 /// slot becomes free. Also fails without a quorum, or if the repository cannot be read.
-pub async fn needs(
+pub async fn missing_objects(
     sources: &Sources,
     pusher: &Pusher,
     offer: PushOffer,
 ) -> Result<PushNeeds, ApiError> {
     let PushOffer { tree, environment, ids } = offer;
-    permit(sources, pusher, tree, &environment).await?;
+    authorize_upload(sources, pusher, tree, &environment).await?;
     let replaces = sources
-        .of_kind(tree, &environment, SourceKind::Directory)
+        .sources_of_kind(tree, &environment, SourceKind::Directory)
         .first()
         .map(|source| source.layer);
-    let slot = sources.turn_to_push(pusher).await?;
+    let slot = sources.acquire_push_slot(pusher).await?;
     let missing = sources
-        .with(tree, move |repository| repository.missing(&ids).inspect(|_| drop(slot)))
+        .with_repository(tree, move |repository| repository.missing(&ids).inspect(|_| drop(slot)))
         .await?;
     Ok(PushNeeds { missing, replaces })
 }
@@ -66,9 +68,9 @@ pub async fn receive(
     pusher: &Pusher,
     upload: Upload,
     body: impl AsyncRead + Unpin,
-) -> Result<Pushed, ApiError> {
+) -> Result<PushResult, ApiError> {
     let Upload { tree, environment, root, count, replaces, subject } = upload;
-    let forced = permit(sources, pusher, tree, &environment).await?;
+    let forced = authorize_upload(sources, pusher, tree, &environment).await?;
     if count as usize > OBJECTS_MAX {
         return Err(invalid(format!(
             "{count} objects are too many: a tree has at most {TREE_FILES_MAX} files"
@@ -76,15 +78,19 @@ pub async fn receive(
     }
 
     // Receive the entire body first, so that a slow client does not block garbage collection.
-    let _slot = sources.turn_to_push(pusher).await?;
+    let _slot = sources.acquire_push_slot(pusher).await?;
     let actor = Some(&pusher.actor);
-    let mut objects = Room::of(sources, tree, actor).await?.spool(body).await?;
-    let _writing = sources.files.writing(tree).await;
+    let mut objects = SpaceAllowance::of(sources, tree, actor).await?.spool(body).await?;
+    let _writing = sources.files.block_collection(tree).await;
 
     // The upload may have taken a long time, so measure the allowance again.
-    Room::of(sources, tree, actor).await?.reserve(objects.metadata().map_err(failure)?.len())?;
+    SpaceAllowance::of(sources, tree, actor)
+        .await?
+        .reserve(objects.metadata().map_err(repository_error_to_api)?.len())?;
     sources
-        .with(tree, move |repository| git(repository)?.receive_objects(count, &mut objects))
+        .with_repository(tree, move |repository| {
+            as_git_repository(repository)?.receive_objects(count, &mut objects)
+        })
         .await?;
 
     // Turn the directory into a layer, if its root objects have arrived.
@@ -114,13 +120,13 @@ pub async fn receive(
         master: None,
     };
 
-    let change = Change {
+    let change = SourceChange {
         tree,
         environment,
         kind,
-        seen: Vec::from_iter(replaces.map(source)),
+        expected: Vec::from_iter(replaces.map(source)),
         sources: vec![source(layer)],
-        subject: saltern_wire::audit::words(&subject),
+        subject: saltern_wire::audit::truncate_audit_text(&subject),
         forced,
         actor: Some(pusher.actor.clone()),
         notes: Vec::new(),
@@ -134,18 +140,18 @@ pub async fn receive(
 ///
 /// The first directory pushed to an existing environment counts as forced, because it hides the
 /// files of the other sources.
-async fn permit(
+async fn authorize_upload(
     sources: &Sources,
     pusher: &Pusher,
     tree: TreeKind,
     environment: &Environment,
 ) -> Result<bool, ApiError> {
-    sources.permit(pusher, tree, environment, false).await?;
+    sources.require_push_permission(pusher, tree, environment, false).await?;
     sources.confirm().await?;
     let current = sources.current(tree, environment);
     let forced = current.is_some_and(|current| {
         current.sources.iter().all(|source| source.kind != SourceKind::Directory)
     });
-    sources.permit(pusher, tree, environment, forced).await?;
+    sources.require_push_permission(pusher, tree, environment, forced).await?;
     Ok(forced)
 }

@@ -1,7 +1,7 @@
 //! Fuzzes the parser of `git push` requests. The tests with a real git client are in
 //! `jepsen/tests/real/files/sources/`.
 
-use saltern_sources::smart::protocol::Commands;
+use saltern_sources::smart::protocol::PushCommands;
 use saltern_wire::{fuzz, keep};
 
 #[test]
@@ -14,7 +14,7 @@ fn fuzz_push_commands() {
     keep!("push_commands", "shallow", push.into_bytes());
 
     fuzz!("push_commands", |bytes| {
-        let Some((commands, rest)) = Commands::parse(bytes) else { return false };
+        let Some((commands, rest)) = PushCommands::parse(bytes) else { return false };
         let report = commands
             .report(&vec![Err(String::from_utf8_lossy(rest).into()); commands.updates.len()]);
         assert!(

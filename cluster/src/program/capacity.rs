@@ -13,7 +13,7 @@
 //! an error, because the shortage would otherwise go unnoticed until another master dies.
 
 use saltern_consensus::handle::Consensus;
-use saltern_pubsub::zmq::{Needs, Room};
+use saltern_pubsub::zmq::{AvailableResources, RequiredResources};
 use saltern_wire::cast;
 use saltern_wire::master::MasterState;
 use std::convert::Infallible;
@@ -21,21 +21,22 @@ use std::time::Duration;
 
 /// The interval between checks of whether the fleet has outgrown this master. It can be long,
 /// because minion keys are accepted by people.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Periodically checks whether this master could serve its share of the minions if another master
 /// failed. Logs an error with the limits to raise each time a shortage begins. Never returns.
-pub(super) async fn follow(consensus: &Consensus, minions_max: Option<u64>) -> Infallible {
+pub(super) async fn monitor(consensus: &Consensus, minions_max: Option<u64>) -> Infallible {
     let mut is_reported = false;
     loop {
-        let master_list = consensus.tables().master_list().and_then(|signed| signed.peek().ok());
+        let master_list =
+            consensus.tables().master_list().and_then(|signed| signed.decode_unverified().ok());
         let active = master_list.map_or(0, |master_list| {
             master_list.masters.iter().filter(|master| master.state == MasterState::Active).count()
         });
 
         let accepted = consensus.tables().counts().accepted;
-        let part = part(accepted, cast::saturating::<u64>(active));
-        let remedies = remedies(part, minions_max, &Room::read());
+        let part = failover_share(accepted, cast::saturating::<u64>(active));
+        let remedies = limits_to_raise(part, minions_max, &AvailableResources::read());
         if !remedies.is_empty() && !is_reported {
             tracing::error!(
                 accepted,
@@ -46,20 +47,24 @@ pub(super) async fn follow(consensus: &Consensus, minions_max: Option<u64>) -> I
         }
 
         is_reported = !remedies.is_empty();
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
 /// Returns how many of the `accepted` minions each master has to serve if one of the `masters`
 /// fails.
-fn part(accepted: u64, masters: u64) -> u64 {
+fn failover_share(accepted: u64, masters: u64) -> u64 {
     accepted.div_ceil(masters.saturating_sub(1).max(1))
 }
 
 /// Returns the limits to raise in order to serve `minions` minions, each with its new value. The
 /// list is empty if all limits suffice.
-fn remedies(minions: u64, minions_max: Option<u64>, system_limits: &Room) -> Vec<String> {
-    let needs = Needs::of(minions);
+fn limits_to_raise(
+    minions: u64,
+    minions_max: Option<u64>,
+    system_limits: &AvailableResources,
+) -> Vec<String> {
+    let needs = RequiredResources::for_minions(minions);
     let mut remedies = Vec::new();
     if minions_max.is_some_and(|max| max < minions) {
         remedies.push(format!("minions_max to {minions} in the configuration"));
@@ -94,25 +99,27 @@ fn remedies(minions: u64, minions_max: Option<u64>, system_limits: &Room) -> Vec
 mod tests {
     use super::*;
 
-    const PLENTY: Room = Room { descriptors: u64::MAX, backlog: u64::MAX, socket_bytes: u64::MAX };
+    const PLENTY: AvailableResources =
+        AvailableResources { descriptors: u64::MAX, backlog: u64::MAX, socket_bytes: u64::MAX };
 
     #[test]
-    fn a_master_has_to_have_room_for_what_the_loss_of_another_one_brings() {
+    fn a_masters_share_assumes_that_another_master_fails() {
         for (masters, expect) in
             [(0, 6_000), (1, 6_000), (2, 6_000), (3, 3_000), (5, 1_500), (8, 858)]
         {
-            assert_eq!(part(6_000, masters), expect, "{masters} masters");
+            assert_eq!(failover_share(6_000, masters), expect, "{masters} masters");
         }
     }
 
     #[test]
-    fn whatever_is_too_small_for_the_fleet_is_named_with_what_it_has_to_be() {
-        assert!(remedies(10_000, None, &PLENTY).is_empty());
-        assert!(remedies(10_000, Some(10_000), &PLENTY).is_empty());
+    fn each_insufficient_limit_is_reported_with_its_required_value() {
+        assert!(limits_to_raise(10_000, None, &PLENTY).is_empty());
+        assert!(limits_to_raise(10_000, Some(10_000), &PLENTY).is_empty());
 
         // The system's limits are checked even if `minions_max` is not set.
-        let low_limits = Room { descriptors: 20_000, backlog: 128, socket_bytes: 1 << 20 };
-        let advice = remedies(10_000, None, &low_limits).join(", ");
+        let low_limits =
+            AvailableResources { descriptors: 20_000, backlog: 128, socket_bytes: 1 << 20 };
+        let advice = limits_to_raise(10_000, None, &low_limits).join(", ");
         for expected in
             ["LimitNOFILE=24048 in the unit (it is 20000)", "net.core.somaxconn=4096", "tcp_mem"]
         {
@@ -121,7 +128,7 @@ mod tests {
 
         assert!(!advice.contains("minions_max"), "{advice}");
         assert_eq!(
-            remedies(3_000, Some(2_000), &PLENTY),
+            limits_to_raise(3_000, Some(2_000), &PLENTY),
             ["minions_max to 3000 in the configuration"]
         );
     }

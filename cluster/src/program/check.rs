@@ -10,7 +10,7 @@ use saltern_consensus::quarantine::{EXIT_CORRUPT, Quarantine};
 use saltern_consensus::raft::StoredEntry;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_store::kv::rocks::RocksEngine;
-use saltern_store::{CheckItem, CheckReport, StoreError, Verdict, check};
+use saltern_store::{CheckItem, CheckReport, CheckVerdict, StoreError, check};
 use serde_json::json;
 use std::fmt::Write;
 use std::path::Path;
@@ -29,7 +29,7 @@ pub enum Format {
 ///
 /// Fails if the stores cannot be examined at all, for example because a running master has locked
 /// them.
-pub fn look(dir: &Path) -> Result<CheckReport, StoreError> {
+pub fn check_data_dir(dir: &Path) -> Result<CheckReport, StoreError> {
     let mut report = check::<StoredEntry>(&RocksEngine, dir)?;
     let item =
         |name: &str, verdict, detail: String| CheckItem { name: name.into(), verdict, detail };
@@ -37,15 +37,15 @@ pub fn look(dir: &Path) -> Result<CheckReport, StoreError> {
     let quarantine = match Quarantine::read(&SystemDisk, dir) {
         Ok(None) => item(
             "the quarantine",
-            Verdict::Absent,
+            CheckVerdict::Absent,
             "it was never quarantined, or has rejoined".into(),
         ),
         Ok(Some(marker)) => item(
             "the quarantine",
-            Verdict::Corrupt,
+            CheckVerdict::Corrupt,
             format!("since {}: {}", marker.since, marker.cause),
         ),
-        Err(error) => item("the quarantine", Verdict::Unreadable, error.to_string()),
+        Err(error) => item("the quarantine", CheckVerdict::Unreadable, error.to_string()),
     };
 
     report.items.push(quarantine);
@@ -56,22 +56,26 @@ pub fn look(dir: &Path) -> Result<CheckReport, StoreError> {
                 "master {} {:?} of cluster {}",
                 credentials.master, credentials.name, credentials.cluster
             );
-            report.items.push(item("the credentials", Verdict::Sound, detail));
+            report.items.push(item("the credentials", CheckVerdict::Intact, detail));
 
             // A damaged copy of the master list is not corruption. Loading skips it, because the
             // tables hold the list too.
-            let stored_list = match credentials.kept_master_list(&SystemDisk, dir) {
-                Ok(_) => item("the kept master list", Verdict::Sound, newest(&credentials)),
+            let stored_list = match credentials.load_newer_master_list(&SystemDisk, dir) {
+                Ok(_) => item(
+                    "the kept master list",
+                    CheckVerdict::Intact,
+                    describe_master_list(&credentials),
+                ),
                 Err(cause) => item(
                     "the kept master list",
-                    Verdict::Unfinished,
+                    CheckVerdict::Unfinished,
                     format!("{cause}; it is written anew"),
                 ),
             };
             report.items.push(stored_list);
         }
         Err(error) => {
-            report.items.push(item("the credentials", Verdict::Unreadable, error.to_string()))
+            report.items.push(item("the credentials", CheckVerdict::Unreadable, error.to_string()))
         }
     }
 
@@ -79,7 +83,7 @@ pub fn look(dir: &Path) -> Result<CheckReport, StoreError> {
 }
 
 /// Describes the newest master list in `credentials` by its version and its masters' names.
-fn newest(credentials: &Credentials) -> String {
+fn describe_master_list(credentials: &Credentials) -> String {
     match credentials.master_list.verify(&credentials.ca) {
         Ok(master_list) => {
             let names: Vec<&str> =
@@ -93,7 +97,7 @@ fn newest(credentials: &Credentials) -> String {
 /// Returns the exit code for `report`: 0 if a master may start on the directory, 78 if only a newer
 /// version may, and 65 if the data is corrupt.
 pub fn exit_code(report: &CheckReport) -> u8 {
-    match (report.is_sound(), report.cause()) {
+    match (report.is_usable(), report.first_corruption()) {
         (true, _) => 0,
         (false, None) if report.is_newer() => 78,
         (false, _) => EXIT_CORRUPT,
@@ -105,9 +109,9 @@ pub fn exit_code(report: &CheckReport) -> u8 {
 pub fn render(report: &CheckReport, dir: &Path, format: Format, remedy: &str) -> String {
     match format {
         Format::Json => {
-            let row = |item: &CheckItem| json!({ "name": item.name, "state": item.verdict.word(), "detail": item.detail });
+            let row = |item: &CheckItem| json!({ "name": item.name, "state": item.verdict.as_str(), "detail": item.detail });
             let items: Vec<_> = report.items.iter().map(row).collect();
-            let document = json!({ "dir": dir, "sound": report.is_sound(), "items": items });
+            let document = json!({ "dir": dir, "sound": report.is_usable(), "items": items });
             format!("{document:#}\n")
         }
         Format::Table => {
@@ -115,11 +119,11 @@ pub fn render(report: &CheckReport, dir: &Path, format: Format, remedy: &str) ->
                 report.items.iter().map(column).max().unwrap_or(0)
             };
 
-            let state_width = width(|item| item.verdict.word().len());
+            let state_width = width(|item| item.verdict.as_str().len());
             let name_width = width(|item| item.name.len());
             let mut text = String::new();
             for item in &report.items {
-                let state = item.verdict.word();
+                let state = item.verdict.as_str();
                 let name = &item.name;
                 // Writing to a String does not fail.
                 let _ = writeln!(text, "{state:state_width$}  {name:name_width$}  {}", item.detail);
@@ -132,7 +136,7 @@ pub fn render(report: &CheckReport, dir: &Path, format: Format, remedy: &str) ->
                     "\n{} was written by a newer version: install that one and check again",
                     dir.display()
                 )
-            } else if report.is_sound() {
+            } else if report.is_usable() {
                 writeln!(text, "\n{} is sound: a master may start on it", dir.display())
             } else {
                 writeln!(
@@ -151,26 +155,30 @@ pub fn render(report: &CheckReport, dir: &Path, format: Format, remedy: &str) ->
 mod tests {
     use super::*;
 
-    fn report(verdict: Verdict) -> CheckReport {
+    fn report(verdict: CheckVerdict) -> CheckReport {
         let item = |name: &str, verdict| CheckItem {
             name: name.into(),
             verdict,
             detail: "entry 7".into(),
         };
         CheckReport {
-            items: vec![item("the log", verdict), item("the durable mark", Verdict::Sound)],
+            items: vec![item("the log", verdict), item("the durable mark", CheckVerdict::Intact)],
         }
     }
 
     #[test]
-    fn a_report_says_what_is_wrong_and_what_to_do() {
+    fn each_verdict_has_its_exit_code_and_advice() {
         let dir = Path::new("/data");
         for (verdict, code, expected) in [
-            (Verdict::Sound, 0, "/data is sound"),
-            (Verdict::Unfinished, 0, "/data is sound"),
-            (Verdict::Corrupt, 65, "NOT sound: bring this master back with: saltern-master rejoin"),
-            (Verdict::Newer, 78, "a newer version: install that one"),
-            (Verdict::Unreadable, 65, "NOT sound"),
+            (CheckVerdict::Intact, 0, "/data is sound"),
+            (CheckVerdict::Unfinished, 0, "/data is sound"),
+            (
+                CheckVerdict::Corrupt,
+                65,
+                "NOT sound: bring this master back with: saltern-master rejoin",
+            ),
+            (CheckVerdict::Newer, 78, "a newer version: install that one"),
+            (CheckVerdict::Unreadable, 65, "NOT sound"),
         ] {
             let report = report(verdict);
             let text = render(&report, dir, Format::Table, "saltern-master rejoin");
@@ -180,7 +188,7 @@ mod tests {
                 serde_json::from_str(&render(&report, dir, Format::Json, "")).expect("a document");
             assert_eq!(
                 (&json["sound"], &json["items"][0]["state"]),
-                (&json!(code == 0), &json!(verdict.word()))
+                (&json!(code == 0), &json!(verdict.as_str()))
             );
         }
     }

@@ -10,19 +10,19 @@ use std::path::{Path, PathBuf};
 
 /// An exclusive lock on a master's data directory, which is released on drop.
 #[derive(Debug)]
-pub struct Claim(
+pub struct DataDirLock(
     #[expect(dead_code, reason = "the lock lives as long as the descriptor")] Option<File>,
 );
 
 /// The reason why a data directory could not be locked.
 #[derive(Debug, thiserror::Error)]
-pub enum ClaimError {
+pub enum DataDirLockError {
     /// Another process holds the lock.
     #[error(
         "{dir} is in use by a running master or another command of saltern-master: \
          stop that one first"
     )]
-    Taken {
+    InUse {
         /// The data directory.
         dir: PathBuf,
     },
@@ -36,24 +36,24 @@ pub enum ClaimError {
     },
 }
 
-impl ClaimError {
+impl DataDirLockError {
     /// Returns the exit code for this error: 75 if a retry may succeed, and 78 if the directory is
     /// unusable.
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::Taken { .. } => 75,
+            Self::InUse { .. } => 75,
             Self::Directory { .. } => 78,
         }
     }
 }
 
-impl Claim {
+impl DataDirLock {
     /// Locks the data directory `dir` without waiting. Succeeds without a lock if the directory
     /// does not exist or its file system does not support locks.
     ///
     /// Fails if another process holds the lock or the directory cannot be opened.
-    pub fn take(dir: &Path) -> Result<Self, ClaimError> {
-        let refuse = |source: Error| ClaimError::Directory { dir: dir.into(), source };
+    pub fn acquire(dir: &Path) -> Result<Self, DataDirLockError> {
+        let refuse = |source: Error| DataDirLockError::Directory { dir: dir.into(), source };
         let file = match File::open(dir) {
             Ok(file) => file,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self(None)),
@@ -62,7 +62,7 @@ impl Claim {
 
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Self(Some(file))),
-            Err(rustix::io::Errno::WOULDBLOCK) => Err(ClaimError::Taken { dir: dir.into() }),
+            Err(rustix::io::Errno::WOULDBLOCK) => Err(DataDirLockError::InUse { dir: dir.into() }),
             // The file system does not support locks. The store's own lock, which is taken later,
             // has to suffice.
             Err(rustix::io::Errno::NOSYS | rustix::io::Errno::NOTSUP) => Ok(Self(None)),
@@ -76,15 +76,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_is_taken_once_and_given_back() {
+    fn the_lock_is_exclusive_until_it_is_dropped() {
         let home = tempfile::tempdir().expect("a directory");
-        let first = Claim::take(home.path()).expect("free");
-        let second = Claim::take(home.path()).expect_err("taken");
+        let first = DataDirLock::acquire(home.path()).expect("free");
+        let second = DataDirLock::acquire(home.path()).expect_err("taken");
         assert_eq!(second.exit_code(), 75);
         assert!(second.to_string().contains(&home.path().display().to_string()), "{second}");
 
         drop(first);
-        Claim::take(home.path()).expect("free again");
-        Claim::take(&home.path().join("absent")).expect("nothing to take");
+        DataDirLock::acquire(home.path()).expect("free again");
+        DataDirLock::acquire(&home.path().join("absent")).expect("nothing to take");
     }
 }

@@ -4,7 +4,7 @@
 use super::MasterCliError;
 use saltern_config::Config;
 use saltern_members::http::post_json;
-use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest};
+use saltern_wire::api::member::{MemberChange, MemberRequest, MemberResponse};
 use saltern_wire::api::{Answer, ApiError, ApiErrorBody};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -14,13 +14,13 @@ use tokio::net::UnixStream;
 
 /// The time limit for one response from the running master. It is generous, because the master
 /// reports its own timeouts.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The interval at which the progress of a drain is polled.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The time that a master may take to exit after it was told to stop.
-const END_WITHIN: Duration = Duration::from_secs(15);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The reason why draining or undraining this machine's master failed.
 #[derive(Debug, thiserror::Error)]
@@ -30,7 +30,7 @@ pub enum DrainError {
         "no master answers on {socket}: {cause}; \
          is saltern-master running, with this configuration?"
     )]
-    Unreached {
+    Unreachable {
         /// The path of the socket.
         socket: PathBuf,
         /// A description of the failure.
@@ -44,7 +44,7 @@ pub enum DrainError {
         "after {seconds} s it is not done: {waits_for}. It goes on; \
          ask again, or see `saltern cluster status`"
     )]
-    Late {
+    TimedOut {
         /// The time that was waited, in seconds.
         seconds: u64,
         /// A description of what is still pending.
@@ -57,9 +57,9 @@ impl DrainError {
     /// otherwise the code of the master's refusal.
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::Unreached { .. } => 69,
+            Self::Unreachable { .. } => 69,
             Self::Refused(failure) => failure.code.exit_code(),
-            Self::Late { .. } => 75,
+            Self::TimedOut { .. } => 75,
         }
     }
 }
@@ -84,7 +84,7 @@ pub async fn drain(config: &Config, stay: bool, timeout: Duration) -> Result<(),
                 last_printed.clone_from(&response.waits_for);
                 println!("{}", last_printed.as_deref().unwrap_or("under way"));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             response = api.change(config, MemberChange::Drain, true).await?;
         }
         Ok::<_, DrainError>(())
@@ -94,7 +94,7 @@ pub async fn drain(config: &Config, stay: bool, timeout: Duration) -> Result<(),
         Ok(result) => result?,
         Err(_) => {
             let waits_for = last_printed.unwrap_or_else(|| "it is under way".into());
-            return Err(DrainError::Late { seconds: timeout.as_secs(), waits_for }.into());
+            return Err(DrainError::TimedOut { seconds: timeout.as_secs(), waits_for }.into());
         }
     }
 
@@ -107,17 +107,17 @@ pub async fn drain(config: &Config, stay: bool, timeout: Duration) -> Result<(),
     }
 
     // Stop the master, and wait until its socket no longer accepts connections.
-    api.ask::<_, ()>("/v1/master/stop", &()).await?;
+    api.post::<_, ()>("/v1/master/stop", &()).await?;
     let exited = async {
         while UnixStream::connect(&config.socket).await.is_ok() {
-            tokio::time::sleep(LOOK_EVERY / 5).await;
+            tokio::time::sleep(POLL_INTERVAL / 5).await;
         }
     };
-    let timed_out = |_| DrainError::Late {
-        seconds: END_WITHIN.as_secs(),
+    let timed_out = |_| DrainError::TimedOut {
+        seconds: EXIT_TIMEOUT.as_secs(),
         waits_for: "it has not ended yet".into(),
     };
-    tokio::time::timeout(END_WITHIN, exited).await.map_err(timed_out)?;
+    tokio::time::timeout(EXIT_TIMEOUT, exited).await.map_err(timed_out)?;
 
     println!(
         "{} is drained and has ended; after its next start take it back with: \
@@ -153,25 +153,25 @@ impl LocalApi<'_> {
         config: &Config,
         change: MemberChange,
         dry_run: bool,
-    ) -> Result<MemberAnswer, DrainError> {
+    ) -> Result<MemberResponse, DrainError> {
         let request =
             MemberRequest { change, master: config.id.clone(), master_list: None, dry_run };
-        self.ask("/v1/cluster/members", &request).await
+        self.post("/v1/cluster/members", &request).await
     }
 
     /// Posts `body` as JSON to the API route `path`, and returns the value of the response.
-    async fn ask<B: Serialize, T: DeserializeOwned>(
+    async fn post<B: Serialize, T: DeserializeOwned>(
         &self,
         path: &str,
         body: &B,
     ) -> Result<T, DrainError> {
         let unreachable =
-            |cause: String| DrainError::Unreached { socket: self.socket.into(), cause };
+            |cause: String| DrainError::Unreachable { socket: self.socket.into(), cause };
         let exchange = async {
             let stream = UnixStream::connect(self.socket).await?;
             post_json(stream, "localhost", path, None, body).await
         };
-        let (_status, bytes) = tokio::time::timeout(ANSWER_TIMEOUT, exchange)
+        let (_status, bytes) = tokio::time::timeout(RESPONSE_TIMEOUT, exchange)
             .await
             .map_err(|_| unreachable("no answer in time".into()))?
             .map_err(|cause| unreachable(cause.to_string()))?;

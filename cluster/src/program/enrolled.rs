@@ -16,7 +16,7 @@ use std::path::PathBuf;
 
 /// The advice for changing a master's settings if the other masters have no majority without it,
 /// and so cannot give it a new id.
-const REPLACE: &str = "the other masters are too few to enrol it anew, so to change that, \
+const REPLACE_ADVICE: &str = "the other masters are too few to enrol it anew, so to change that, \
                        join a new master with the new values while this one runs, \
                        and then remove this one (saltern cluster remove)";
 
@@ -82,7 +82,7 @@ pub fn require_same_settings(
         .map_or(0, |master_list| master_list.masters.iter().filter(is_other_voter).count());
 
     let remedy = if other_voters < 2 {
-        REPLACE.to_owned()
+        REPLACE_ADVICE.to_owned()
     } else {
         format!(
             "or enrol it with the new values while the other masters have a quorum: \

@@ -10,32 +10,32 @@
 
 use saltern_config::Config;
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::space::{self, Level, Watched};
+use saltern_consensus::space::{self, SpaceLevel, SpaceMonitorConfig};
 use saltern_members::drill::down;
 use saltern_pubsub::signals::exec_unless_stopping;
 use std::time::Duration;
 
 /// The interval between checks of the free disk space, and between notifications of systemd's
 /// watchdog.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Replaces this process with a new run of the master, which waits for free disk space before it
 /// starts. Returns only if that fails.
-pub fn start_anew() -> std::io::Error {
-    exec_unless_stopping(down::same_program().env(down::FULL_VARIABLE, "1"))
+pub fn restart() -> std::io::Error {
+    exec_unless_stopping(down::same_program().env(down::DISK_FULL_VARIABLE, "1"))
 }
 
 /// Returns whether this process was restarted because a write hit a full disk.
-pub fn was_met() -> bool {
-    std::env::var_os(down::FULL_VARIABLE).is_some()
+pub fn caused_restart() -> bool {
+    std::env::var_os(down::DISK_FULL_VARIABLE).is_some()
 }
 
 /// Waits until the entire disk reserve is free again, because opening the stores writes to the
 /// disk.
 ///
 /// Also returns if the free space cannot be measured, and leaves any error to the normal startup.
-pub async fn wait_for_room(config: &Config, credentials: &Credentials) {
-    let watched = Watched {
+pub async fn wait_for_free_space(config: &Config, credentials: &Credentials) {
+    let watched = SpaceMonitorConfig {
         master: credentials.master,
         name: credentials.name.clone(),
         dir: config.data_dir.clone(),
@@ -45,9 +45,10 @@ pub async fn wait_for_room(config: &Config, credentials: &Credentials) {
 
     let mut has_warned = false;
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let Some(disk_space) =
-            space::look(&watched).ok().filter(|disk_space| disk_space.level() != Level::Normal)
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let Some(disk_space) = space::measure_disk(&watched)
+            .ok()
+            .filter(|disk_space| disk_space.level() != SpaceLevel::Normal)
         else {
             return;
         };

@@ -28,9 +28,9 @@ mod root_key;
 mod run;
 mod watchdog;
 
-use claim::{Claim, ClaimError};
+use claim::{DataDirLock, DataDirLockError};
 use clap::{Parser, Subcommand};
-use owner::{Inputs, Owner};
+use owner::{CommandInputs, Owner};
 use saltern_config::{Config, ConfigError};
 use saltern_consensus::pki;
 use saltern_consensus::quarantine::EXIT_CORRUPT;
@@ -39,7 +39,7 @@ use saltern_members::bootstrap::{self, BootstrapError, JoinError, RejoinError};
 use saltern_node::{Node, StartError};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
-use saltern_pubsub::terminal::ask_secret;
+use saltern_pubsub::terminal::prompt_secret;
 use saltern_store::StoreError;
 use std::io::{BufRead, IsTerminal, Read};
 use std::os::unix::process::CommandExt;
@@ -153,7 +153,7 @@ enum MasterCliError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     #[error(transparent)]
-    Claim(#[from] ClaimError),
+    Claim(#[from] DataDirLockError),
     #[error("cannot go on as the owner of {dir}: {source}; run this command as that user")]
     Owner { dir: String, source: std::io::Error },
     #[error("standard input did not bring the {0}: leave --inputs-on-stdin out")]
@@ -194,7 +194,7 @@ enum MasterCliError {
     )]
     Write { dir: String, cause: String },
     #[error(transparent)]
-    Needs(#[from] saltern_pubsub::zmq::Shortage),
+    Needs(#[from] saltern_pubsub::zmq::ResourceShortage),
     #[error("{path}: {source}")]
     File { path: String, source: std::io::Error },
     #[error(
@@ -254,8 +254,8 @@ impl MasterCliError {
 
 /// Runs one `saltern-master` command to completion and returns its exit code. An error is printed
 /// to stderr.
-pub async fn main_of(arguments: Arguments) -> u8 {
-    main_beside(arguments, |_| ()).await
+pub async fn run_command(arguments: Arguments) -> u8 {
+    run_command_with_hook(arguments, |_| ()).await
 }
 
 /// Runs one `saltern-master` command like `run_command`, and calls `on_started` once the `run`
@@ -263,8 +263,8 @@ pub async fn main_of(arguments: Arguments) -> u8 {
 ///
 /// Benchmarks use the hook to generate load inside the process. Load from outside would mostly
 /// measure the path to the master.
-pub async fn main_beside(arguments: Arguments, on_started: impl FnOnce(&Node)) -> u8 {
-    match carry_out(arguments, on_started).await {
+pub async fn run_command_with_hook(arguments: Arguments, on_started: impl FnOnce(&Node)) -> u8 {
+    match run_as_owner(arguments, on_started).await {
         Ok(code) => code,
         Err(error) => {
             eprintln!("saltern-master: {error}");
@@ -277,7 +277,7 @@ pub async fn main_beside(arguments: Arguments, on_started: impl FnOnce(&Node)) -
 ///
 /// If root runs a command that writes to another user's data directory, the command is executed
 /// again as that user.
-async fn carry_out(
+async fn run_as_owner(
     arguments: Arguments,
     on_started: impl FnOnce(&Node),
 ) -> Result<u8, MasterCliError> {
@@ -299,8 +299,8 @@ async fn carry_out(
 
     // This process was already restarted as the directory's owner. Root has opened its inputs.
     if arguments.inputs_on_stdin {
-        let inputs = Inputs::receive(std::io::stdin()).map_err(owner_error)?;
-        return work(arguments, config, inputs, on_started).await;
+        let inputs = CommandInputs::receive(std::io::stdin()).map_err(owner_error)?;
+        return run_subcommand(arguments, config, inputs, on_started).await;
     }
 
     // Open the inputs with the caller's privileges. For every command but `init`, then replace this
@@ -311,7 +311,7 @@ async fn carry_out(
     let MasterCommand::Init(new_root_key) = &arguments.command else {
         return match owner_command {
             Some(command) => Err(owner_error(command.map_err(owner_error)?.exec())),
-            None => work(arguments, config, inputs, on_started).await,
+            None => run_subcommand(arguments, config, inputs, on_started).await,
         };
     };
 
@@ -325,7 +325,7 @@ async fn carry_out(
         Some(command) => {
             command.and_then(|mut command| command.status()).map(exit_code).map_err(owner_error)
         }
-        None => work(arguments, config.clone(), inputs, on_started).await,
+        None => run_subcommand(arguments, config.clone(), inputs, on_started).await,
     };
 
     new_root_key.discard_unless_bootstrapped(&config);
@@ -334,7 +334,7 @@ async fn carry_out(
 
 /// Opens the files that `command` needs from outside the data directory, with the privileges of the
 /// user who ran it. For `init`, this creates the root key.
-fn open_inputs(command: &MasterCommand, config: &Config) -> Result<Inputs, MasterCliError> {
+fn open_inputs(command: &MasterCommand, config: &Config) -> Result<CommandInputs, MasterCliError> {
     let root_key = match command {
         MasterCommand::Restore(arguments) => return arguments.open(),
         MasterCommand::Init(new) => Some(new.create(config)?),
@@ -351,7 +351,7 @@ fn open_inputs(command: &MasterCommand, config: &Config) -> Result<Inputs, Maste
         | MasterCommand::Thaw { .. }
         | MasterCommand::Check { .. } => None,
     };
-    Ok(Inputs { root_key, archive: None })
+    Ok(CommandInputs { root_key, archive: None })
 }
 
 /// Reads the join token from standard input, with a prompt if that is a terminal.
@@ -369,7 +369,7 @@ fn join_token(argument: Option<String>) -> Result<Zeroizing<String>, MasterCliEr
     let read_error =
         |error: std::io::Error| MasterCliError::JoinToken(format!("no token: {error}"));
     if std::io::stdin().is_terminal() {
-        return ask_secret("Join token: ").map_err(read_error);
+        return prompt_secret("Join token: ").map_err(read_error);
     }
 
     let mut line = Zeroizing::new(String::new());
@@ -379,10 +379,10 @@ fn join_token(argument: Option<String>) -> Result<Zeroizing<String>, MasterCliEr
 
 /// Runs the subcommand in this process and returns its exit code. Commands that use an existing
 /// data directory lock it first.
-async fn work(
+async fn run_subcommand(
     arguments: Arguments,
     config: Config,
-    inputs: Inputs,
+    inputs: CommandInputs,
     on_started: impl FnOnce(&Node),
 ) -> Result<u8, MasterCliError> {
     match arguments.command {
@@ -405,13 +405,13 @@ async fn work(
             Ok(0)
         }
         MasterCommand::Run => {
-            saltern_members::drill::down::serve_out().await;
-            let _lock = Claim::take(&config.data_dir)?;
+            saltern_members::drill::down::wait_out_simulated_crash().await;
+            let _lock = DataDirLock::acquire(&config.data_dir)?;
             enrolled::require_own_dir(&config)?;
             run::run(config, &arguments.flags.with_command("rejoin"), on_started).await.map(|()| 0)
         }
         MasterCommand::Rejoin { force } => {
-            let _lock = Claim::take(&config.data_dir)?;
+            let _lock = DataDirLock::acquire(&config.data_dir)?;
             enrolled::require_own_dir(&config)?;
             let disk = SystemDisk;
             let entropy = SystemEntropy;
@@ -420,11 +420,11 @@ async fn work(
             Ok(0)
         }
         MasterCommand::Restore(arguments) => {
-            let _lock = Claim::take(&config.data_dir)?;
+            let _lock = DataDirLock::acquire(&config.data_dir)?;
             restore::run(config, arguments, inputs).await
         }
         MasterCommand::Recover(command) => {
-            let _lock = Claim::take(&config.data_dir)?;
+            let _lock = DataDirLock::acquire(&config.data_dir)?;
             enrolled::require_own_dir(&config)?;
             recover::run(config, command, inputs).await
         }
@@ -439,10 +439,10 @@ async fn work(
         MasterCommand::Thaw { .. } => Ok(0),
         MasterCommand::Undrain => drain::undrain(&config).await.map(|()| 0),
         MasterCommand::Check { output } => {
-            let _lock = Claim::take(&config.data_dir)?;
+            let _lock = DataDirLock::acquire(&config.data_dir)?;
             let dir = config.data_dir.clone();
 
-            let result = tokio::task::spawn_blocking(move || check::look(&dir)).await;
+            let result = tokio::task::spawn_blocking(move || check::check_data_dir(&dir)).await;
             let report = result
                 .map_err(|error| MasterCliError::Core(format!("the check ended early: {error}")))?;
             let report = report.map_err(MasterCliError::Unchecked)?;
@@ -466,7 +466,7 @@ mod tests {
     use saltern_consensus::raft::GroupError;
 
     #[test]
-    fn a_disk_that_fills_during_the_start_is_no_fault_of_the_configuration() {
+    fn a_full_disk_at_startup_is_a_disk_error_not_a_configuration_error() {
         let cause = "IO error: No space left on device".to_owned();
         let opening = StoreError::Full { doing: "opening the database", path: "/d".into(), cause };
         let replaying = GroupError::Stopped(opening.to_string());

@@ -31,7 +31,7 @@ use zeroize::Zeroizing;
 
 /// The prefixes of the environment variables that are passed to the new process: those of the
 /// master, the dynamic loader and systemd.
-const VARIABLES: [&str; 8] = [
+const INHERITED_VARIABLE_PREFIXES: [&str; 8] = [
     "SALTERN_MASTER_",
     "SALTERN_LOG",
     "RUST_",
@@ -52,7 +52,7 @@ pub struct Owner {
 /// The files that a command needs from outside the data directory. Possibly only root may open
 /// them.
 #[derive(Debug, Default)]
-pub struct Inputs {
+pub struct CommandInputs {
     /// The root key, for `init`, `restore` and `recover apply`.
     pub root_key: Option<RootKey>,
     /// The backup archive, for `restore`.
@@ -82,10 +82,11 @@ impl Owner {
     /// to it.
     ///
     /// Fails if the inputs cannot be sent over a socket.
-    pub fn command(self, inputs: &Inputs) -> io::Result<Command> {
+    pub fn command(self, inputs: &CommandInputs) -> io::Result<Command> {
         let mut command = Command::new("/proc/self/exe");
-        let passed = std::env::vars()
-            .filter(|(name, _)| VARIABLES.iter().any(|start| name.starts_with(start)));
+        let passed = std::env::vars().filter(|(name, _)| {
+            INHERITED_VARIABLE_PREFIXES.iter().any(|start| name.starts_with(start))
+        });
         command.arg0("saltern-master").uid(self.user).gid(self.group).env_clear().envs(passed);
         if inputs.root_key.is_some() || inputs.archive.is_some() {
             command.arg("--inputs-on-stdin").stdin(inputs.send()?);
@@ -96,7 +97,7 @@ impl Owner {
     }
 }
 
-impl Inputs {
+impl CommandInputs {
     /// Receives the inputs from the socket that [`Owner::command`] has created.
     ///
     /// Fails if `socket` cannot be read or the root key is invalid.

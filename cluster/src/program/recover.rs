@@ -2,10 +2,10 @@
 //! majority of its masters.
 
 use super::MasterCliError;
-use super::owner::Inputs;
-use super::root_key::HeldRootKey;
+use super::owner::CommandInputs;
+use super::root_key::ExistingRootKey;
 use saltern_config::Config;
-use saltern_members::recover::{Plan, Report, apply, report};
+use saltern_members::recover::{RecoveryPlan, SurvivorReport, apply, report};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_store::kv::Engine;
@@ -41,7 +41,7 @@ pub enum RecoverCommand {
         #[arg(long, value_name = "COPY", value_parser = copy_of_repositories)]
         repositories: Vec<PathBuf>,
         #[command(flatten)]
-        root_key: HeldRootKey,
+        root_key: ExistingRootKey,
     },
 }
 
@@ -63,7 +63,7 @@ fn copy_of_repositories(text: &str) -> Result<PathBuf, &'static str> {
 pub async fn run(
     config: Config,
     command: RecoverCommand,
-    inputs: Inputs,
+    inputs: CommandInputs,
 ) -> Result<u8, MasterCliError> {
     let work = move || {
         let engine: Arc<dyn Engine> = Arc::new(RocksEngine);
@@ -73,12 +73,14 @@ pub async fn run(
                 // with this master's report line, for the operator to copy.
                 let own_report = report(&config, &engine, &SystemDisk)?;
                 let mut text = format!("{own_report}\n");
-                let line = own_report.line();
+                let line = own_report.to_line();
                 let other_reports = reports
                     .iter()
-                    .map(|line| Report::parse(line))
+                    .map(|line| SurvivorReport::parse(line))
                     .collect::<Result<Vec<_>, _>>()?;
-                let plan = Plan::of(std::iter::once(own_report).chain(other_reports).collect())?;
+                let plan = RecoveryPlan::from_reports(
+                    std::iter::once(own_report).chain(other_reports).collect(),
+                )?;
                 text += &format!("{plan}\n\nreport {line}");
                 Ok(text)
             }

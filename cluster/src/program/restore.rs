@@ -1,8 +1,8 @@
 //! `saltern-master restore`, which creates a new cluster from a backup archive.
 
 use super::MasterCliError;
-use super::owner::Inputs;
-use super::root_key::HeldRootKey;
+use super::owner::CommandInputs;
+use super::root_key::ExistingRootKey;
 use saltern_config::Config;
 use saltern_members::backup::restore::{RestoreError, RestoreRequest, restore};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
@@ -44,13 +44,16 @@ impl RestoreArguments {
     /// Opens the archive and decrypts the root key, if one was given.
     ///
     /// Fails if either file cannot be read or the passphrase is wrong.
-    pub fn open(&self) -> Result<Inputs, MasterCliError> {
+    pub fn open(&self) -> Result<CommandInputs, MasterCliError> {
         let passphrase_file = self.passphrase_file.clone();
         let key_file =
-            self.root_key.clone().map(|root_key| HeldRootKey { root_key, passphrase_file });
+            self.root_key.clone().map(|root_key| ExistingRootKey { root_key, passphrase_file });
         let root_key = key_file.map(|key_file| key_file.open()).transpose()?;
         let read_error = |source| RestoreError::File { path: self.archive.clone(), source };
-        Ok(Inputs { root_key, archive: Some(File::open(&self.archive).map_err(read_error)?) })
+        Ok(CommandInputs {
+            root_key,
+            archive: Some(File::open(&self.archive).map_err(read_error)?),
+        })
     }
 }
 
@@ -61,7 +64,7 @@ impl RestoreArguments {
 pub async fn run(
     config: Config,
     arguments: RestoreArguments,
-    inputs: Inputs,
+    inputs: CommandInputs,
 ) -> Result<u8, MasterCliError> {
     let RestoreArguments { archive, replaces, generation, .. } = arguments;
     let file = inputs.archive.ok_or(MasterCliError::NoInput("archive"))?;

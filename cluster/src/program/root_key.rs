@@ -9,7 +9,7 @@ use saltern_consensus::pki::credentials::MASTER_FILE;
 use saltern_members::bootstrap::{self, BootstrapError};
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::disk::SystemDisk;
-use saltern_pubsub::terminal::ask_secret;
+use saltern_pubsub::terminal::prompt_secret;
 use saltern_wire::MasterId;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::io::Disk;
@@ -23,7 +23,7 @@ use zeroize::Zeroizing;
 const TEXT_BYTES_MAX: u64 = 16 * 1024;
 
 /// The first word of a line that holds one master's part of the root key.
-const PART: &str = "saltern-root-key-part";
+const PART_PREFIX: &str = "saltern-root-key-part";
 
 /// The arguments for writing a root key: its file and its passphrase.
 #[derive(Debug, Clone, clap::Args)]
@@ -40,7 +40,7 @@ pub struct NewRootKey {
 
 /// The arguments for reading an existing root key: its file and its passphrase.
 #[derive(Debug, clap::Args)]
-pub struct HeldRootKey {
+pub struct ExistingRootKey {
     /// The root key, as `saltern-master init` wrote it
     #[arg(long, value_name = "FILE")]
     pub root_key: PathBuf,
@@ -72,10 +72,10 @@ impl NewRootKey {
     /// Fails if the file is inside the data directory or cannot be created, if no valid passphrase
     /// is given, or if the data directory is already in use.
     pub fn create(&self, config: &Config) -> Result<RootKey, MasterCliError> {
-        self.require_elsewhere(&config.data_dir)?;
-        let passphrase = passphrase(self.passphrase_file.as_deref(), Asked::New)?;
+        self.require_outside_data_dir(&config.data_dir)?;
+        let passphrase = read_passphrase(self.passphrase_file.as_deref(), PassphrasePurpose::New)?;
         bootstrap::require_vacant(&SystemDisk, &config.data_dir)?;
-        let root_key = RootKey::draw(&SystemEntropy);
+        let root_key = RootKey::generate(&SystemEntropy);
         let written = self.write(&root_key, &passphrase);
         written.map_err(|cause| BootstrapError::RootKey { path: self.root_key.clone(), cause })?;
         Ok(root_key)
@@ -100,7 +100,7 @@ impl NewRootKey {
 
     /// Fails if the root key's file is inside `data_dir`. The key must survive the loss of that
     /// directory, and must not be exposed with it.
-    fn require_elsewhere(&self, data_dir: &Path) -> Result<(), MasterCliError> {
+    fn require_outside_data_dir(&self, data_dir: &Path) -> Result<(), MasterCliError> {
         let resolve = |path: &Path| {
             let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
             path.canonicalize().unwrap_or(path)
@@ -150,7 +150,7 @@ impl NewRootKey {
     }
 }
 
-impl HeldRootKey {
+impl ExistingRootKey {
     /// Reads the root key's file and decrypts it with its passphrase.
     ///
     /// Fails if the file cannot be read or is not a root key, or if the passphrase is missing or
@@ -168,7 +168,8 @@ impl HeldRootKey {
             .map_err(|error| MasterCliError::RootKey(error.to_string()))?;
         let text = String::from_utf8(read.ok_or_else(|| refuse("there is no such file".into()))?);
         let text = text.map_err(|_| refuse("it is not text".into()))?;
-        let passphrase = passphrase(self.passphrase_file.as_deref(), Asked::Held)?;
+        let passphrase =
+            read_passphrase(self.passphrase_file.as_deref(), PassphrasePurpose::Existing)?;
         RootKey::open(&text, &passphrase).map_err(|error| refuse(error.to_string()))
     }
 }
@@ -187,11 +188,18 @@ pub fn run(config: &Config, command: &RootKeyCommand) -> Result<String, MasterCl
                         .into(),
                 )
             })?;
-            Ok(format!("{PART} {number} {} {}", credentials.master, hex::encode(share.as_slice())))
+            Ok(format!(
+                "{PART_PREFIX} {number} {} {}",
+                credentials.master,
+                hex::encode(share.as_slice())
+            ))
         }
         RootKeyCommand::Write(new) => {
-            new.require_elsewhere(&config.data_dir)?;
-            let passphrase = passphrase(new.passphrase_file.as_deref(), Asked::Beside)?;
+            new.require_outside_data_dir(&config.data_dir)?;
+            let passphrase = read_passphrase(
+                new.passphrase_file.as_deref(),
+                PassphrasePurpose::NewWithStdinInUse,
+            )?;
 
             // Read the masters' parts from standard input.
             let mut text = Zeroizing::new(String::new());
@@ -231,7 +239,7 @@ fn combine(text: &str) -> Result<Share, String> {
         // hex.
         let parse_line = || {
             let mut fields = line.split_whitespace();
-            if fields.next()? != PART {
+            if fields.next()? != PART_PREFIX {
                 return None;
             }
             let _number = fields.next()?.parse::<u64>().ok()?;
@@ -259,19 +267,22 @@ fn combine(text: &str) -> Result<Share, String> {
 
 /// The purpose of a passphrase, which determines how it is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Asked {
+enum PassphrasePurpose {
     /// A new passphrase. At a terminal, it must be typed twice.
     New,
     /// A new passphrase while standard input carries other data. It must come from a file or the
     /// terminal.
-    Beside,
+    NewWithStdinInUse,
     /// The passphrase of an existing root key.
-    Held,
+    Existing,
 }
 
 /// Reads a passphrase from `file` if that is given. Otherwise reads it from standard input if that
 /// is not a terminal and is not needed for other data, or else prompts at the terminal.
-fn passphrase(file: Option<&Path>, purpose: Asked) -> Result<Zeroizing<String>, MasterCliError> {
+fn read_passphrase(
+    file: Option<&Path>,
+    purpose: PassphrasePurpose,
+) -> Result<Zeroizing<String>, MasterCliError> {
     let trimmed = |text: &str| Zeroizing::new(text.trim_end_matches(['\n', '\r']).to_owned());
     if let Some(path) = file {
         let refuse =
@@ -289,20 +300,20 @@ fn passphrase(file: Option<&Path>, purpose: Asked) -> Result<Zeroizing<String>, 
         ))
     };
 
-    if purpose != Asked::Beside && !io::stdin().is_terminal() {
+    if purpose != PassphrasePurpose::NewWithStdinInUse && !io::stdin().is_terminal() {
         let mut line = Zeroizing::new(String::new());
         io::stdin().lock().take(TEXT_BYTES_MAX).read_line(&mut line).map_err(read_error)?;
         return Ok(trimmed(&line));
     }
 
     // Prompt once for an existing passphrase, and twice for a new one.
-    if purpose == Asked::Held {
-        return ask_secret("Passphrase of the root key: ").map_err(read_error);
+    if purpose == PassphrasePurpose::Existing {
+        return prompt_secret("Passphrase of the root key: ").map_err(read_error);
     }
 
     let entered =
-        ask_secret("Passphrase for the root key (12 bytes or more): ").map_err(read_error)?;
-    if *ask_secret("The same again: ").map_err(read_error)? != *entered {
+        prompt_secret("Passphrase for the root key (12 bytes or more): ").map_err(read_error)?;
+    if *prompt_secret("The same again: ").map_err(read_error)? != *entered {
         return Err(MasterCliError::Passphrase(
             "the two passphrases differ: nothing was written".into(),
         ));

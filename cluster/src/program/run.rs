@@ -7,20 +7,22 @@ use saltern_config::Config;
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::tls::TlsMesh;
 use saltern_consensus::pki::{Credentials, page};
-use saltern_consensus::quarantine::{QUARANTINE_FILE, Quarantine, cause_of, tell_peers};
+use saltern_consensus::quarantine::{QUARANTINE_FILE, Quarantine, notify_peers, sanitize_reason};
 use saltern_consensus::raft::GroupConfig;
 use saltern_consensus::raft::machine::DiskWork;
 use saltern_consensus::space::require_writable;
 use saltern_members::bootstrap;
-use saltern_members::drill::{Drill, GuardedClock, GuardedMesh, GuardedTransport, down};
+use saltern_members::drill::{Drill, DrillClock, DrillMesh, DrillTransport, down};
 use saltern_members::membership::{removed, wiped};
 use saltern_members::regions::duty;
 use saltern_node::backup_schedule::BackupSchedule;
-use saltern_node::{DiskWatch, Edges, Node, NodeConfig, NodeError, bind_address, removed_words};
+use saltern_node::{
+    Dependencies, DiskWatch, Node, NodeConfig, NodeError, bind_address, removal_message,
+};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::signals::StopSignals;
-use saltern_pubsub::zmq::{ConnectionLimits, Needs, Room, ZmqTransport};
+use saltern_pubsub::zmq::{AvailableResources, ConnectionLimits, RequiredResources, ZmqTransport};
 use saltern_sources::{Followers, Sources};
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::{FlushBy, StoreError};
@@ -36,7 +38,7 @@ use tokio::runtime::Handle;
 ///
 /// A master that lost a task or a thread, such as the log writer, would continue half working. Its
 /// peers and its supervisor cope much better with a dead master.
-fn end_on_panic() {
+fn abort_on_panic() {
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         default_hook(panic);
@@ -57,7 +59,7 @@ pub async fn run(
     on_started: impl FnOnce(&Node),
 ) -> Result<(), MasterCliError> {
     logging::start(&config);
-    end_on_panic();
+    abort_on_panic();
     saltern_pubsub::signals::log_user_signals().map_err(MasterCliError::Signals)?;
 
     // A master that an earlier run has quarantined must not start.
@@ -68,13 +70,13 @@ pub async fn run(
         quarantine_marker.map_err(|source| MasterCliError::File { path: path(), source })?
     {
         let cause = format!("{} (since {})", quarantine.cause, quarantine.since);
-        return Err(take_no_part(&config, &credentials, &cause, remedy).await);
+        return Err(announce_quarantine(&config, &credentials, &cause, remedy).await);
     }
 
     // Check the configuration and the machine before opening anything.
     enrolled::require_same_settings(&config, &credentials, remedy)?;
-    if full_disk::was_met() {
-        full_disk::wait_for_room(&config, &credentials).await;
+    if full_disk::caused_restart() {
+        full_disk::wait_for_free_space(&config, &credentials).await;
     }
 
     let limits = connection_limits(&config)?;
@@ -82,17 +84,17 @@ pub async fn run(
     // The following steps write to the disk. Check it first, because this error is clearer than the
     // one that the stores would give.
     require_writable(&config.data_dir)?;
-    let bootstrap = bootstrap::pending(&SystemDisk, &config.data_dir)?;
+    let bootstrap = bootstrap::read_pending_proposal(&SystemDisk, &config.data_dir)?;
     let mesh = Mesh::new(Arc::new(
-        TlsMesh::of(&credentials)?
+        TlsMesh::from_credentials(&credentials)?
             .from_interface(config.interface)
             .with_congestion(config.tcp_congestion.clone()),
     ));
 
     // Check with the other masters that this master has not been removed, and that its data
     // directory has not lost data.
-    if let Some(master_list) = removed::look(&credentials, &mesh).await {
-        return Err(MasterCliError::Removed(removed_words(
+    if let Some(master_list) = removed::check_removal(&credentials, &mesh).await {
+        return Err(MasterCliError::Removed(removal_message(
             &credentials,
             master_list.generation,
             master_list.version,
@@ -100,7 +102,7 @@ pub async fn run(
     }
 
     if let Some(cause) =
-        wiped::look(&config.data_dir, &credentials, &mesh, bootstrap.is_some()).await
+        wiped::detect_data_loss(&config.data_dir, &credentials, &mesh, bootstrap.is_some()).await
     {
         return Err(quarantine(&config, &credentials, &cause, remedy).await);
     }
@@ -109,7 +111,8 @@ pub async fn run(
     let isolation = Isolation::start()
         .map_err(|error| MasterCliError::Core(format!("it cannot start its threads: {error}")))?;
     let drill = Drill::new(Arc::new(SystemClock::new()));
-    let (dependencies, proxy) = edges(&config, &credentials, limits, &isolation, &drill)?;
+    let (dependencies, proxy) =
+        build_dependencies(&config, &credentials, limits, &isolation, &drill)?;
 
     // Bind the API's port first, so that a second master with the same configuration fails here,
     // before it touches the log.
@@ -135,7 +138,7 @@ pub async fn run(
     };
 
     // Start the services around the node: backups, audit copies, file sources and the API.
-    bootstrap::settle(&SystemDisk, &config.data_dir)?;
+    bootstrap::remove_pending_proposal(&SystemDisk, &config.data_dir)?;
     let unix = saltern_api::http::bind_unix(&config.socket).await?;
     let token = bootstrap::api_token(&SystemDisk, &config.api_token_file);
     let token = token.map_err(|source| MasterCliError::File {
@@ -155,7 +158,8 @@ pub async fn run(
     }
 
     let api = Api::new(&node, token, Some(proxy), schedule, follow_sources(&config, &node));
-    let web_certificate = page::certificate(&SystemDisk, &config.data_dir, &page_hosts(&config))?;
+    let web_certificate =
+        page::load_or_create_certificate(&SystemDisk, &config.data_dir, &web_ui_hosts(&config))?;
     saltern_api::server::serve(
         &api,
         unix,
@@ -175,7 +179,7 @@ pub async fn run(
     let failure = tokio::select! {
         failure = node.failed() => Some(failure),
         () = stop_signals.next() => None,
-        profile = duty::turn_to_start(&node.consensus) => {
+        profile = duty::wait_for_restart_turn(&node.consensus) => {
             tracing::info!(
                 %profile,
                 "the cluster has another profile: this process starts anew to run with it"
@@ -184,20 +188,20 @@ pub async fn run(
             // Without the flush, the next process would read the old profile and restart forever.
             drop(api);
             stop(node).await;
-            return Err(start_anew());
+            return Err(restart_in_place());
         }
-        () = node.asked_to_leave().cancelled() => None,
-        never = watchdog::feed(&api, Some(isolation.sessions.clone())) => match never {},
-        never = capacity::follow(&node.consensus, config.minions_max) => match never {},
+        () = node.shutdown_requested().cancelled() => None,
+        never = watchdog::notify_systemd(&api, Some(isolation.sessions.clone())) => match never {},
+        never = capacity::monitor(&node.consensus, config.minions_max) => match never {},
     };
 
     // After a write to a full disk, restart in place. This returns only if the restart fails.
     drop(api);
     if let Some(NodeError::Disk(cause) | NodeError::Core(cause)) = &failure
-        && StoreError::says_full(cause)
+        && StoreError::is_full_message(cause)
     {
         tracing::warn!("a write met a full disk: this master starts anew by itself");
-        let error = full_disk::start_anew();
+        let error = full_disk::restart();
         tracing::error!(%error, "this master cannot start anew");
     }
 
@@ -205,7 +209,7 @@ pub async fn run(
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
     if failure.is_none() {
         tokio::select! {
-            () = node.leave() => {}
+            () = node.prepare_shutdown() => {}
             // A second signal skips the orderly leave.
             () = stop_signals.next() => {}
         }
@@ -218,7 +222,7 @@ pub async fn run(
 
     // Turn the reason for stopping into the result of the command.
     match failure {
-        None if drill.is_to_start_anew() => Err(start_anew()),
+        None if drill.is_restart_requested() => Err(restart_in_place()),
         None => Ok(()),
         Some(NodeError::Core(cause)) => {
             // Raft only reports that storage failed. Probing the disk may reveal why.
@@ -264,7 +268,7 @@ fn follow_sources(config: &Config, node: &Node) -> Arc<Followers> {
 
 /// Returns the host names and addresses for the web UI's certificate, under which a local or remote
 /// browser may reach this master.
-fn page_hosts(config: &Config) -> Vec<String> {
+fn web_ui_hosts(config: &Config) -> Vec<String> {
     let mut hosts = vec![
         config.advertise.clone(),
         config.interface.to_string(),
@@ -280,7 +284,7 @@ fn page_hosts(config: &Config) -> Vec<String> {
 /// arguments, environment and process id stay the same, so the supervisor does not notice.
 ///
 /// Returns only if the restart fails.
-fn start_anew() -> MasterCliError {
+fn restart_in_place() -> MasterCliError {
     let error = down::exec_again(None);
     MasterCliError::Core(format!(
         "this master stopped in order to start anew, and does not start again by itself: {error}"
@@ -298,7 +302,7 @@ async fn quarantine(
     let quarantine = Quarantine {
         master: credentials.master,
         name: credentials.name.clone(),
-        cause: cause_of(cause),
+        cause: sanitize_reason(cause),
         since: LogicalTime::from_unix_micros(SystemClock::new().wall_unix_micros()),
     };
 
@@ -306,12 +310,12 @@ async fn quarantine(
         // The master exits anyway, and its next start will find the same corruption.
         tracing::error!(%error, "the quarantine cannot be written down");
     }
-    take_no_part(config, credentials, &quarantine.cause, remedy).await
+    announce_quarantine(config, credentials, &quarantine.cause, remedy).await
 }
 
 /// Reports this master's quarantine to the log, systemd and the other masters. Returns the error to
 /// exit with.
-async fn take_no_part(
+async fn announce_quarantine(
     config: &Config,
     credentials: &Credentials,
     cause: &str,
@@ -329,15 +333,16 @@ async fn take_no_part(
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Status(&status)]);
 
     // Notify the other masters. A failure is only logged.
-    match (TlsMesh::of(credentials), credentials.master_list.verify(&credentials.ca)) {
+    match (TlsMesh::from_credentials(credentials), credentials.master_list.verify(&credentials.ca))
+    {
         (Ok(transport), Ok(master_list)) => {
             let mesh = Mesh::new(Arc::new(
                 transport
                     .from_interface(config.interface)
                     .with_congestion(config.tcp_congestion.clone()),
             ));
-            mesh.learn(&master_list);
-            let told = tell_peers(&mesh, &master_list, credentials.master, cause).await;
+            mesh.update_addresses(&master_list);
+            let told = notify_peers(&mesh, &master_list, credentials.master, cause).await;
             tracing::info!(told, "told the other masters");
         }
         (Err(error), _) => tracing::warn!(%error, "the other masters cannot be told"),
@@ -352,10 +357,10 @@ async fn take_no_part(
 ///
 /// Fails if the system's limits are too low for `minions_max`.
 fn connection_limits(config: &Config) -> Result<ConnectionLimits, MasterCliError> {
-    let system_limits = Room::read();
+    let system_limits = AvailableResources::read();
     let mut limits = ConnectionLimits::default();
     if let Some(minions) = config.minions_max {
-        Needs::of(minions).check(&system_limits)?;
+        RequiredResources::for_minions(minions).check(&system_limits)?;
         limits = ConnectionLimits::for_minions(minions);
     }
     if let Some(configured) = config.connections_per_address_max {
@@ -376,14 +381,14 @@ fn connection_limits(config: &Config) -> Result<ConnectionLimits, MasterCliError
 /// Builds the node's real dependencies: ZeroMQ, the TLS links to other masters, the clock, the disk
 /// and the storage engine. Also returns the counters of the ZMTP proxy, which limits minion
 /// connections, for the API.
-fn edges(
+fn build_dependencies(
     config: &Config,
     credentials: &Arc<Credentials>,
     limits: ConnectionLimits,
     isolation: &Isolation,
     drill: &Drill,
-) -> Result<(Edges, ZmtpProxy), MasterCliError> {
-    let mesh = TlsMesh::of(credentials)?
+) -> Result<(Dependencies, ZmtpProxy), MasterCliError> {
+    let mesh = TlsMesh::from_credentials(credentials)?
         .from_interface(config.interface)
         .with_congestion(config.tcp_congestion.clone());
     let connections_max = cast::saturating::<u64>(limits.connections_max);
@@ -395,18 +400,18 @@ fn edges(
     let entropy = Arc::new(SystemEntropy);
 
     // Wrap the transports and the clock, so that a drill can inject faults into them.
-    let transport = Arc::new(GuardedTransport::new(Arc::new(transport), drill.clone()));
-    let clock = Arc::new(GuardedClock::new(drill.clock(), drill.clone()));
+    let transport = Arc::new(DrillTransport::new(Arc::new(transport), drill.clone()));
+    let clock = Arc::new(DrillClock::new(drill.clock(), drill.clone()));
     let io = Io { transport, clock, entropy, disk: Arc::new(SystemDisk) };
-    let dependencies = Edges {
+    let dependencies = Dependencies {
         repositories: saltern_fileserver::Repositories::on_disk(&config.data_dir),
         io,
-        mesh: Arc::new(GuardedMesh::new(Arc::new(mesh), drill.clone())),
+        mesh: Arc::new(DrillMesh::new(Arc::new(mesh), drill.clone())),
         engine: Arc::new(RocksEngine),
         flush: FlushBy::Thread,
         disk_work: DiskWork::Threads { common: Handle::current(), apply: isolation.apply.clone() },
-        group_on: Some(isolation.group.clone()),
-        sessions_on: Some(isolation.sessions.clone()),
+        raft_runtime: Some(isolation.group.clone()),
+        sessions_runtime: Some(isolation.sessions.clone()),
         connections_max,
     };
 
@@ -430,7 +435,7 @@ fn node_config(config: &Config, drill: &Drill) -> NodeConfig {
             mesh: bind(config.mesh_port),
             api: bind(config.api_port),
         },
-        follows_profile: !config.is_own_timing,
+        follows_profile: !config.has_explicit_timing,
         configured_settings: config.configured_settings.clone(),
         group: GroupConfig {
             heartbeat_ms: config.timing.heartbeat_ms,

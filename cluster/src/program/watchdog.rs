@@ -20,14 +20,14 @@ use tokio::runtime::Handle;
 
 /// The longest interval between updates of the status line. A short watchdog timeout in systemd
 /// makes the updates more frequent.
-const STATUS_EVERY: Duration = Duration::from_secs(10);
+const STATUS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Periodically sends systemd a watchdog notification and a status line, as long as this master is
 /// responsive.
 ///
 /// `sessions` is the runtime that serves the minions' sessions. This function never returns, and
 /// does nothing if systemd did not start the process.
-pub(super) async fn feed(api: &Api, sessions: Option<Handle>) -> Infallible {
+pub(super) async fn notify_systemd(api: &Api, sessions: Option<Handle>) -> Infallible {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return std::future::pending().await;
     }
@@ -35,12 +35,13 @@ pub(super) async fn feed(api: &Api, sessions: Option<Handle>) -> Infallible {
     let watchdog_timeout = sd_notify::watchdog_enabled();
 
     // Notify twice per watchdog timeout, so that one late probe does not get the master killed.
-    let interval = watchdog_timeout.map_or(STATUS_EVERY, |timeout| (timeout / 2).min(STATUS_EVERY));
+    let interval =
+        watchdog_timeout.map_or(STATUS_INTERVAL, |timeout| (timeout / 2).min(STATUS_INTERVAL));
     let mut unresponsive_since = None;
     loop {
-        match tokio::time::timeout(interval, alive(api, sessions.as_ref())).await {
+        match tokio::time::timeout(interval, probe_liveness(api, sessions.as_ref())).await {
             Ok(Ok(())) => {
-                let status = status(api);
+                let status = status_line(api);
                 // A failure is ignored. If notifications keep failing, systemd stops this process,
                 // and nothing better can be done here.
                 let _ = sd_notify::notify(&[NotifyState::Watchdog, NotifyState::Status(&status)]);
@@ -68,8 +69,8 @@ pub(super) async fn feed(api: &Api, sessions: Option<Handle>) -> Infallible {
 /// Waits until the Raft core and the runtime of the minions' sessions have both responded.
 ///
 /// Fails if either has shut down. Does not return while either hangs.
-async fn alive(api: &Api, sessions: Option<&Handle>) -> Result<(), String> {
-    api.consensus.group().pulse().await.map_err(|error| error.to_string())?;
+async fn probe_liveness(api: &Api, sessions: Option<&Handle>) -> Result<(), String> {
+    api.consensus.group().ping_core().await.map_err(|error| error.to_string())?;
     if let Some(sessions) = sessions {
         // An empty task completes only if that runtime still schedules tasks.
         sessions.spawn(async {}).await.map_err(|error| error.to_string())?;
@@ -79,7 +80,7 @@ async fn alive(api: &Api, sessions: Option<&Handle>) -> Result<(), String> {
 
 /// Returns the line that `systemctl status` shows: this master's Raft role, its number of attached
 /// minions, and the log index that it has applied.
-fn status(api: &Api) -> String {
+fn status_line(api: &Api) -> String {
     let quorum = api.consensus.quorum();
     let role = match quorum.leader {
         _ if !quorum.contact => "no contact to a majority".to_owned(),

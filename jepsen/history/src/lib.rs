@@ -19,7 +19,7 @@ pub mod edn;
 mod op;
 pub mod overlap;
 
-pub use op::{JobAsked, JobSeen, Op, ReadMode, digest};
+pub use op::{ExpectedJob, ObservedJob, Op, ReadMode, digest};
 
 use parking_lot::Mutex;
 use saltern_wire::cast;
@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_reads_as_outsiders_expect_it_and_comes_back() {
+    fn operations_serialize_in_the_documented_format_and_round_trip() {
         let history = History::default();
         history.push(Operation {
             process: "keys".into(),

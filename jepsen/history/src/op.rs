@@ -22,7 +22,7 @@ pub enum Op {
         token: String,
         /// The job that was submitted.
         #[serde(rename = "v")]
-        job: JobAsked,
+        job: ExpectedJob,
         /// The job id, or `None` if no attempt returned one.
         #[serde(rename = "r")]
         jid: Option<String>,
@@ -57,7 +57,7 @@ pub enum Op {
         jid: String,
         /// The job as the master returned it, or `None` if the master has no such job.
         #[serde(rename = "r")]
-        job: Option<JobSeen>,
+        job: Option<ObservedJob>,
     },
     /// A consistent (linearizable) read of the states of all minion keys.
     ReadKeys {
@@ -273,7 +273,7 @@ pub enum Op {
         jid: String,
         /// The job as the master stores it, or `None` if the master has no such job.
         #[serde(rename = "r")]
-        job: Option<JobSeen>,
+        job: Option<ObservedJob>,
     },
     /// A client pushed a directory in which every file contains the same number.
     Push {
@@ -316,7 +316,7 @@ impl Op {
     }
 
     /// Returns whether the operation is a client write that proposes an entry to the Raft log.
-    pub fn is_a_write(&self) -> bool {
+    pub fn is_write(&self) -> bool {
         matches!(
             self,
             Self::Submit { .. }
@@ -330,7 +330,7 @@ impl Op {
 
     /// Returns whether the operation is a request whose response a workload client waits for.
     /// Faults, observations, final reads and file operations are not.
-    pub fn is_of_a_client(&self) -> bool {
+    pub fn is_client_request(&self) -> bool {
         match self {
             Self::Submit { .. }
             | Self::Decide { .. }
@@ -379,7 +379,7 @@ pub enum ReadMode {
 
 /// A job as a client submitted it, with the result that the client expects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JobAsked {
+pub struct ExpectedJob {
     /// Whether minions may run the job again after a crash. Such a job leaves no record on their
     /// disks.
     pub pure: bool,
@@ -393,7 +393,7 @@ pub struct JobAsked {
 
 /// A job as a client read it from one master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JobSeen {
+pub struct ObservedJob {
     /// The unique name of the submission, taken from the job's arguments.
     pub token: String,
     /// The ids of the targeted minions.

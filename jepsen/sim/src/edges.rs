@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// The time on a correct wall clock when a simulation starts: 2026-11-23 00:00:00 UTC, in Unix
 /// microseconds.
-const WALL_MICROS_FIRST: u64 = 1_795_392_000_000_000;
+const START_UNIX_MICROS: u64 = 1_795_392_000_000_000;
 
 /// The time after which a disk has written out unsynced changes by itself.
 const WRITE_BACK: Duration = Duration::from_secs(5);
@@ -27,11 +27,11 @@ const WRITE_BACK: Duration = Duration::from_secs(5);
 /// The wall clock of one simulated machine, which may be wrong, jump and drift. Clones share the
 /// same clock, and it survives reboots.
 #[derive(Debug, Clone, Default)]
-pub struct WallClock(Arc<Mutex<Wall>>);
+pub struct WallClock(Arc<Mutex<ClockSkew>>);
 
 /// The error of a simulated wall clock, as an offset and a rate of drift.
 #[derive(Debug, Default)]
-struct Wall {
+struct ClockSkew {
     /// The number of microseconds by which the clock was ahead at `since_micros`.
     ahead_micros: i64,
     /// The rate at which the clock gains time, in parts per thousand.
@@ -43,10 +43,10 @@ struct Wall {
 impl WallClock {
     /// Creates a clock that is `micros` microseconds ahead, or behind if negative.
     pub fn ahead(micros: i64) -> Self {
-        Self(Arc::new(Mutex::new(Wall { ahead_micros: micros, ..Wall::default() })))
+        Self(Arc::new(Mutex::new(ClockSkew { ahead_micros: micros, ..ClockSkew::default() })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Wall> {
+    fn lock(&self) -> MutexGuard<'_, ClockSkew> {
         self.0.lock()
     }
 
@@ -66,11 +66,11 @@ impl WallClock {
     /// Returns the clock's reading at the simulated time `now`, in Unix microseconds.
     fn read(&self, now: Duration) -> u64 {
         let now = cast::micros(now);
-        WALL_MICROS_FIRST.saturating_add(now).saturating_add_signed(self.lock().ahead(now))
+        START_UNIX_MICROS.saturating_add(now).saturating_add_signed(self.lock().ahead(now))
     }
 }
 
-impl Wall {
+impl ClockSkew {
     /// Returns by how many microseconds the clock is ahead at the simulated time `now_micros`.
     fn ahead(&self, now_micros: u64) -> i64 {
         let since = cast::saturating::<i64>(now_micros.saturating_sub(self.since_micros));
@@ -157,7 +157,7 @@ pub struct SimDisk {
     files: Arc<Mutex<BTreeMap<PathBuf, Vec<u8>>>>,
     unsynced: Arc<Mutex<Vec<Unsynced>>>,
     /// The error with which all writes fail, if any.
-    refusal: Arc<Mutex<Option<ErrorKind>>>,
+    write_error: Arc<Mutex<Option<ErrorKind>>>,
 }
 
 /// A change to a file that is not durable yet.
@@ -185,17 +185,17 @@ impl SimDisk {
     }
 
     /// Makes every later write fail with `kind`. `None` makes writes succeed again.
-    pub fn refuse(&self, kind: Option<ErrorKind>) {
-        *self.refusal.lock() = kind;
+    pub fn fail_writes(&self, kind: Option<ErrorKind>) {
+        *self.write_error.lock() = kind;
     }
 
     /// Returns whether writes currently fail.
-    pub fn is_refusing(&self) -> bool {
-        self.refusal.lock().is_some()
+    pub fn is_failing(&self) -> bool {
+        self.write_error.lock().is_some()
     }
 
     fn require_writable(&self, path: &Path) -> Result<()> {
-        let refusal = *self.refusal.lock();
+        let refusal = *self.write_error.lock();
         refusal.map_or(Ok(()), |kind| {
             Err(Error::new(kind, format!("{}: the simulated disk: {kind}", path.display())))
         })
@@ -203,7 +203,7 @@ impl SimDisk {
 
     /// Flips bit number `bit` of a file, modulo the file's length in bits. Returns `false` if the
     /// file is missing or empty.
-    pub fn rot(&self, path: &Path, bit: usize) -> bool {
+    pub fn flip_bit(&self, path: &Path, bit: usize) -> bool {
         let mut files = self.files.lock();
         let Some(bytes) = files.get_mut(path).filter(|bytes| !bytes.is_empty()) else {
             return false;
@@ -221,7 +221,7 @@ impl SimDisk {
 
     /// Remembers the current contents of `path` if `bug` is planted, so that a power loss can undo
     /// the change that follows.
-    fn change(&self, path: &Path, bug: Planted) {
+    fn record_unsynced_change(&self, path: &Path, bug: Planted) {
         if planted::is(bug) {
             let at = turmoil::sim_elapsed().unwrap_or_default();
             let before = self.files.lock().get(path).cloned();
@@ -247,7 +247,7 @@ impl Disk for SimDisk {
 
     fn replace(&self, path: &Path, bytes: &[u8]) -> Result<()> {
         self.require_writable(path)?;
-        self.change(path, Planted::RenameWithoutDirsync);
+        self.record_unsynced_change(path, Planted::RenameWithoutDirsync);
         self.files.lock().insert(path.into(), bytes.into());
         Ok(())
     }
@@ -262,7 +262,7 @@ impl Disk for SimDisk {
             return Err(refused);
         }
 
-        self.change(path, Planted::JournalNotFsynced);
+        self.record_unsynced_change(path, Planted::JournalNotFsynced);
         self.files.lock().entry(path.into()).or_default().extend_from_slice(bytes);
         Ok(())
     }
@@ -323,27 +323,27 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_refuses_changes_nothing_but_the_end_of_a_file_and_one_that_rots_says_nothing() {
+    fn a_failing_disk_keeps_half_of_an_append_and_bit_rot_is_silent() {
         let disk = SimDisk::default();
         let path = Path::new("/m/a");
         disk.append(path, b"1234").expect("written");
-        disk.refuse(Some(ErrorKind::StorageFull));
+        disk.fail_writes(Some(ErrorKind::StorageFull));
         assert_eq!(disk.append(path, b"5678").expect_err("full").kind(), ErrorKind::StorageFull);
         assert!(
-            disk.replace(path, b"new").is_err() && disk.remove(path).is_err() && disk.is_refusing()
+            disk.replace(path, b"new").is_err() && disk.remove(path).is_err() && disk.is_failing()
         );
 
-        disk.refuse(None);
+        disk.fail_writes(None);
         assert_eq!(
             disk.read(path, 10).expect("read").as_deref(),
             Some(b"123456".as_slice()),
             "half of it"
         );
-        assert!(disk.rot(path, 6 * 8 + 1), "counted around");
+        assert!(disk.flip_bit(path, 6 * 8 + 1), "counted around");
         assert_eq!(disk.read(path, 10).expect("read").as_deref(), Some(b"323456".as_slice()));
 
         disk.format();
-        assert!(!disk.rot(path, 1) && disk.list(Path::new("/m")).expect("listed").is_empty());
+        assert!(!disk.flip_bit(path, 1) && disk.list(Path::new("/m")).expect("listed").is_empty());
     }
 
     #[test]
@@ -355,12 +355,12 @@ mod tests {
             let clock = SimClock::new(wall.clone());
             tokio::time::sleep(Duration::from_millis(250)).await;
             assert_eq!(clock.monotonic(), Duration::from_millis(250));
-            assert_eq!(clock.wall_unix_micros(), WALL_MICROS_FIRST + 750_000 - 1_000_000);
+            assert_eq!(clock.wall_unix_micros(), START_UNIX_MICROS + 750_000 - 1_000_000);
 
             wall.step(300_000);
             wall.drift(turmoil::sim_elapsed().unwrap_or_default(), 100);
             tokio::time::sleep(Duration::from_millis(100)).await;
-            assert_eq!(clock.wall_unix_micros(), WALL_MICROS_FIRST + 850_000 - 700_000 + 10_000);
+            assert_eq!(clock.wall_unix_micros(), START_UNIX_MICROS + 850_000 - 700_000 + 10_000);
             assert_eq!(clock.monotonic(), Duration::from_millis(350), "it never steps");
             Ok(())
         });

@@ -109,7 +109,7 @@ pub enum Op {
         jid: String,
         /// The job as that master stores it.
         #[serde(rename = "r")]
-        job: JobSeen,
+        job: ObservedJob,
     },
     /// The final state of all minion keys, read from one master at the end of the run.
     ReadKeys {
@@ -127,7 +127,7 @@ pub enum Op {
 
 /// A job as one master stores it at the end of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JobSeen {
+pub struct ObservedJob {
     /// The id of the request that submitted the job. Simulated operators store it as the job's
     /// user.
     pub request: String,
@@ -158,7 +158,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_line_reads_as_outsiders_expect_it_and_comes_back() {
+    fn lines_have_the_common_format_and_round_trip() {
         let history = History::default();
         history.push(Operation {
             process: "operator-1".into(),

@@ -9,7 +9,7 @@
 //! recovery but does not run the engine.
 
 use crate::plan::Nemesis;
-use crate::process::outcome;
+use crate::process::run_in_child_process;
 use crate::world::Options;
 use saltern_wire::testing::planted::{Planted, name};
 use std::fmt;
@@ -57,41 +57,41 @@ pub const HUNTS: [Hunt; 17] = [
 
 /// The result of the search for one planted bug. Its `Display` is a row of the table in RESULTS.md.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Caught {
+pub struct HuntResult {
     /// The settings of the search.
     pub hunt: Hunt,
     /// The options of the first run that reported a violation, or `None` if no run did.
-    pub by: Option<Options>,
+    pub failing_run: Option<Options>,
     /// The violations of that run, as text.
-    pub broken: Vec<String>,
+    pub violations: Vec<String>,
     /// The number of runs with the bug.
     pub runs: u64,
     /// The total simulated time of those runs.
     pub simulated: Duration,
     /// Whether the same seed also fails without the bug.
-    pub also_without: bool,
+    pub fails_without_bug: bool,
 }
 
-impl Caught {
+impl HuntResult {
     /// Returns whether a run failed with the bug and passed without it.
     pub fn is_caught(&self) -> bool {
-        self.by.is_some() && !self.also_without
+        self.failing_run.is_some() && !self.fails_without_bug
     }
 }
 
-impl fmt::Display for Caught {
+impl fmt::Display for HuntResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let bug = name(self.hunt.bug);
         let nemesis = self.hunt.nemesis;
         let after = format!("{} runs, {} simulated seconds", self.runs, self.simulated.as_secs());
-        let Some(failing_run) = &self.by else {
+        let Some(failing_run) = &self.failing_run else {
             return write!(
                 f,
                 "| planted: {bug} | not caught by simulation `{nemesis}` | after {after} |"
             );
         };
 
-        if self.also_without {
+        if self.fails_without_bug {
             return write!(
                 f,
                 "| planted: {bug} | not proven: seed {} breaks something without it | \
@@ -100,7 +100,7 @@ impl fmt::Display for Caught {
             );
         }
 
-        let violation = self.broken.first().map_or("", String::as_str).replace('|', "/");
+        let violation = self.violations.first().map_or("", String::as_str).replace('|', "/");
         let short: String = violation.chars().take(160).collect();
         write!(
             f,
@@ -114,7 +114,7 @@ impl fmt::Display for Caught {
 impl Hunt {
     /// Returns the search settings for `bug` from [`HUNTS`]. A bug that is not listed gets the
     /// `Wide` nemesis with 16 faults.
-    pub fn of(bug: Planted) -> Self {
+    pub fn for_bug(bug: Planted) -> Self {
         let found = HUNTS.iter().find(|hunt| hunt.bug == bug);
         found.copied().unwrap_or(Self { bug, nemesis: Nemesis::Wide, faults: 16 })
     }
@@ -128,29 +128,30 @@ impl Hunt {
     /// run is a child process of `program`, the simulation's executable.
     ///
     /// Fails if a child process cannot be run.
-    pub fn run(self, program: &Path, first: u64, seeds_max: u64) -> std::io::Result<Caught> {
-        let mut result = Caught {
+    pub fn run(self, program: &Path, first: u64, seeds_max: u64) -> std::io::Result<HuntResult> {
+        let mut result = HuntResult {
             hunt: self,
-            by: None,
-            broken: Vec::new(),
+            failing_run: None,
+            violations: Vec::new(),
             runs: 0,
             simulated: Duration::ZERO,
-            also_without: false,
+            fails_without_bug: false,
         };
 
         for seed in first..first.saturating_add(seeds_max) {
-            let with_bug = outcome(program, self.options(seed))?;
+            let with_bug = run_in_child_process(program, self.options(seed))?;
             result.runs += 1;
             result.simulated += with_bug.simulated;
-            if with_bug.broken.is_empty() || with_bug.is_empty {
+            if with_bug.violations.is_empty() || with_bug.is_vacuous {
                 continue;
             }
 
             // Repeat the seed without the bug, to see whether the bug caused the violation.
-            let without_bug = outcome(program, Options { planted: None, ..with_bug.options })?;
-            result.also_without = !without_bug.broken.is_empty();
-            result.by = Some(with_bug.options);
-            result.broken = with_bug.broken;
+            let without_bug =
+                run_in_child_process(program, Options { planted: None, ..with_bug.options })?;
+            result.fails_without_bug = !without_bug.violations.is_empty();
+            result.failing_run = Some(with_bug.options);
+            result.violations = with_bug.violations;
             break;
         }
 

@@ -54,8 +54,8 @@ pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
     }
 
     // Write the extended list to the repository.
-    let _writing = files.writing(tree).await;
-    let written = files.with(tree, move |repository| {
+    let _writing = files.block_collection(tree).await;
+    let written = files.with_repository(tree, move |repository| {
         let list = current_commit.map_or(Ok(Vec::new()), |current_commit| {
             read(Arc::clone(repository), current_commit)
         })?;

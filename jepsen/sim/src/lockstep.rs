@@ -5,35 +5,35 @@
 //! request to a master is in flight. The engine's clock is stopped and each run gets a new
 //! directory, so the seed still determines everything.
 
-use saltern_minion::executor::Work;
-use saltern_minion::modules::{self, Context, FunctionError, Outcomes};
+use saltern_minion::executor::JobSpec;
+use saltern_minion::modules::{self, Context, FunctionError, FunctionResult};
 use saltern_states::masters::{Masters, Pending, Relay, Request, Response};
-use saltern_states::{Engine, Site};
+use saltern_states::{Engine, RunLocation};
 use saltern_wire::io::Clock;
 use saltern_wire::job::Outcome;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 /// The simulated delay before each request, so that faults can strike in the middle of a state run.
-const PAUSE: Duration = Duration::from_millis(100);
+const REQUEST_DELAY: Duration = Duration::from_millis(100);
 
 /// The message with which the engine's thread hands control back to the simulation.
-enum Turn {
+enum EngineMessage {
     /// The engine needs a master's response to this request.
-    Asks(Request, mpsc::Sender<Response>),
+    Request(Request, mpsc::Sender<Response>),
     /// The engine has finished the job.
-    Ended(Outcomes),
+    Finished(FunctionResult),
 }
 
 /// The engine's connection to the masters. It hands each request to the simulation and blocks until
 /// the response arrives.
-struct Lockstep(mpsc::Sender<Turn>);
+struct Lockstep(mpsc::Sender<EngineMessage>);
 
 impl Masters for Lockstep {
     fn request(&self, request: Request) -> Pending<'_, Response> {
         Box::new(|| {
             let (reply, response) = mpsc::channel();
-            let _ = self.0.send(Turn::Asks(request, reply));
+            let _ = self.0.send(EngineMessage::Request(request, reply));
             response.recv().map_err(|_| "the minion has crashed".into())
         })
     }
@@ -53,22 +53,26 @@ impl Clock for StoppedClock {
 
 /// Runs the states of a job on the engine's thread, and returns the outcome. The engine's requests
 /// are sent to a master through `relay`.
-pub async fn run(work: Work, context: Context, relay: Relay) -> Outcome {
+pub async fn run(work: JobSpec, context: Context, relay: Relay) -> Outcome {
     let (sender, messages) = mpsc::channel();
     let function = work.function.clone();
     std::thread::spawn(move || {
-        drop(sender.send(Turn::Ended(call(work, context, Lockstep(sender.clone())))))
+        drop(sender.send(EngineMessage::Finished(run_engine(
+            work,
+            context,
+            Lockstep(sender.clone()),
+        ))))
     });
 
     loop {
         let message = messages.recv().unwrap_or_else(|_| {
-            Turn::Ended(Err(FunctionError::Failed("the engine panicked".into())))
+            EngineMessage::Finished(Err(FunctionError::Failed("the engine panicked".into())))
         });
         let (request, reply) = match message {
-            Turn::Asks(request, reply) => (request, reply),
-            Turn::Ended(result) => return modules::outcome(&function, result, 0),
+            EngineMessage::Request(request, reply) => (request, reply),
+            EngineMessage::Finished(result) => return modules::outcome(&function, result, 0),
         };
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(REQUEST_DELAY).await;
         if let Some(response) = relay(request).await {
             let _ = reply.send(response);
         }
@@ -76,9 +80,9 @@ pub async fn run(work: Work, context: Context, relay: Relay) -> Outcome {
 }
 
 /// Runs the job in the state engine, below a temporary root directory. Blocks until it is done.
-fn call(mut work: Work, context: Context, masters: Lockstep) -> Outcomes {
+fn run_engine(mut work: JobSpec, context: Context, masters: Lockstep) -> FunctionResult {
     let root = tempfile::tempdir().map_err(|error| FunctionError::Failed(error.to_string()))?;
-    let location = Site {
+    let location = RunLocation {
         data_dir: root.path().join("data"),
         root: root.path().into(),
         masters: Some(Arc::new(masters)),

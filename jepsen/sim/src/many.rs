@@ -21,14 +21,14 @@ const THREADS: usize = 2;
 
 /// The summary of one simulation run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Outcome {
+pub struct SimOutcome {
     /// The options of the run.
     pub options: Options,
     /// The run's violations, or the error that ended it, as text. Empty if the run passed.
-    pub broken: Vec<String>,
+    pub violations: Vec<String>,
     /// Whether the run has no violations other than `Violation::Empty`, which means that it did too
     /// little to prove anything.
-    pub is_empty: bool,
+    pub is_vacuous: bool,
     /// The number of operations in the run's history.
     pub operations: usize,
     /// The BLAKE3 hash of the serialized history, or zeros if the run ended with an error.
@@ -37,10 +37,10 @@ pub struct Outcome {
     pub simulated: Duration,
 }
 
-impl fmt::Display for Outcome {
+impl fmt::Display for SimOutcome {
     /// Writes the violations, and then the command line that replays the run.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.broken.iter().try_for_each(|violation| writeln!(f, "  {violation}"))?;
+        self.violations.iter().try_for_each(|violation| writeln!(f, "  {violation}"))?;
         write!(f, "  again: {}", self.options)
     }
 }
@@ -54,7 +54,7 @@ thread_local! {
 
 /// Records and prints the first panic of a simulation, and suppresses the later ones. Panics on
 /// other threads go to `default_hook`.
-fn note_panic(info: &PanicHookInfo<'_>, default_hook: &dyn Fn(&PanicHookInfo<'_>)) {
+fn record_panic(info: &PanicHookInfo<'_>, default_hook: &dyn Fn(&PanicHookInfo<'_>)) {
     if !IS_RUN.get() {
         default_hook(info);
         return;
@@ -62,7 +62,7 @@ fn note_panic(info: &PanicHookInfo<'_>, default_hook: &dyn Fn(&PanicHookInfo<'_>
 
     FIRST_PANIC.with_borrow_mut(|first| {
         if first.is_none() {
-            *first = Some(in_words(info));
+            *first = Some(describe_panic(info));
             default_hook(info);
         }
     });
@@ -70,7 +70,7 @@ fn note_panic(info: &PanicHookInfo<'_>, default_hook: &dyn Fn(&PanicHookInfo<'_>
 
 /// Formats a panic's message and location on one line. The path of the Cargo registry is removed,
 /// because it differs between hosts.
-fn in_words(info: &PanicHookInfo<'_>) -> String {
+fn describe_panic(info: &PanicHookInfo<'_>) -> String {
     let payload = info.payload();
     let message = payload
         .downcast_ref::<&str>()
@@ -90,11 +90,11 @@ fn in_words(info: &PanicHookInfo<'_>) -> String {
 /// Runs one simulation on a new thread, so that no thread-local state carries over between runs.
 ///
 /// Fails like [`run`], or with [`RunError::Panicked`] if the simulation panics.
-pub fn run_apart(options: Options) -> Result<Run, RunError> {
+pub fn run_on_new_thread(options: Options) -> Result<Run, RunError> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let default_hook = take_hook();
-        set_hook(Box::new(move |info| note_panic(info, &default_hook)));
+        set_hook(Box::new(move |info| record_panic(info, &default_hook)));
     });
 
     let panicked = |(at, cause): (Duration, Option<String>)| RunError::Panicked {
@@ -112,17 +112,17 @@ pub fn run_apart(options: Options) -> Result<Run, RunError> {
 
 /// Runs one simulation on a new thread and summarizes it. Errors and panics are reported as
 /// violations.
-pub fn outcome(options: Options) -> Outcome {
-    outcome_of(options, &run_apart(options))
+pub fn run_and_summarize(options: Options) -> SimOutcome {
+    summarize_run(options, &run_on_new_thread(options))
 }
 
 /// Summarizes the result of the run with `options`. An error becomes the summary's only violation.
-pub fn outcome_of(options: Options, result: &Result<Run, RunError>) -> Outcome {
+pub fn summarize_run(options: Options, result: &Result<Run, RunError>) -> SimOutcome {
     match result {
-        Ok(run) => Outcome {
+        Ok(run) => SimOutcome {
             options,
-            broken: run.violations.iter().map(ToString::to_string).collect(),
-            is_empty: run
+            violations: run.violations.iter().map(ToString::to_string).collect(),
+            is_vacuous: run
                 .violations
                 .iter()
                 .all(|violation| matches!(violation, Violation::Empty(_))),
@@ -139,10 +139,10 @@ pub fn outcome_of(options: Options, result: &Result<Run, RunError>) -> Outcome {
             };
 
             let violations = vec![error.to_string()];
-            Outcome {
+            SimOutcome {
                 options,
-                broken: violations,
-                is_empty: false,
+                violations,
+                is_vacuous: false,
                 operations: 0,
                 digest: [0; 32],
                 simulated,
@@ -153,14 +153,14 @@ pub fn outcome_of(options: Options, result: &Result<Run, RunError>) -> Outcome {
 
 /// Runs a simulation for each of `all`, two at a time, and returns the summaries in the same order.
 /// Calls `on_finished` as each run ends.
-pub fn run_all(all: &[Options], on_finished: impl Fn(&Outcome) + Sync) -> Vec<Outcome> {
+pub fn run_all(all: &[Options], on_finished: impl Fn(&SimOutcome) + Sync) -> Vec<SimOutcome> {
     let next = AtomicUsize::new(0);
     let done = Mutex::new(Vec::with_capacity(all.len()));
     std::thread::scope(|scope| {
         for _ in 0..THREADS {
             scope.spawn(|| {
-                while let Some((index, options)) = take(&next, all) {
-                    let outcome = outcome(options);
+                while let Some((index, options)) = claim_next(&next, all) {
+                    let outcome = run_and_summarize(options);
                     on_finished(&outcome);
                     done.lock().push((index, outcome));
                 }
@@ -174,23 +174,24 @@ pub fn run_all(all: &[Options], on_finished: impl Fn(&Outcome) + Sync) -> Vec<Ou
 }
 
 /// Claims the next run that no thread has started, and returns its index and options.
-fn take(next: &AtomicUsize, all: &[Options]) -> Option<(usize, Options)> {
+fn claim_next(next: &AtomicUsize, all: &[Options]) -> Option<(usize, Options)> {
     let index = next.fetch_add(1, Ordering::Relaxed);
     all.get(index).map(|options| (index, *options))
 }
 
 /// Runs each simulation twice, to check determinism. Returns the summaries of those that differ
 /// between the two runs or have violations.
-pub fn differing(all: &[Options]) -> Vec<Outcome> {
+pub fn check_determinism(all: &[Options]) -> Vec<SimOutcome> {
     let twice: Vec<Options> = all.iter().flat_map(|options| [*options, *options]).collect();
     let outcomes = run_all(&twice, |_| ());
-    let pairs =
-        outcomes.chunks_exact(2).filter(|pair| pair[0] != pair[1] || !pair[0].broken.is_empty());
+    let pairs = outcomes
+        .chunks_exact(2)
+        .filter(|pair| pair[0] != pair[1] || !pair[0].violations.is_empty());
     pairs
         .map(|pair| {
             let mut outcome = pair[0].clone();
             if pair[0].digest != pair[1].digest {
-                outcome.broken.push("the same seed gave two histories".into());
+                outcome.violations.push("the same seed gave two histories".into());
             }
             outcome
         })

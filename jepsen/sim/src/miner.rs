@@ -6,12 +6,12 @@
 use crate::history::{History, Op};
 use crate::machine::Master;
 use crate::plan::Host;
-use crate::requests::{Answered, Ask, Requests, Ticket};
-use crate::watch::{FUNCTION, Mined};
+use crate::requests::{OperatorRequest, OperatorResponse, RequestQueue, Ticket};
+use crate::watch::{CommittedMineValue, MINE_FUNCTION};
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
-use saltern_wire::api::{ApiErrorCode, Submit};
+use saltern_wire::api::{ApiErrorCode, SubmitJobRequest};
 use saltern_wire::job::OutcomeKind;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, RequestId};
@@ -20,16 +20,22 @@ use std::time::Duration;
 
 /// The time to wait for a master's reply before retrying. The other simulated operators use the
 /// same timeout.
-const PATIENCE: Duration = Duration::from_secs(25);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The progress of writing the current mine value.
 enum Phase {
     /// No value is being written. The next one is due at `until`.
     Idle { until: Duration },
     /// The job was submitted to `master` at time `since`, and the reply is outstanding.
-    Asked { requests: Rc<Requests>, master: usize, boot: u64, ticket: Ticket, since: Duration },
+    Submitted {
+        requests: Rc<RequestQueue>,
+        master: usize,
+        boot: u64,
+        ticket: Ticket,
+        since: Duration,
+    },
     /// The submission failed, and is retried at `until`.
-    Pause { until: Duration },
+    Backoff { until: Duration },
     /// The job exists and is not done yet.
     Running { jid: JobId },
 }
@@ -76,9 +82,9 @@ impl Miner {
         now: Duration,
         masters: &[Rc<Master>],
         submitting: bool,
-    ) -> Option<(Host, Mined)> {
+    ) -> Option<(Host, CommittedMineValue)> {
         match &self.phase {
-            Phase::Idle { until } | Phase::Pause { until } if now < *until => {}
+            Phase::Idle { until } | Phase::Backoff { until } if now < *until => {}
             Phase::Idle { .. } if !submitting => {}
             Phase::Idle { .. } => {
                 let mut bytes = [0; 16];
@@ -86,21 +92,21 @@ impl Miner {
                 self.request = RequestId::from_bytes(bytes);
                 self.value += 1;
                 self.minion = self.minions.choose(&mut self.rng).copied().unwrap_or(self.minion);
-                self.ask(now, masters);
+                self.submit(now, masters);
             }
-            Phase::Pause { .. } => self.ask(now, masters),
-            Phase::Asked { requests, master, boot, ticket, since } => {
-                match requests.answer(*ticket) {
-                    Some(response) => self.hear(response, now),
+            Phase::Backoff { .. } => self.submit(now, masters),
+            Phase::Submitted { requests, master, boot, ticket, since } => {
+                match requests.take_response(*ticket) {
+                    Some(response) => self.handle_response(response, now),
                     None if masters[*master].boots.get() != *boot
-                        || now.saturating_sub(*since) > PATIENCE =>
+                        || now.saturating_sub(*since) > REPLY_TIMEOUT =>
                     {
-                        self.pause(now)
+                        self.back_off(now)
                     }
                     None => {}
                 }
             }
-            Phase::Running { jid } => return self.look(*jid, now, masters),
+            Phase::Running { jid } => return self.check_job(*jid, now, masters),
         }
 
         None
@@ -108,24 +114,24 @@ impl Miner {
 
     /// Submits the job for the current value to a random running master. Backs off if no master is
     /// running.
-    fn ask(&mut self, now: Duration, masters: &[Rc<Master>]) {
+    fn submit(&mut self, now: Duration, masters: &[Rc<Master>]) {
         let running: Vec<usize> =
-            (0..masters.len()).filter(|index| masters[*index].open.borrow().is_some()).collect();
+            (0..masters.len()).filter(|index| masters[*index].running.borrow().is_some()).collect();
         let Some(master) = running.choose(&mut self.rng).copied() else {
-            self.pause(now);
+            self.back_off(now);
             return;
         };
         let Some(requests) =
-            masters[master].open.borrow().as_ref().map(|(requests, _)| Rc::clone(requests))
+            masters[master].running.borrow().as_ref().map(|(requests, _)| Rc::clone(requests))
         else {
-            self.pause(now);
+            self.back_off(now);
             return;
         };
 
-        let submit = Submit {
+        let submit = SubmitJobRequest {
             target: Target { kind: TargetKind::List, expression: self.minion.name() },
             function: "mine.send".into(),
-            arguments: vec![FUNCTION.into(), self.value.into()],
+            arguments: vec![MINE_FUNCTION.into(), self.value.into()],
             keywords: saltern_wire::Map::new(),
             ttl_ms: Some(crate::operator::TTL_MS),
             batch: None,
@@ -134,13 +140,13 @@ impl Miner {
         };
 
         let request = self.request;
-        let ticket = requests.ask(Ask::Submit {
+        let ticket = requests.send(OperatorRequest::Submit {
             submit: Box::new(submit),
             user: request.to_string(),
             request,
         });
 
-        self.phase = Phase::Asked {
+        self.phase = Phase::Submitted {
             requests,
             master,
             boot: masters[master].boots.get(),
@@ -150,17 +156,17 @@ impl Miner {
     }
 
     /// Schedules a retry of the submission after a random delay.
-    fn pause(&mut self, now: Duration) {
+    fn back_off(&mut self, now: Duration) {
         self.phase =
-            Phase::Pause { until: now + Duration::from_millis(self.rng.random_range(20..500)) };
+            Phase::Backoff { until: now + Duration::from_millis(self.rng.random_range(20..500)) };
     }
 
     /// Handles a master's response to the submission. A permanent refusal stops this client for the
     /// rest of the run.
-    fn hear(&mut self, response: Answered, now: Duration) {
+    fn handle_response(&mut self, response: OperatorResponse, now: Duration) {
         match response {
-            Answered::Written(_, Some(jid)) => self.phase = Phase::Running { jid },
-            Answered::Failed(failure)
+            OperatorResponse::Written(_, Some(jid)) => self.phase = Phase::Running { jid },
+            OperatorResponse::Failed(failure)
                 if failure.code == ApiErrorCode::Conflict
                     || failure.code == ApiErrorCode::Invalid =>
             {
@@ -168,11 +174,11 @@ impl Miner {
                 self.phase = Phase::Idle { until: Duration::MAX };
             }
             // Retry with the same request id, so that an older value can never follow a newer one.
-            Answered::Failed(_)
-            | Answered::Written(_, None)
-            | Answered::Token(_)
-            | Answered::Joined(_)
-            | Answered::Done => self.pause(now),
+            OperatorResponse::Failed(_)
+            | OperatorResponse::Written(_, None)
+            | OperatorResponse::Token(_)
+            | OperatorResponse::Joined(_)
+            | OperatorResponse::Done => self.back_off(now),
         }
     }
 
@@ -180,10 +186,15 @@ impl Miner {
     ///
     /// Returns the minion and its value if the job succeeded, and `None` if it failed or is not
     /// done yet.
-    fn look(&mut self, jid: JobId, now: Duration, masters: &[Rc<Master>]) -> Option<(Host, Mined)> {
+    fn check_job(
+        &mut self,
+        jid: JobId,
+        now: Duration,
+        masters: &[Rc<Master>],
+    ) -> Option<(Host, CommittedMineValue)> {
         let mut settled = None;
         for master in masters {
-            let open = master.open.borrow();
+            let open = master.running.borrow();
             let Some((_, consensus)) = open.as_ref() else { continue };
             let done = consensus
                 .tables()
@@ -215,6 +226,6 @@ impl Miner {
         let value = self.value;
         let minion = self.minion;
         self.history.note("miner", Op::Mine { minion: minion.name(), value }, at.0, now);
-        Some((minion, Mined { value, at }))
+        Some((minion, CommittedMineValue { value, at }))
     }
 }

@@ -6,11 +6,11 @@
 
 use crate::history::{History, NEVER, Op, Operation, nanos};
 use crate::machine::Master;
-use crate::requests::{Answered, Ask, Requests, Ticket};
+use crate::requests::{OperatorRequest, OperatorResponse, RequestQueue, Ticket};
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
-use saltern_wire::api::{ApiErrorCode, Submit};
+use saltern_wire::api::{ApiErrorCode, SubmitJobRequest};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
 use saltern_wire::target::{Target, TargetKind};
@@ -21,7 +21,7 @@ use std::time::Duration;
 
 /// The time to wait for a master's reply before retrying. It is longer than a proposal takes with
 /// all its retries.
-const PATIENCE: Duration = Duration::from_secs(25);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The time to live of most jobs, in milliseconds. It is longer than any simulation. It also
 /// exceeds the largest error of the first master's clock, because logical time can jump by that
@@ -37,19 +37,19 @@ const TTL_MS_SHORT: std::ops::Range<u64> = 500..3_000;
 const OUTLASTS_SLOT_SECONDS: f64 = 15.0;
 
 /// The probability that a request is also sent to a second master, if the workload enables this.
-const DOUBLED: f64 = 0.3;
+const DUPLICATE_PROBABILITY: f64 = 0.3;
 
 /// An operation that an operator has begun, over all attempts to carry it out.
 #[derive(Debug, Clone)]
-struct Wish {
+struct PendingOperation {
     request: RequestId,
     /// The request that each attempt sends to a master.
-    ask: Ask,
+    message: OperatorRequest,
     /// The entry for the history. For a submission, the job id is filled in from the reply.
     op: Op,
     begun: Duration,
     /// Whether an attempt may have taken effect without the operator receiving the reply.
-    open: bool,
+    may_have_applied: bool,
 }
 
 /// The progress of an operator's current operation.
@@ -57,23 +57,23 @@ enum Phase {
     /// No operation is in progress. The next one is due at `until`.
     Idle { until: Duration },
     /// The request was sent to `master` at time `since`, and the reply is outstanding.
-    Asked {
-        wish: Box<Wish>,
-        requests: Rc<Requests>,
+    AwaitingReply {
+        wish: Box<PendingOperation>,
+        requests: Rc<RequestQueue>,
         master: usize,
         boot: u64,
         ticket: Ticket,
         since: Duration,
     },
     /// An attempt failed, and the request is sent again at `until`.
-    Pause { wish: Box<Wish>, until: Duration },
+    Backoff { wish: Box<PendingOperation>, until: Duration },
 }
 
 /// A copy of a request that was sent to a second master at the same time. Its reply must be
 /// consistent with the first master's reply.
-struct Echo {
-    wish: Wish,
-    requests: Rc<Requests>,
+struct DuplicateRequest {
+    operation: PendingOperation,
+    requests: Rc<RequestQueue>,
     ticket: Ticket,
 }
 
@@ -82,17 +82,17 @@ pub struct Operator {
     name: String,
     rng: ChaCha8Rng,
     phase: Phase,
-    echoes: Vec<Echo>,
+    duplicates: Vec<DuplicateRequest>,
     /// The keys to decide on before any job is submitted. `true` accepts the key and `false`
     /// rejects it.
     keys: Vec<(MinionId, bool)>,
-    load: Load,
+    load: OperatorWorkload,
     history: History,
 }
 
 /// The kinds of jobs and requests that the simulated operators generate.
 #[derive(Debug, Clone)]
-pub struct Load {
+pub struct OperatorWorkload {
     /// The minions that jobs may target.
     pub minions: Vec<String>,
     /// Whether some jobs are batches.
@@ -100,9 +100,9 @@ pub struct Load {
     /// Whether most jobs are batches whose slots expire sooner than some of the jobs finish.
     pub short_slots: bool,
     /// Whether a request is occasionally sent to two masters at once.
-    pub doubled: bool,
+    pub duplicates_requests: bool,
     /// Whether jobs with side effects run `state.apply` instead of `test.sleep`.
-    pub runs: bool,
+    pub applies_states: bool,
 }
 
 impl Operator {
@@ -112,7 +112,7 @@ impl Operator {
         number: usize,
         rng: ChaCha8Rng,
         keys: Vec<(MinionId, bool)>,
-        load: Load,
+        load: OperatorWorkload,
         history: History,
     ) -> Self {
         let phase = Phase::Idle { until: Duration::ZERO };
@@ -120,7 +120,7 @@ impl Operator {
             name: format!("operator-{number}"),
             rng,
             phase,
-            echoes: Vec::new(),
+            duplicates: Vec::new(),
             keys,
             load,
             history,
@@ -140,28 +140,35 @@ impl Operator {
     /// Advances the operator to the time `now`: handles replies, retries, and begins the next
     /// operation if it is due. New jobs are submitted only while `submitting` is true.
     pub fn poll(&mut self, now: Duration, masters: &[Rc<Master>], submitting: bool) {
-        self.hear_echoes(now);
+        self.poll_duplicates(now);
         self.phase = match std::mem::replace(&mut self.phase, Phase::Idle { until: now }) {
             Phase::Idle { until } if now < until => Phase::Idle { until },
-            Phase::Idle { until } => match self.wish(now, submitting) {
-                Some(operation) => self.ask(operation, now, masters),
+            Phase::Idle { until } => match self.next_operation(now, submitting) {
+                Some(operation) => self.send_request(operation, now, masters),
                 None => Phase::Idle { until },
             },
-            Phase::Pause { wish: operation, until } if now < until => {
-                Phase::Pause { wish: operation, until }
+            Phase::Backoff { wish: operation, until } if now < until => {
+                Phase::Backoff { wish: operation, until }
             }
-            Phase::Pause { wish: operation, .. } => self.ask(operation, now, masters),
-            Phase::Asked { wish: mut operation, requests, master, boot, ticket, since } => {
-                match requests.answer(ticket) {
-                    Some(response) => self.hear(operation, response, now),
+            Phase::Backoff { wish: operation, .. } => self.send_request(operation, now, masters),
+            Phase::AwaitingReply { wish: mut operation, requests, master, boot, ticket, since } => {
+                match requests.take_response(ticket) {
+                    Some(response) => self.handle_response(operation, response, now),
                     // The master has restarted or is too slow, so the outcome is unknown.
                     None if masters[master].boots.get() != boot
-                        || now.saturating_sub(since) > PATIENCE =>
+                        || now.saturating_sub(since) > REPLY_TIMEOUT =>
                     {
-                        operation.open = true;
-                        self.pause(operation, now)
+                        operation.may_have_applied = true;
+                        self.back_off(operation, now)
                     }
-                    None => Phase::Asked { wish: operation, requests, master, boot, ticket, since },
+                    None => Phase::AwaitingReply {
+                        wish: operation,
+                        requests,
+                        master,
+                        boot,
+                        ticket,
+                        since,
+                    },
                 }
             }
         };
@@ -171,14 +178,16 @@ impl Operator {
     /// with an unknown outcome.
     pub fn give_up(&mut self) {
         let phase = std::mem::replace(&mut self.phase, Phase::Idle { until: Duration::MAX });
-        if let Phase::Asked { wish: operation, .. } | Phase::Pause { wish: operation, .. } = phase {
-            self.write(*operation, false, LogIndex(0), NEVER);
+        if let Phase::AwaitingReply { wish: operation, .. }
+        | Phase::Backoff { wish: operation, .. } = phase
+        {
+            self.record(*operation, false, LogIndex(0), NEVER);
         }
     }
 
     /// Chooses the next operation: a pending key decision, or else a random job. Returns `None` if
     /// no key is left and `submitting` is false.
-    fn wish(&mut self, now: Duration, submitting: bool) -> Option<Box<Wish>> {
+    fn next_operation(&mut self, now: Duration, submitting: bool) -> Option<Box<PendingOperation>> {
         let random_request_id = |rng: &mut ChaCha8Rng| {
             let mut bytes = [0; 16];
             rng.fill_bytes(&mut bytes);
@@ -190,11 +199,17 @@ impl Operator {
             let request = random_request_id(&mut self.rng);
             let name = minion.to_string();
             let (ask, op) = if accepts {
-                (Ask::AcceptKey { minion, request }, Op::Accept { minion: name })
+                (OperatorRequest::AcceptKey { minion, request }, Op::Accept { minion: name })
             } else {
-                (Ask::RejectKey { minion, request }, Op::Reject { minion: name })
+                (OperatorRequest::RejectKey { minion, request }, Op::Reject { minion: name })
             };
-            return Some(Box::new(Wish { request, ask, op, begun: now, open: false }));
+            return Some(Box::new(PendingOperation {
+                request,
+                message: ask,
+                op,
+                begun: now,
+                may_have_applied: false,
+            }));
         }
 
         if !submitting {
@@ -234,13 +249,13 @@ impl Operator {
             }
         };
 
-        let (function, argument) = match (pure, self.load.runs) {
+        let (function, argument) = match (pure, self.load.applies_states) {
             (true, _) => ("test.echo", "here".into()),
             (false, true) => ("state.apply", crate::runs::SLS.into()),
             (false, false) => ("test.sleep", seconds.into()),
         };
 
-        let submit = Submit {
+        let submit = SubmitJobRequest {
             target: Target { kind: TargetKind::List, expression },
             function: function.into(),
             arguments: vec![argument],
@@ -251,102 +266,127 @@ impl Operator {
             raw_arguments: Vec::new(),
         };
 
-        let ask = Ask::Submit { submit: Box::new(submit), user: request.to_string(), request };
+        let ask = OperatorRequest::Submit {
+            submit: Box::new(submit),
+            user: request.to_string(),
+            request,
+        };
         let op = Op::Submit { request: request.to_string(), minions, jid: None };
-        Some(Box::new(Wish { request, ask, op, begun: now, open: false }))
+        Some(Box::new(PendingOperation {
+            request,
+            message: ask,
+            op,
+            begun: now,
+            may_have_applied: false,
+        }))
     }
 
     /// Sends the operation's request to a random running master, and returns the next phase. Backs
     /// off if no master is running.
-    fn ask(&mut self, mut operation: Box<Wish>, now: Duration, masters: &[Rc<Master>]) -> Phase {
+    fn send_request(
+        &mut self,
+        mut operation: Box<PendingOperation>,
+        now: Duration,
+        masters: &[Rc<Master>],
+    ) -> Phase {
         let running: Vec<usize> =
-            (0..masters.len()).filter(|index| masters[*index].open.borrow().is_some()).collect();
+            (0..masters.len()).filter(|index| masters[*index].running.borrow().is_some()).collect();
         let Some(master) = running.choose(&mut self.rng).copied() else {
-            return self.pause(operation, now);
+            return self.back_off(operation, now);
         };
         let Some(requests) =
-            masters[master].open.borrow().as_ref().map(|(requests, _)| Rc::clone(requests))
+            masters[master].running.borrow().as_ref().map(|(requests, _)| Rc::clone(requests))
         else {
-            return self.pause(operation, now);
+            return self.back_off(operation, now);
         };
 
-        self.ask_twice(&mut operation, master, &running, masters);
-        let ticket = requests.ask(operation.ask.clone());
+        self.maybe_send_duplicate(&mut operation, master, &running, masters);
+        let ticket = requests.send(operation.message.clone());
         let boot = masters[master].boots.get();
-        Phase::Asked { wish: operation, requests, master, boot, ticket, since: now }
+        Phase::AwaitingReply { wish: operation, requests, master, boot, ticket, since: now }
     }
 
     /// Sometimes sends the same request to a running master other than `first`. The operation may
     /// then take effect even if the first master refuses it.
-    fn ask_twice(
+    fn maybe_send_duplicate(
         &mut self,
-        operation: &mut Wish,
+        operation: &mut PendingOperation,
         first: usize,
         running: &[usize],
         masters: &[Rc<Master>],
     ) {
-        if !self.load.doubled || !self.rng.random_bool(DOUBLED) {
+        if !self.load.duplicates_requests || !self.rng.random_bool(DUPLICATE_PROBABILITY) {
             return;
         }
 
         let others: Vec<usize> = running.iter().copied().filter(|index| *index != first).collect();
         let other = others
             .choose(&mut self.rng)
-            .and_then(|index| Some(Rc::clone(&masters[*index].open.borrow().as_ref()?.0)));
+            .and_then(|index| Some(Rc::clone(&masters[*index].running.borrow().as_ref()?.0)));
         let Some(requests) = other else { return };
-        operation.open = true;
-        let ticket = requests.ask(operation.ask.clone());
-        self.echoes.push(Echo { wish: operation.clone(), requests, ticket });
+        operation.may_have_applied = true;
+        let ticket = requests.send(operation.message.clone());
+        self.duplicates.push(DuplicateRequest { operation: operation.clone(), requests, ticket });
     }
 
     /// Records the successful replies to duplicate requests in the history. Other replies are
     /// ignored, because the first master's reply determines the outcome.
-    fn hear_echoes(&mut self, now: Duration) {
+    fn poll_duplicates(&mut self, now: Duration) {
         let ended = cast::saturating::<i64>(nanos(now));
-        for Echo { wish: operation, requests, ticket } in std::mem::take(&mut self.echoes) {
-            match requests.answer(ticket) {
-                Some(Answered::Written(revision, job)) => {
-                    self.write(named(operation, job), true, revision, ended)
+        for DuplicateRequest { operation: operation, requests, ticket } in
+            std::mem::take(&mut self.duplicates)
+        {
+            match requests.take_response(ticket) {
+                Some(OperatorResponse::Written(revision, job)) => {
+                    self.record(with_job_id(operation, job), true, revision, ended)
                 }
                 Some(
-                    Answered::Token(_) | Answered::Joined(_) | Answered::Done | Answered::Failed(_),
+                    OperatorResponse::Token(_)
+                    | OperatorResponse::Joined(_)
+                    | OperatorResponse::Done
+                    | OperatorResponse::Failed(_),
                 ) => {}
                 // A crashed master never answers.
-                None if now.saturating_sub(operation.begun) > PATIENCE => {}
-                None => self.echoes.push(Echo { wish: operation, requests, ticket }),
+                None if now.saturating_sub(operation.begun) > REPLY_TIMEOUT => {}
+                None => self.duplicates.push(DuplicateRequest { operation, requests, ticket }),
             }
         }
     }
 
     /// Returns the phase in which the operation is retried after a random delay.
-    fn pause(&mut self, operation: Box<Wish>, now: Duration) -> Phase {
+    fn back_off(&mut self, operation: Box<PendingOperation>, now: Duration) -> Phase {
         let until = now + Duration::from_millis(self.rng.random_range(20..500));
-        Phase::Pause { wish: operation, until }
+        Phase::Backoff { wish: operation, until }
     }
 
     /// Handles a master's response, and returns the next phase. The operation is either retried, or
     /// recorded in the history as finished.
-    fn hear(&mut self, mut operation: Box<Wish>, response: Answered, now: Duration) -> Phase {
+    fn handle_response(
+        &mut self,
+        mut operation: Box<PendingOperation>,
+        response: OperatorResponse,
+        now: Duration,
+    ) -> Phase {
         let ended = cast::saturating::<i64>(nanos(now));
         match response {
-            Answered::Written(revision, job) => {
+            OperatorResponse::Written(revision, job) => {
                 if matches!(operation.op, Op::Accept { .. } | Op::Reject { .. }) {
                     self.keys.pop();
                 }
-                self.write(named(*operation, job), true, revision, ended);
+                self.record(with_job_id(*operation, job), true, revision, ended);
             }
-            Answered::Token(_) | Answered::Joined(_) | Answered::Done => {}
-            Answered::Failed(failure) => match failure.code {
+            OperatorResponse::Token(_) | OperatorResponse::Joined(_) | OperatorResponse::Done => {}
+            OperatorResponse::Failed(failure) => match failure.code {
                 // The write may have been committed, so retry with the same request id.
                 ApiErrorCode::Unknown => {
-                    operation.open = true;
-                    return self.pause(operation, now);
+                    operation.may_have_applied = true;
+                    return self.back_off(operation, now);
                 }
                 // Nothing was written. One submission in ten is abandoned as a definite failure.
                 ApiErrorCode::NoQuorum | ApiErrorCode::Busy
-                    if !operation.open && self.may_give_up(&operation) =>
+                    if !operation.may_have_applied && self.may_give_up(&operation) =>
                 {
-                    self.write(*operation, false, LogIndex(0), ended);
+                    self.record(*operation, false, LogIndex(0), ended);
                 }
                 // Retry. A master that has just restarted may not have the minions or their keys
                 // yet.
@@ -354,7 +394,7 @@ impl Operator {
                 | ApiErrorCode::Busy
                 | ApiErrorCode::NotFound
                 | ApiErrorCode::NoMatch => {
-                    return self.pause(operation, now);
+                    return self.back_off(operation, now);
                 }
                 ApiErrorCode::Invalid
                 | ApiErrorCode::Denied
@@ -367,8 +407,8 @@ impl Operator {
                         %failure,
                         "refused for good"
                     );
-                    let ended = if operation.open { NEVER } else { ended };
-                    self.write(*operation, false, LogIndex(0), ended);
+                    let ended = if operation.may_have_applied { NEVER } else { ended };
+                    self.record(*operation, false, LogIndex(0), ended);
                 }
             },
         }
@@ -378,12 +418,12 @@ impl Operator {
 
     /// Decides at random whether to abandon a failed operation. Only job submissions are abandoned,
     /// because nothing can happen until the keys are accepted.
-    fn may_give_up(&mut self, operation: &Wish) -> bool {
+    fn may_give_up(&mut self, operation: &PendingOperation) -> bool {
         matches!(operation.op, Op::Submit { .. }) && self.rng.random_bool(0.1)
     }
 
     /// Appends the operation to the history. `ended_ns` is [`NEVER`] if its outcome is unknown.
-    fn write(&self, operation: Wish, ok: bool, revision: LogIndex, ended_ns: i64) {
+    fn record(&self, operation: PendingOperation, ok: bool, revision: LogIndex, ended_ns: i64) {
         self.history.push(Operation {
             process: self.name.clone(),
             op: operation.op,
@@ -396,7 +436,7 @@ impl Operator {
 }
 
 /// Fills in the id of the job that a submission created. Other operations are returned unchanged.
-fn named(mut operation: Wish, job: Option<JobId>) -> Wish {
+fn with_job_id(mut operation: PendingOperation, job: Option<JobId>) -> PendingOperation {
     if let Op::Submit { jid, .. } = &mut operation.op {
         *jid = job.map(|job| job.to_string());
     }

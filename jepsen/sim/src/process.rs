@@ -9,7 +9,7 @@
 //! An abort counts as a violation. A process that was killed from outside does not, because the
 //! simulation did not cause that.
 
-use crate::many::Outcome;
+use crate::many::SimOutcome;
 use crate::world::Options;
 use serde::{Deserialize, Serialize};
 use std::io::{Error, Result};
@@ -34,8 +34,15 @@ struct Summary {
 
 /// Serializes a run's summary as the line of JSON that [`run_in_child_process`] reads from its
 /// child.
-pub fn line(outcome: &Outcome) -> String {
-    let Outcome { options: _, broken, is_empty, operations, digest, simulated } = outcome.clone();
+pub fn to_json_line(outcome: &SimOutcome) -> String {
+    let SimOutcome {
+        options: _,
+        violations: broken,
+        is_vacuous: is_empty,
+        operations,
+        digest,
+        simulated,
+    } = outcome.clone();
     serde_json::json!(Summary { broken, is_empty, operations, digest, simulated }).to_string()
 }
 
@@ -44,22 +51,29 @@ pub fn line(outcome: &Outcome) -> String {
 ///
 /// Fails if the child cannot be started, or if it exits without a summary for any reason but an
 /// abort.
-pub fn outcome(program: &Path, options: Options) -> Result<Outcome> {
+pub fn run_in_child_process(program: &Path, options: Options) -> Result<SimOutcome> {
     // The options display as the command line that replays the run.
     let replay = options.to_string();
     let mut command = Command::new(program);
     command.args(replay.split(' ').skip(1)).arg("--outcome").stdin(Stdio::null());
-    read(options, &command.output()?)
+    parse_child_output(options, &command.output()?)
 }
 
 /// Builds a run's summary from the output of its child process, and forwards the child's standard
 /// error. Fails if the child neither printed a summary nor aborted.
-fn read(options: Options, output: &Output) -> Result<Outcome> {
+fn parse_child_output(options: Options, output: &Output) -> Result<SimOutcome> {
     let stderr = String::from_utf8_lossy(&output.stderr);
     eprint!("{stderr}");
     if let Ok(summary) = serde_json::from_slice(&output.stdout) {
         let Summary { broken, is_empty, operations, digest, simulated } = summary;
-        return Ok(Outcome { options, broken, is_empty, operations, digest, simulated });
+        return Ok(SimOutcome {
+            options,
+            violations: broken,
+            is_vacuous: is_empty,
+            operations,
+            digest,
+            simulated,
+        });
     }
 
     if output.status.signal() != Some(SIGABRT) {
@@ -70,10 +84,10 @@ fn read(options: Options, output: &Output) -> Result<Outcome> {
     }
 
     let broken = vec![format!("the process aborted: {}", first_panic(&stderr))];
-    Ok(Outcome {
+    Ok(SimOutcome {
         options,
-        broken,
-        is_empty: false,
+        violations: broken,
+        is_vacuous: false,
         operations: 0,
         digest: [0; 32],
         simulated: Duration::ZERO,
@@ -99,32 +113,39 @@ mod tests {
     use crate::Nemesis;
 
     /// Runs a shell script as if it were a simulation's child process, and parses its output.
-    fn of_process(script: &str) -> Result<Outcome> {
+    fn outcome_of_script(script: &str) -> Result<SimOutcome> {
         let output = Command::new("sh").args(["-c", script]).output().expect("it starts");
-        read(Options::new(Nemesis::Classic, 9), &output)
+        parse_child_output(Options::new(Nemesis::Classic, 9), &output)
     }
 
     #[test]
-    fn an_outcome_comes_through_as_it_was() {
+    fn an_outcome_survives_the_trip_through_a_child_process() {
         let options = Options::new(Nemesis::Classic, 9);
         let broken = vec!["it's broken".into()];
         let digest = [7; 32];
         let simulated = Duration::from_millis(1_234);
-        let original =
-            Outcome { options, broken, is_empty: false, operations: 5, digest, simulated };
-        let received = of_process(&format!("cat <<'END'\n{}\nEND\nexit 1", line(&original)))
-            .expect("an outcome");
+        let original = SimOutcome {
+            options,
+            violations: broken,
+            is_vacuous: false,
+            operations: 5,
+            digest,
+            simulated,
+        };
+        let received =
+            outcome_of_script(&format!("cat <<'END'\n{}\nEND\nexit 1", to_json_line(&original)))
+                .expect("an outcome");
         assert_eq!(received, original);
     }
 
     #[test]
-    fn an_abort_is_a_finding_and_any_other_end_is_none() {
+    fn an_abort_is_a_violation_and_any_other_exit_is_an_error() {
         let panics = "echo \"thread 'x' panicked at a/b.rs:7:9:\" >&2; echo 'no such vote' >&2; \
                       kill -ABRT $$";
-        let aborted = of_process(panics).expect("an outcome");
-        assert_eq!(aborted.broken, ["the process aborted: panic: no such vote, at a/b.rs:7:9"]);
+        let aborted = outcome_of_script(panics).expect("an outcome");
+        assert_eq!(aborted.violations, ["the process aborted: panic: no such vote, at a/b.rs:7:9"]);
         for other in ["kill -KILL $$", "exit 0", "exit 2", "echo nonsense"] {
-            assert!(of_process(other).is_err(), "{other}");
+            assert!(outcome_of_script(other).is_err(), "{other}");
         }
     }
 }

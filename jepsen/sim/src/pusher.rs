@@ -10,7 +10,7 @@ use crate::check::Violation;
 use crate::history::{History, Op};
 use crate::machine::Master;
 use crate::plan::Host;
-use crate::requests::{Answered, Ask, Requests, Ticket};
+use crate::requests::{OperatorRequest, OperatorResponse, RequestQueue, Ticket};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
@@ -28,12 +28,12 @@ const PUSHES_MAX: usize = 4;
 
 /// The time for which a master that lost its disk still counts as holding a copy of a new revision.
 /// The master may have confirmed its copy just before the loss.
-const CONFIRMATION_COUNTS: Duration = Duration::from_secs(15);
+const LOST_COPY_GRACE: Duration = Duration::from_secs(15);
 
 /// A push whose reply is outstanding.
 struct Push {
     number: u64,
-    requests: Rc<Requests>,
+    requests: Rc<RequestQueue>,
     ticket: Ticket,
     master: Rc<Master>,
     boot: u64,
@@ -42,17 +42,17 @@ struct Push {
 /// The definite replies to pushes, by push number. Pushes with an unknown outcome are in neither
 /// set.
 #[derive(Debug, Clone, Default)]
-pub struct Told {
+pub struct PushResults {
     /// The pushes that a master acknowledged.
     pub acknowledged: BTreeSet<u64>,
     /// The pushes that a master refused, reporting that nothing was changed.
     pub refused: BTreeSet<u64>,
 }
 
-impl Told {
+impl PushResults {
     /// Checks the final `list` of push numbers on `master`. Returns a violation for each
     /// acknowledged push that is missing and for each refused push that is present.
-    pub fn judge(&self, master: &str, list: &[u64]) -> Vec<Violation> {
+    pub fn check_list(&self, master: &str, list: &[u64]) -> Vec<Violation> {
         let mut violations = Vec::new();
         for number in self.acknowledged.iter().filter(|number| !list.contains(number)) {
             let what = format!("push {number}");
@@ -73,14 +73,14 @@ pub struct Pusher {
     /// The number of pushes started so far, which is also the number of the latest one.
     begun: u64,
     next_at: Duration,
-    open: Vec<Push>,
-    told: Told,
+    in_flight: Vec<Push>,
+    results: PushResults,
     /// The revisions that have been current on some master.
     seen: BTreeSet<ObjectId>,
     /// The time at which each master last lost its stored revisions.
     emptied: BTreeMap<Host, Duration>,
     /// The violations found so far.
-    pub found: BTreeSet<Violation>,
+    pub violations: BTreeSet<Violation>,
 }
 
 impl Pusher {
@@ -91,74 +91,77 @@ impl Pusher {
             history,
             begun: 0,
             next_at: Duration::ZERO,
-            open: Vec::new(),
-            told: Told::default(),
+            in_flight: Vec::new(),
+            results: PushResults::default(),
             seen: BTreeSet::new(),
             emptied: BTreeMap::new(),
-            found: BTreeSet::new(),
+            violations: BTreeSet::new(),
         }
     }
 
     /// Handles replies, starts a new push if one is due and `pushing` is true, and checks the
     /// replication of new revisions. Call it after every simulation step.
     pub fn poll(&mut self, now: Duration, masters: &[Rc<Master>], pushing: bool) {
-        for push in std::mem::take(&mut self.open) {
-            match push.requests.answer(push.ticket) {
-                Some(answer) => self.hear(&push, answer, now),
-                None if push.master.boots.get() == push.boot => self.open.push(push),
+        for push in std::mem::take(&mut self.in_flight) {
+            match push.requests.take_response(push.ticket) {
+                Some(answer) => self.handle_response(&push, answer, now),
+                None if push.master.boots.get() == push.boot => self.in_flight.push(push),
                 None => {}
             }
         }
 
-        if pushing && now >= self.next_at && self.open.len() < PUSHES_MAX {
+        if pushing && now >= self.next_at && self.in_flight.len() < PUSHES_MAX {
             // One push in three is followed by a competing push in the very next step.
             let pause =
                 if self.rng.random_ratio(1, 3) { 0 } else { self.rng.random_range(50..600) };
             self.next_at = now + Duration::from_millis(pause);
-            self.begin(masters);
+            self.start_push(masters);
         }
 
-        self.count_copies(now, masters);
+        self.check_replication(now, masters);
     }
 
     /// Returns whether no push is in flight and every master holds an intact copy of every usable
     /// revision.
     pub fn is_settled(&self, masters: &[Rc<Master>]) -> bool {
         let has_all = |master: &Rc<Master>| {
-            usable(master).is_subset(&held(master)) && master.files.verify().is_ok()
+            usable_revisions(master).is_subset(&stored_revisions(master))
+                && master.files.verify().is_ok()
         };
-        self.open.is_empty() && masters.iter().all(has_all)
+        self.in_flight.is_empty() && masters.iter().all(has_all)
     }
 
     /// Performs the final checks, and adds any failures to the violations.
     ///
     /// Every master must be able to read every usable revision, and its current list must match the
     /// replies to the pushes. At least one push must have succeeded and one must have been refused.
-    pub fn read_all(&mut self, masters: &[Rc<Master>]) {
+    pub fn check_final_revisions(&mut self, masters: &[Rc<Master>]) {
         for master in masters {
             let name = master.host.name();
             let read = |commit| crate::list::read(master.files.clone(), commit);
-            let unreadable = usable(master).into_iter().filter_map(|commit| read(commit).err());
-            self.found.extend(
+            let unreadable =
+                usable_revisions(master).into_iter().filter_map(|commit| read(commit).err());
+            self.violations.extend(
                 unreadable.map(|error| Violation::Files(format!("{name}, at the end: {error}"))),
             );
-            let list = current(master).and_then(|commit| read(commit).ok()).unwrap_or_default();
-            self.found.extend(self.told.judge(&name, &list));
+            let list =
+                current_revision(master).and_then(|commit| read(commit).ok()).unwrap_or_default();
+            self.violations.extend(self.results.check_list(&name, &list));
         }
 
-        if self.told.acknowledged.is_empty() || self.told.refused.is_empty() {
-            self.found.insert(Violation::Empty("no push won, or none lost".into()));
+        if self.results.acknowledged.is_empty() || self.results.refused.is_empty() {
+            self.violations.insert(Violation::Empty("no push won, or none lost".into()));
         }
     }
 
     /// Sends a new push to a random master. Does nothing if that master is down.
-    fn begin(&mut self, masters: &[Rc<Master>]) {
+    fn start_push(&mut self, masters: &[Rc<Master>]) {
         let Some(master) = masters.choose(&mut self.rng) else { return };
-        let Some((requests, _)) = master.open.borrow().clone() else { return };
+        let Some((requests, _)) = master.running.borrow().clone() else { return };
         self.begun += 1;
 
-        let ticket = requests.ask(Ask::Append { number: self.begun });
-        self.open.push(Push {
+        let ticket = requests.send(OperatorRequest::Append { number: self.begun });
+        self.in_flight.push(Push {
             number: self.begun,
             requests,
             ticket,
@@ -169,15 +172,16 @@ impl Pusher {
 
     /// Records the reply to a push in the results and in the history. An `Internal` error means
     /// that the master read a partly written tree, which is a violation.
-    fn hear(&mut self, push: &Push, response: Answered, now: Duration) {
-        let failure = if let Answered::Failed(failure) = response { Some(failure) } else { None };
+    fn handle_response(&mut self, push: &Push, response: OperatorResponse, now: Duration) {
+        let failure =
+            if let OperatorResponse::Failed(failure) = response { Some(failure) } else { None };
         match &failure {
-            None => _ = self.told.acknowledged.insert(push.number),
+            None => _ = self.results.acknowledged.insert(push.number),
             Some(failure) if failure.code == ApiErrorCode::Unknown => {}
             Some(failure) if failure.code == ApiErrorCode::Internal => {
-                _ = self.found.insert(Violation::Files(failure.to_string()))
+                _ = self.violations.insert(Violation::Files(failure.to_string()))
             }
-            Some(_) => _ = self.told.refused.insert(push.number),
+            Some(_) => _ = self.results.refused.insert(push.number),
         }
 
         let op = Op::Push { number: push.number, failure: failure.map(|failure| failure.message) };
@@ -186,14 +190,14 @@ impl Pusher {
 
     /// Checks that a majority of the masters have a revision on disk at the first moment at which
     /// any master reports it as current.
-    fn count_copies(&mut self, now: Duration, masters: &[Rc<Master>]) {
+    fn check_replication(&mut self, now: Duration, masters: &[Rc<Master>]) {
         for master in masters.iter().filter(|master| master.lost_files.take()) {
             self.emptied.insert(master.host, now);
         }
 
         for master in masters {
             // Check each revision only when it first becomes current.
-            let Some(commit) = current(master) else { continue };
+            let Some(commit) = current_revision(master) else { continue };
             if !self.seen.insert(commit) {
                 continue;
             }
@@ -203,11 +207,13 @@ impl Pusher {
                     .map_or(0, |consensus| consensus.group().leader_state().voters.len()),
             );
             let lost_disk_recently = |other: &Master| {
-                self.emptied.get(&other.host).is_some_and(|at| now < *at + CONFIRMATION_COUNTS)
+                self.emptied.get(&other.host).is_some_and(|at| now < *at + LOST_COPY_GRACE)
             };
             let copies = masters
                 .iter()
-                .filter(|other| held(other).contains(&commit) || lost_disk_recently(other))
+                .filter(|other| {
+                    stored_revisions(other).contains(&commit) || lost_disk_recently(other)
+                })
                 .count();
 
             if copies < needed {
@@ -216,7 +222,7 @@ impl Pusher {
                     commit.short(),
                     master.host
                 );
-                self.found.insert(Violation::Files(reason));
+                self.violations.insert(Violation::Files(reason));
             }
         }
     }
@@ -225,27 +231,27 @@ impl Pusher {
 /// Returns whether `master` stores no revisions of files other than the usable ones, that is, the
 /// recent ones and those that open jobs name.
 pub fn is_cleaned_up(master: &Master) -> bool {
-    held(master).is_subset(&usable(master))
+    stored_revisions(master).is_subset(&usable_revisions(master))
 }
 
 /// Returns the master's consensus handle, or `None` if the master is down.
 fn consensus(master: &Master) -> Option<Consensus> {
-    master.open.borrow().as_ref().map(|(_, consensus)| consensus.clone())
+    master.running.borrow().as_ref().map(|(_, consensus)| consensus.clone())
 }
 
 /// Returns the current revision of files in the base environment, according to `master`.
-fn current(master: &Master) -> Option<ObjectId> {
+fn current_revision(master: &Master) -> Option<ObjectId> {
     consensus(master)?.tables().revisions().files.get(&Environment::base()).copied()
 }
 
 /// Returns the revisions of files that jobs may still use, according to `master`.
-fn usable(master: &Master) -> BTreeSet<ObjectId> {
+fn usable_revisions(master: &Master) -> BTreeSet<ObjectId> {
     consensus(master)
-        .map(|consensus| consensus.tables().usable(TreeKind::Files))
+        .map(|consensus| consensus.tables().usable_revisions(TreeKind::Files))
         .unwrap_or_default()
 }
 
 /// Returns the revisions of files that `master` has on disk.
-fn held(master: &Master) -> BTreeSet<ObjectId> {
+fn stored_revisions(master: &Master) -> BTreeSet<ObjectId> {
     master.files.held().unwrap_or_default()
 }

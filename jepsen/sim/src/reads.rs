@@ -1,6 +1,6 @@
 //! Reads a master's final tables into the history at the end of a run, for the checker.
 
-use crate::history::{History, JobSeen, Op};
+use crate::history::{History, ObservedJob, Op};
 use crate::operator::TTL_MS;
 use saltern_store::view::JobSummary;
 use saltern_store::{StoreError, Tables};
@@ -16,7 +16,7 @@ const JOBS_MAX: usize = 100_000;
 /// the master `name` at time `at`.
 ///
 /// Fails if the tables cannot be read.
-pub fn read_all(
+pub fn record_final_state(
     tables: &Tables,
     name: &str,
     at: Duration,
@@ -25,13 +25,16 @@ pub fn read_all(
     let revision = tables.revision().0;
     for summary in tables.jobs(None, JOBS_MAX, false)?.into_iter().rev() {
         let jid = summary.jid.to_string();
-        if let Some(job) = job_seen(tables, &summary)? {
+        if let Some(job) = observe_job(tables, &summary)? {
             history.note(name, Op::ReadJob { jid, job }, revision, at);
         }
     }
 
-    let keys =
-        tables.keys().into_iter().map(|key| (key.minion.to_string(), word(&key.state))).collect();
+    let keys = tables
+        .keys()
+        .into_iter()
+        .map(|key| (key.minion.to_string(), variant_name(&key.state)))
+        .collect();
     history.note(name, Op::ReadKeys { keys }, revision, at);
     let digest = hex::encode(tables.digest()?);
     history.note(name, Op::ReadDigest { digest }, revision, at);
@@ -39,7 +42,7 @@ pub fn read_all(
 }
 
 /// Returns the serialized name of an enum's variant.
-fn word(value: &impl serde::Serialize) -> String {
+fn variant_name(value: &impl serde::Serialize) -> String {
     match serde_json::to_value(value) {
         Ok(serde_json::Value::String(name)) => name,
         Ok(other) => other.to_string(),
@@ -49,7 +52,7 @@ fn word(value: &impl serde::Serialize) -> String {
 
 /// Reads one job from a master's tables in the form that the checker needs. Returns `None` if the
 /// job does not exist.
-fn job_seen(tables: &Tables, summary: &JobSummary) -> Result<Option<JobSeen>, StoreError> {
+fn observe_job(tables: &Tables, summary: &JobSummary) -> Result<Option<ObservedJob>, StoreError> {
     let Some(record) = tables.job(&summary.jid)? else { return Ok(None) };
     let name = |ordinal: u32| {
         tables.name_of(Ordinal(ordinal)).map_or(ordinal.to_string(), |id| id.to_string())
@@ -57,7 +60,7 @@ fn job_seen(tables: &Tables, summary: &JobSummary) -> Result<Option<JobSeen>, St
     let progress = tables
         .progress(&summary.jid)?
         .into_iter()
-        .map(|(_, minion, progress)| (minion.to_string(), word(&progress)));
+        .map(|(_, minion, progress)| (minion.to_string(), variant_name(&progress)));
 
     // Describe each return as text, so that the checker can compare masters.
     let mut returns = BTreeMap::new();
@@ -66,7 +69,7 @@ fn job_seen(tables: &Tables, summary: &JobSummary) -> Result<Option<JobSeen>, St
         let outcome = &recorded.outcome;
         let text = format!(
             "{} {} {} {}",
-            word(&outcome.kind),
+            variant_name(&outcome.kind),
             outcome.success,
             outcome.retcode,
             outcome.value
@@ -76,13 +79,13 @@ fn job_seen(tables: &Tables, summary: &JobSummary) -> Result<Option<JobSeen>, St
         returns.insert(recorded.minion.to_string(), text);
     }
 
-    Ok(Some(JobSeen {
+    Ok(Some(ObservedJob {
         request: record.job.user.clone(),
         pure: catalog::find(&record.job.function)
             .is_none_or(|entry| entry.has(Flag::Pure) || entry.runner == Runner::Agent),
         may_expire: record.batch.map_or(record.job.ttl_ms, |batch| batch.policy.slot_timeout_ms)
             < TTL_MS,
-        batch_size: record.batch.map(|batch| batch.policy.size.of(record.expected.len())),
+        batch_size: record.batch.map(|batch| batch.policy.size.slot_count(record.expected.len())),
         paused: record.batch.is_some_and(|batch| batch.status.paused),
         expected: record.expected.iter().map(name).collect(),
         progress: progress.collect(),

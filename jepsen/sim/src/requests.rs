@@ -8,13 +8,13 @@
 
 use saltern_consensus::handle::{Consensus, ProposeError, ProposeRequest};
 use saltern_consensus::mesh::message::RejoinRequest;
-use saltern_members::bootstrap::grant::{create_token, examine_join, examine_rejoin, issue};
+use saltern_members::bootstrap::grant::{create_token, issue, validate_join, validate_rejoin};
 use saltern_members::bootstrap::token;
 use saltern_node::Node;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::api::member::MemberRequest;
 use saltern_wire::api::{
-    ApiError, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, Submit,
+    ApiError, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, SubmitJobRequest,
 };
 use saltern_wire::{JobId, LogIndex, MasterId, MinionId, RequestId};
 use std::cell::RefCell;
@@ -27,9 +27,9 @@ const TOKEN_TTL_MS: u64 = 600_000;
 
 /// A request from a simulated operator to a master.
 #[derive(Debug, Clone)]
-pub enum Ask {
+pub enum OperatorRequest {
     /// Creates a join token.
-    Token {
+    CreateJoinToken {
         /// The id that makes retries of this request idempotent.
         request: RequestId,
     },
@@ -57,12 +57,12 @@ pub enum Ask {
     /// Issues a new id to a master whose disk was damaged.
     Rejoin {
         /// The master's former id.
-        gone: MasterId,
+        former_id: MasterId,
         /// The master's request, which proves its identity.
         rejoin: Box<RejoinRequest>,
     },
     /// Changes the role of a master in the cluster.
-    Change {
+    ChangeMembers {
         /// The membership change to make.
         change: MemberRequest,
         /// The id that makes retries of this request idempotent.
@@ -83,7 +83,7 @@ pub enum Ask {
     /// Submits a job.
     Submit {
         /// The job.
-        submit: Box<Submit>,
+        submit: Box<SubmitJobRequest>,
         /// The user that is recorded in the job.
         user: String,
         /// The id that makes retries of this request idempotent.
@@ -93,7 +93,7 @@ pub enum Ask {
 
 /// A master's response to a simulated operator.
 #[derive(Debug, Clone)]
-pub enum Answered {
+pub enum OperatorResponse {
     /// The secret of a join token.
     Token(JoinSecret),
     /// The credentials that were granted to a joining master.
@@ -111,106 +111,110 @@ pub type Ticket = u64;
 
 /// The queued requests and uncollected responses of one master during one boot.
 #[derive(Default)]
-pub struct Requests {
+pub struct RequestQueue {
     inner: RefCell<Inner>,
     /// The signal that wakes the master's task when a request is queued.
-    rung: Notify,
+    request_queued: Notify,
 }
 
 #[derive(Default)]
 struct Inner {
     next: Ticket,
-    asks: VecDeque<(Ticket, Ask)>,
-    answers: BTreeMap<Ticket, Answered>,
+    requests: VecDeque<(Ticket, OperatorRequest)>,
+    responses: BTreeMap<Ticket, OperatorResponse>,
 }
 
-impl Requests {
+impl RequestQueue {
     /// Queues a request for the master, and returns the ticket for its response.
-    pub fn ask(&self, request: Ask) -> Ticket {
+    pub fn send(&self, request: OperatorRequest) -> Ticket {
         let mut inner = self.inner.borrow_mut();
         inner.next += 1;
         let ticket = inner.next;
-        inner.asks.push_back((ticket, request));
-        self.rung.notify_one();
+        inner.requests.push_back((ticket, request));
+        self.request_queued.notify_one();
         ticket
     }
 
     /// Removes and returns the response for `ticket`, or returns `None` if the master has not
     /// responded yet.
-    pub fn answer(&self, ticket: Ticket) -> Option<Answered> {
-        self.inner.borrow_mut().answers.remove(&ticket)
+    pub fn take_response(&self, ticket: Ticket) -> Option<OperatorResponse> {
+        self.inner.borrow_mut().responses.remove(&ticket)
     }
 
     /// Waits for the next queued request.
-    async fn next(&self) -> (Ticket, Ask) {
+    async fn next(&self) -> (Ticket, OperatorRequest) {
         loop {
-            if let Some(queued) = self.inner.borrow_mut().asks.pop_front() {
+            if let Some(queued) = self.inner.borrow_mut().requests.pop_front() {
                 return queued;
             }
-            self.rung.notified().await;
+            self.request_queued.notified().await;
         }
     }
 }
 
 /// Serves a master's request queue until its machine goes down. Each request runs in its own task.
-pub async fn serve(requests: Rc<Requests>, node: Rc<Node>) {
+pub async fn serve(requests: Rc<RequestQueue>, node: Rc<Node>) {
     loop {
         let (ticket, request) = requests.next().await;
         let requests = Rc::clone(&requests);
         let node = Rc::clone(&node);
         tokio::task::spawn_local(async move {
-            let response = answer(&node, request).await.unwrap_or_else(Answered::Failed);
-            requests.inner.borrow_mut().answers.insert(ticket, response);
+            let response =
+                handle_request(&node, request).await.unwrap_or_else(OperatorResponse::Failed);
+            requests.inner.borrow_mut().responses.insert(ticket, response);
         });
     }
 }
 
 /// Carries out one operator request on a master, with the same calls that the HTTP API makes.
-async fn answer(node: &Node, message: Ask) -> Result<Answered, ApiError> {
+async fn handle_request(
+    node: &Node,
+    message: OperatorRequest,
+) -> Result<OperatorResponse, ApiError> {
     match message {
-        Ask::Token { request } => {
+        OperatorRequest::CreateJoinToken { request } => {
             let options = JoinTokenRequest { ttl_ms: TOKEN_TTL_MS, uses: 1 };
             let (view, _) =
                 create_token(&node.consensus, None, &node.credentials, &options, request).await?;
             let token = token::read(&view.token).map_err(|error| {
                 ApiError::new(ApiErrorCode::Internal, format!("its own token: {error}"))
             })?;
-            Ok(Answered::Token(token.secret))
+            Ok(OperatorResponse::Token(token.secret))
         }
-        Ask::Join { join, request } => {
-            let applicant = examine_join(&node.consensus, &join).await?;
+        OperatorRequest::Join { join, request } => {
+            let applicant = validate_join(&node.consensus, &join).await?;
             let (grant, _) =
                 issue(&node.consensus, &node.credentials, &applicant, Some(request)).await?;
-            Ok(Answered::Joined(Box::new(grant)))
+            Ok(OperatorResponse::Joined(Box::new(grant)))
         }
-        Ask::Rejoin { gone, rejoin } => {
-            let applicant = examine_rejoin(&node.consensus, gone, &rejoin)?;
+        OperatorRequest::Rejoin { former_id: gone, rejoin } => {
+            let applicant = validate_rejoin(&node.consensus, gone, &rejoin)?;
             let (grant, _) = issue(&node.consensus, &node.credentials, &applicant, None).await?;
-            Ok(Answered::Joined(Box::new(grant)))
+            Ok(OperatorResponse::Joined(Box::new(grant)))
         }
-        Ask::Change { change, request } => {
+        OperatorRequest::ChangeMembers { change, request } => {
             node.change_members(&change, request).await?;
-            Ok(Answered::Done)
+            Ok(OperatorResponse::Done)
         }
-        Ask::Append { number } => {
-            Ok(Answered::Written(crate::list::append(&node.files, number).await?, None))
+        OperatorRequest::Append { number } => {
+            Ok(OperatorResponse::Written(crate::list::append(&node.files, number).await?, None))
         }
-        Ask::Publish { number } => {
-            Ok(Answered::Written(crate::runs::publish(&node.files, number).await?, None))
+        OperatorRequest::Publish { number } => {
+            Ok(OperatorResponse::Written(crate::runs::publish(&node.files, number).await?, None))
         }
-        Ask::HandOver => {
+        OperatorRequest::HandOver => {
             node.hand_over().await?;
-            Ok(Answered::Done)
+            Ok(OperatorResponse::Done)
         }
-        Ask::AcceptKey { minion, request } => {
+        OperatorRequest::AcceptKey { minion, request } => {
             decide_key(&node.consensus, minion, request, true).await
         }
-        Ask::RejectKey { minion, request } => {
+        OperatorRequest::RejectKey { minion, request } => {
             decide_key(&node.consensus, minion, request, false).await
         }
-        Ask::Submit { submit, user, request } => {
+        OperatorRequest::Submit { submit, user, request } => {
             let (submitted, revision) = node.jobs.submit(*submit, &user, request).await?;
-            Ok(Answered::Written(revision, Some(submitted.jid)))
+            Ok(OperatorResponse::Written(revision, Some(submitted.jid)))
         }
     }
 }
@@ -224,7 +228,7 @@ async fn decide_key(
     minion: MinionId,
     request: RequestId,
     accept: bool,
-) -> Result<Answered, ApiError> {
+) -> Result<OperatorResponse, ApiError> {
     let Some(key) = consensus.tables().key(&minion) else {
         return Err(ApiError::new(ApiErrorCode::NotFound, format!("{minion} has shown no key")));
     };
@@ -234,19 +238,19 @@ async fn decide_key(
     let command =
         if accept { KeyCommand::Accept { keys, by } } else { KeyCommand::Reject { keys, by } };
     let write = ProposeRequest::control(Command::Key(command)).with_id(request);
-    let committed = consensus.propose(write).await.map_err(proposed)?;
+    let committed = consensus.propose(write).await.map_err(propose_error_to_api)?;
     match committed.applied {
-        Ok(_) => Ok(Answered::Written(committed.revision, None)),
+        Ok(_) => Ok(OperatorResponse::Written(committed.revision, None)),
         Err(refused) => Err(ApiError::new(ApiErrorCode::Conflict, refused.to_string())),
     }
 }
 
 /// Converts a failed proposal to the error that the API would return.
-fn proposed(error: ProposeError) -> ApiError {
+fn propose_error_to_api(error: ProposeError) -> ApiError {
     let code = match &error {
         ProposeError::NoQuorum => ApiErrorCode::NoQuorum,
         ProposeError::Unknown | ProposeError::Stopped => ApiErrorCode::Unknown,
-        ProposeError::Busy | ProposeError::NoRoom(_) => ApiErrorCode::Busy,
+        ProposeError::Busy | ProposeError::NoDiskSpace(_) => ApiErrorCode::Busy,
     };
     ApiError::new(code, error.to_string())
 }

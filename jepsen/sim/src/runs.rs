@@ -40,13 +40,13 @@ const FILES: &[(&str, &str)] = &[
 const PILLAR: &[(&str, &str)] = &[("top.sls", "base: {'*': [all]}"), ("all.sls", "number: NUMBER")];
 
 /// The count of tree numbers in the diff of a complete state run.
-const NUMBERS: usize = 5;
+const NUMBERS_PER_RUN: usize = 5;
 
 /// Writes the state tree or the pillar tree with `number` in its files to `repository`, and returns
 /// its commit.
 ///
 /// Fails if the repository cannot be written.
-pub fn write(
+pub fn write_numbered_tree(
     repository: &dyn Repository,
     tree: TreeKind,
     number: &str,
@@ -73,10 +73,13 @@ pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         .tables()
         .environment(tree, &environment)
         .map(|record| record.current.version);
-    let _writing = files.writing(tree).await;
+    let _writing = files.block_collection(tree).await;
 
-    let commit =
-        files.with(tree, move |repository| write(&**repository, tree, &number.to_string())).await;
+    let commit = files
+        .with_repository(tree, move |repository| {
+            write_numbered_tree(&**repository, tree, &number.to_string())
+        })
+        .await;
     let commit = commit.map_err(|error| ApiError::new(ApiErrorCode::Busy, error.to_string()))?;
     let sources = vec![Source {
         kind: SourceKind::Directory,
@@ -106,12 +109,13 @@ pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
 /// Jobs from before the first pushes, and runs that a minion's crash interrupted, are skipped.
 ///
 /// Fails if the tables cannot be read.
-pub fn judge_all(tables: &Tables) -> Result<Vec<Violation>, StoreError> {
+pub fn check_all_state_runs(tables: &Tables) -> Result<Vec<Violation>, StoreError> {
     let mut violations = Vec::new();
     let mut checked = 0;
     for summary in tables.jobs(None, 100_000, false)? {
-        let revisions =
-            tables.signed_job(&summary.jid)?.and_then(|signed| signed.peek().ok()?.revisions);
+        let revisions = tables
+            .signed_job(&summary.jid)?
+            .and_then(|signed| signed.decode_unverified().ok()?.revisions);
         let Some(revisions) = revisions
             .filter(|revisions| !revisions.files.is_empty() && !revisions.pillar.is_empty())
         else {
@@ -129,7 +133,9 @@ pub fn judge_all(tables: &Tables) -> Result<Vec<Violation>, StoreError> {
                 minion: recorded.minion.to_string(),
                 cause,
             };
-            violations.extend(judge(&revisions, &recorded.outcome.value).err().map(to_violation));
+            violations.extend(
+                check_state_run(&revisions, &recorded.outcome.value).err().map(to_violation),
+            );
         }
     }
 
@@ -143,20 +149,20 @@ pub fn judge_all(tables: &Tables) -> Result<Vec<Violation>, StoreError> {
 ///
 /// Fails with a description if the run's diff lacks some tree numbers, or has one that belongs to
 /// another revision.
-pub fn judge(revisions: &Revisions, returned: &Value) -> Result<(), String> {
+pub fn check_state_run(revisions: &Revisions, returned: &Value) -> Result<(), String> {
     let diff =
         returned["file_|-second_|-/out_|-managed"]["changes"]["diff"].as_str().unwrap_or_default();
     let seen: Vec<(&str, &str)> =
         diff.split_whitespace().filter_map(|word| word.split_once('=')).collect();
-    if seen.len() != NUMBERS {
+    if seen.len() != NUMBERS_PER_RUN {
         return Err(format!("P11: the run is not whole: {returned}"));
     }
 
     // Rebuild the tree of each number to learn its commit.
     for (tree, number) in seen {
         let tree: TreeKind = tree.parse().unwrap_or_default();
-        let used = write(&MemoryRepository::default(), tree, number).ok();
-        if used.as_ref() != revisions.of(tree).get(&Environment::base()) {
+        let used = write_numbered_tree(&MemoryRepository::default(), tree, number).ok();
+        if used.as_ref() != revisions.for_tree(tree).get(&Environment::base()) {
             return Err(format!("P11: it used {tree} {number}, which its job does not name"));
         }
     }

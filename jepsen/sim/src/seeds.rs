@@ -4,23 +4,23 @@
 //! **Invariant.** Each run is stored once, on its own line, even if several processes append at the
 //! same time.
 
-use crate::many::Outcome;
+use crate::many::SimOutcome;
 use crate::world::Options;
 use std::fs::OpenOptions;
 use std::io::{Result, Write};
 use std::path::Path;
 
 /// The maximum number of characters of a violation that are stored next to its seed.
-const LETTERS_MAX: usize = 160;
+const DESCRIPTION_CHARS_MAX: usize = 160;
 
 /// Returns the options of all runs in `jepsen/seeds.txt`, as of compile time.
-pub fn kept() -> Vec<Options> {
-    read(include_str!("../../seeds.txt"))
+pub fn regression_seeds() -> Vec<Options> {
+    parse_seeds(include_str!("../../seeds.txt"))
 }
 
 /// Parses lines of the form `NEMESIS SEED [FAULTS]`, in which `#` starts a comment. Lines that do
 /// not parse are skipped.
-fn read(text: &str) -> Vec<Options> {
+fn parse_seeds(text: &str) -> Vec<Options> {
     let runs = text.lines().filter_map(|line| {
         let mut fields = line.split('#').next()?.split_whitespace();
         let options = Options::new(fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
@@ -34,19 +34,20 @@ fn read(text: &str) -> Vec<Options> {
 /// passed, had a planted bug, or is already in the file.
 ///
 /// Fails if the file cannot be read or written.
-pub fn keep(path: &Path, outcome: &Outcome) -> Result<bool> {
-    let Some(violation) = outcome.broken.first() else { return Ok(false) };
+pub fn save_seed(path: &Path, outcome: &SimOutcome) -> Result<bool> {
+    let Some(violation) = outcome.violations.first() else { return Ok(false) };
     if outcome.options.planted.is_some() {
         return Ok(false);
     }
 
     let text = std::fs::read_to_string(path)?;
-    if read(&text).contains(&outcome.options) {
+    if parse_seeds(&text).contains(&outcome.options) {
         return Ok(false);
     }
 
     let Options { nemesis, seed, faults, planted: _ } = outcome.options;
-    let violation: String = violation.replace(['\n', '#'], " ").chars().take(LETTERS_MAX).collect();
+    let violation: String =
+        violation.replace(['\n', '#'], " ").chars().take(DESCRIPTION_CHARS_MAX).collect();
     let separator = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
 
     // Append the line in a single write, because several runs may fail at the same time.
@@ -62,12 +63,12 @@ mod tests {
     use saltern_wire::testing::planted::Planted;
     use std::time::Duration;
 
-    fn outcome(options: Options, broken: &[&str]) -> Outcome {
+    fn outcome(options: Options, broken: &[&str]) -> SimOutcome {
         let broken = broken.iter().map(|broken| (*broken).to_owned()).collect();
-        Outcome {
+        SimOutcome {
             options,
-            broken,
-            is_empty: false,
+            violations: broken,
+            is_vacuous: false,
             operations: 1,
             digest: [0; 32],
             simulated: Duration::ZERO,
@@ -75,25 +76,25 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_broke_something_is_kept_once_and_read_again() {
+    fn a_failed_run_is_saved_once_and_can_be_read_back() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("seeds.txt");
         std::fs::write(&path, "# head\nclassic 3 # old").expect("written");
         let options = Options { faults: 4, ..Options::new(Nemesis::Wide, 77) };
         let failed = outcome(options, &["m1 is\nbroken # twice", "more"]);
 
-        assert!(keep(&path, &failed).expect("kept"));
-        assert!(!keep(&path, &failed).expect("read"), "it is there");
+        assert!(save_seed(&path, &failed).expect("kept"));
+        assert!(!save_seed(&path, &failed).expect("read"), "it is there");
         assert!(
-            !keep(&path, &outcome(Options::new(Nemesis::Wide, 78), &[])).expect("read"),
+            !save_seed(&path, &outcome(Options::new(Nemesis::Wide, 78), &[])).expect("read"),
             "nothing is broken"
         );
 
         let planted = Options { planted: Some(Planted::ReusedNodeId), ..options };
-        assert!(!keep(&path, &outcome(planted, &["broken"])).expect("read"), "on purpose");
+        assert!(!save_seed(&path, &outcome(planted, &["broken"])).expect("read"), "on purpose");
         let text = std::fs::read_to_string(&path).expect("read");
         assert_eq!(text, "# head\nclassic 3 # old\nwide 77 4  # m1 is broken   twice\n");
-        assert_eq!(read(&text), [Options::new(Nemesis::Classic, 3), options]);
-        assert!(keep(&dir.path().join("absent"), &failed).is_err());
+        assert_eq!(parse_seeds(&text), [Options::new(Nemesis::Classic, 3), options]);
+        assert!(save_seed(&dir.path().join("absent"), &failed).is_err());
     }
 }

@@ -44,13 +44,13 @@ const HEADER_BYTES: usize = 4;
 /// close them as their tasks are dropped, and tokio's drop order depends on how many tasks the
 /// whole process has started.
 #[derive(Clone, Default)]
-pub struct Connections(Arc<Mutex<Open>>);
+pub struct Connections(Arc<Mutex<SocketList>>);
 
 #[derive(Default)]
-struct Open {
+struct SocketList {
     sockets: Vec<Weak<Socket>>,
     /// Whether the machine is going down. New connections are then closed at once.
-    over: bool,
+    is_closed: bool,
 }
 
 impl Connections {
@@ -58,7 +58,7 @@ impl Connections {
     /// machine after the same step.
     pub fn close_all(&self) {
         let mut open = self.0.lock();
-        open.over = true;
+        open.is_closed = true;
         open.sockets
             .drain(..)
             .filter_map(|socket| socket.upgrade())
@@ -71,7 +71,7 @@ impl Connections {
         let socket =
             Arc::new(Socket { read: Mutex::new(Some(read)), write: Mutex::new(Some(write)) });
         let mut open = self.0.lock();
-        if open.over {
+        if open.is_closed {
             socket.close();
             return socket;
         }
@@ -100,7 +100,7 @@ impl Socket {
 }
 
 /// Returns the error for I/O on a socket that was closed because its machine is going down.
-fn taken_down() -> Error {
+fn shutdown_error() -> Error {
     Error::new(ErrorKind::ConnectionAborted, "this machine is being taken down")
 }
 
@@ -186,7 +186,7 @@ impl MessageWriter {
     async fn write(&self, segment: &[u8]) -> std::io::Result<()> {
         let written = std::future::poll_fn(|cx| match self.socket.write.lock().as_mut() {
             Some(half) => Pin::new(half).poll_write(cx, segment),
-            None => Poll::Ready(Err(taken_down())),
+            None => Poll::Ready(Err(shutdown_error())),
         });
 
         match written.await? {
@@ -247,7 +247,7 @@ impl MessageReader {
         let mut chunk = ReadBuf::new(&mut chunk);
         std::future::poll_fn(|cx| match self.socket.read.lock().as_mut() {
             Some(half) => Pin::new(half).poll_read(cx, &mut chunk),
-            None => Poll::Ready(Err(taken_down())),
+            None => Poll::Ready(Err(shutdown_error())),
         })
         .await?;
         self.buffer.extend_from_slice(chunk.filled());
@@ -256,7 +256,7 @@ impl MessageReader {
 
     /// Removes the next message from the buffer, or returns `None` if it is not complete yet. Fails
     /// if the message exceeds the size limit.
-    fn take(&mut self) -> Result<Option<Bytes>, TransportError> {
+    fn take_message(&mut self) -> Result<Option<Bytes>, TransportError> {
         let Some(header) = self.buffer.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         let len = cast::saturating::<usize>(u32::from_be_bytes(*header));
         if len > self.bytes_max {
@@ -276,7 +276,7 @@ impl MessageReader {
 impl LinkReceiver for MessageReader {
     async fn recv(&mut self) -> Result<Bytes, TransportError> {
         loop {
-            if let Some(message) = self.take()? {
+            if let Some(message) = self.take_message()? {
                 return Ok(message);
             }
 

@@ -29,7 +29,7 @@ pub struct Thief {
 impl Thief {
     /// Steals the key shares of the next master in turn, if a theft is due after `steps` steps.
     /// Returns a violation if the shares stolen so far reconstruct the CA's key.
-    pub fn look(&mut self, steps: u64, masters: &[Rc<Master>]) -> Option<Violation> {
+    pub fn steal_and_check(&mut self, steps: u64, masters: &[Rc<Master>]) -> Option<Violation> {
         if !steps.is_multiple_of(STEAL_EVERY) || masters.is_empty() {
             return None;
         }
@@ -37,7 +37,7 @@ impl Thief {
         let index = usize::try_from(steps / STEAL_EVERY).unwrap_or(0) % masters.len();
         let master = masters.get(index)?;
         let (key, custody) = {
-            let open = master.open.borrow();
+            let open = master.running.borrow();
             let (_, consensus) = open.as_ref()?;
             (consensus.tables().ca()?.public_key, consensus.tables().ca_custody().ok()??)
         };
@@ -50,7 +50,7 @@ impl Thief {
             [Some((holders.number, holders.threshold)), in_progress].into_iter().flatten()
         {
             let Some(share) =
-                disk.candidate(number).and_then(|bytes| Share::from_bytes(&bytes).ok())
+                disk.find_by_epoch(number).and_then(|bytes| Share::from_bytes(&bytes).ok())
             else {
                 continue;
             };

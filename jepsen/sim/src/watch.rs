@@ -33,11 +33,11 @@ const HASHES_MAX: usize = 20_000;
 
 /// The number of steps between two checks of the minion whose key is rejected. Reading its status
 /// is too expensive for every step.
-const STRANGER_EVERY: u64 = 5;
+const REJECTED_MINION_CHECK_EVERY: u64 = 5;
 
 /// A mine value that was reported as committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Mined {
+pub struct CommittedMineValue {
     /// The value.
     pub value: u64,
     /// A log index at which the value was already committed.
@@ -46,40 +46,45 @@ pub struct Mined {
 
 /// The checker of the invariants that must hold after every simulation step.
 #[derive(Default)]
-pub struct Watch {
+pub struct InvariantChecker {
     steps: u64,
     /// The highest term in which a leader has been seen.
     newest_term: u64,
     /// The highest term whose leader has been checked for completeness.
-    newest_led: u64,
+    newest_checked_term: u64,
     /// The highest log index that any master has been seen to apply.
     newest_applied: u64,
     /// The hash of the log up to each index, and the name of the master on which it was first seen.
     hashes: BTreeMap<u64, ([u8; 32], String)>,
     /// The last applied index that was checked on each master.
-    seen: BTreeMap<Host, u64>,
+    checked_index: BTreeMap<Host, u64>,
     /// The latest boot of each master in which it has had contact with a majority.
-    contact: BTreeMap<Host, u64>,
+    quorum_contact_boot: BTreeMap<Host, u64>,
     /// The latest committed mine value of each minion.
-    mined: BTreeMap<Host, Mined>,
+    mined: BTreeMap<Host, CommittedMineValue>,
     /// The masters that have been seen at a feature level above what their version supports.
     outgrown: BTreeSet<Host>,
     /// The number of history lines that have been checked.
-    lines: usize,
+    checked_lines: usize,
     thief: Thief,
-    found: BTreeSet<Violation>,
+    violations: BTreeSet<Violation>,
 }
 
-impl Watch {
+impl InvariantChecker {
     /// Checks all invariants after a simulation step. `rejected` is the minion that no master may
     /// serve, if there is one.
-    pub fn look(&mut self, masters: &[Rc<Master>], minions: &[Rc<Minion>], rejected: Option<Host>) {
+    pub fn check_step(
+        &mut self,
+        masters: &[Rc<Master>],
+        minions: &[Rc<Minion>],
+        rejected: Option<Host>,
+    ) {
         self.steps += 1;
-        masters.iter().for_each(|master| self.look_at_master(master));
-        self.found.extend(self.thief.look(self.steps, masters));
-        if self.steps.is_multiple_of(STRANGER_EVERY) {
+        masters.iter().for_each(|master| self.check_master(master));
+        self.violations.extend(self.thief.steal_and_check(self.steps, masters));
+        if self.steps.is_multiple_of(REJECTED_MINION_CHECK_EVERY) {
             let rejected = minions.iter().filter(|minion| rejected == Some(minion.host));
-            rejected.for_each(|minion| self.look_at_minion(minion));
+            rejected.for_each(|minion| self.check_rejected_minion(minion));
         }
     }
 
@@ -88,9 +93,9 @@ impl Watch {
     ///
     /// `calm` means that no master went down recently. Otherwise a master may have lost the job
     /// from its tables for the moment, so the new starts are skipped.
-    pub fn look_at_starts(&mut self, history: &History, masters: &[Rc<Master>], calm: bool) {
-        let lines = history.since(self.lines);
-        self.lines += lines.len();
+    pub fn check_job_starts(&mut self, history: &History, masters: &[Rc<Master>], calm: bool) {
+        let lines = history.since(self.checked_lines);
+        self.checked_lines += lines.len();
         if !calm {
             return;
         }
@@ -99,60 +104,60 @@ impl Watch {
             let Op::Start { jid } = line.op else { continue };
             let Ok(id) = jid.parse::<JobId>() else { continue };
             let applied = masters.iter().any(|master| {
-                let open = master.open.borrow();
+                let open = master.running.borrow();
                 open.as_ref().is_none_or(|(_, consensus)| {
                     consensus.tables().job(&id).is_ok_and(|job| job.is_some())
                 })
             });
 
             if !applied {
-                self.found.insert(Violation::StartedEarly { minion: line.process, jid });
+                self.violations.insert(Violation::StartedEarly { minion: line.process, jid });
             }
         }
     }
 
     /// Records that `minion`'s mine value was committed, so that masters can be checked against it.
-    pub fn note_mined(&mut self, minion: Host, mined: Mined) {
+    pub fn record_mine_value(&mut self, minion: Host, mined: CommittedMineValue) {
         self.mined.insert(minion, mined);
     }
 
     /// Returns the violations found so far.
-    pub fn found(&self) -> BTreeSet<Violation> {
-        self.found.clone()
+    pub fn violations(&self) -> BTreeSet<Violation> {
+        self.violations.clone()
     }
 
     /// Returns whether any violation has been found.
-    pub fn is_broken(&self) -> bool {
-        !self.found.is_empty()
+    pub fn has_violations(&self) -> bool {
+        !self.violations.is_empty()
     }
 
     /// Checks one master's leadership, sessions, feature level, log hash and mine values. Does
     /// nothing if the master is down.
-    fn look_at_master(&mut self, master: &Master) {
-        let open = master.open.borrow();
+    fn check_master(&mut self, master: &Master) {
+        let open = master.running.borrow();
         let Some((_, consensus)) = open.as_ref() else { return };
         let host = master.host;
         let name = master.host.name();
-        self.look_at_leader(consensus, &name);
+        self.check_leader_completeness(consensus, &name);
 
         // A master must not admit minions before its first contact with a majority. A leader has
         // had that contact, because it was elected since it started. Do not read a leader's time of
         // last contact: it is an instant of the simulated clock, but the real clock runs out here,
         // so the run would depend on the host's speed.
         let has_quorum_contact = consensus.group().leading().is_self || consensus.quorum().fresh;
-        if self.contact.get(&host) != Some(&master.boots.get()) && has_quorum_contact {
-            self.contact.insert(host, master.boots.get());
+        if self.quorum_contact_boot.get(&host) != Some(&master.boots.get()) && has_quorum_contact {
+            self.quorum_contact_boot.insert(host, master.boots.get());
         }
-        if self.contact.get(&host) != Some(&master.boots.get()) {
-            self.look_at_sessions(master);
+        if self.quorum_contact_boot.get(&host) != Some(&master.boots.get()) {
+            self.check_no_sessions(master);
         }
 
-        self.look_at_level(master, consensus);
+        self.check_feature_level(master, consensus);
 
         // The remaining checks are needed only if the master's applied index has changed.
-        let (index, hash) = consensus.tables().chained();
+        let (index, hash) = consensus.tables().chain_head();
         let Some(hash) = hash else { return };
-        if self.seen.insert(host, index) == Some(index) {
+        if self.checked_index.insert(host, index) == Some(index) {
             return;
         }
 
@@ -160,7 +165,7 @@ impl Watch {
         match self.hashes.get(&index) {
             Some((known, first_master)) if *known != hash => {
                 let masters = BTreeSet::from([first_master.clone(), name.clone()]);
-                self.found.insert(Violation::Diverged { index, masters });
+                self.violations.insert(Violation::Diverged { index, masters });
             }
             Some(_) => {}
             None => drop(self.hashes.insert(index, (hash, name.clone()))),
@@ -176,7 +181,7 @@ impl Watch {
                 continue;
             }
 
-            let stored = held(consensus, *minion).unwrap_or(0);
+            let stored = stored_mine_value(consensus, *minion).unwrap_or(0);
             if stored >= mined.value {
                 continue;
             }
@@ -184,7 +189,12 @@ impl Watch {
             let minion = minion.name();
             let master = name.clone();
             let committed = mined.value;
-            self.found.insert(Violation::MineBack { minion, master, holds: stored, committed });
+            self.violations.insert(Violation::StaleMineValue {
+                minion,
+                master,
+                holds: stored,
+                committed,
+            });
         }
     }
 
@@ -194,7 +204,7 @@ impl Watch {
     /// The level rises once every voter supports the next one. A learner may fall behind, be
     /// upgraded and become a voter later, so each master is checked only once, with the role that
     /// it has at that moment.
-    fn look_at_level(&mut self, master: &Master, consensus: &Consensus) {
+    fn check_feature_level(&mut self, master: &Master, consensus: &Consensus) {
         let supported = master.level.get();
         let current = consensus.tables().level();
         if current <= supported || !self.outgrown.insert(master.host) {
@@ -202,13 +212,13 @@ impl Watch {
         }
         if consensus.group().leader_state().voters.contains(&consensus.id()) {
             let master = master.host.name();
-            self.found.insert(Violation::Outgrown { master, knows: supported, stands: current });
+            self.violations.insert(Violation::UnsupportedLevel { master, supported, current });
         }
     }
 
     /// Checks that `master` has admitted no minion. Call it for a master that has had no contact
     /// with a majority since it started, and so may have missed the revocation of a key.
-    fn look_at_sessions(&mut self, master: &Master) {
+    fn check_no_sessions(&mut self, master: &Master) {
         let sessions = master.sessions.borrow();
         let Some(roster) = sessions.as_ref().map(|sessions| sessions.roster()) else { return };
         if roster.counts().accepted == 0 {
@@ -218,7 +228,7 @@ impl Watch {
         let minion =
             roster.list().first().map_or(String::new(), |session| session.minion.to_string());
         let cause = "that has heard no majority since its start".to_owned();
-        self.found.insert(Violation::Attached { minion, master: master.host.name(), cause });
+        self.violations.insert(Violation::Attached { minion, master: master.host.name(), cause });
     }
 
     /// Checks leader completeness: the first leader seen in the newest term must have every applied
@@ -226,7 +236,7 @@ impl Watch {
     ///
     /// In this Raft a vote is a pair of a term and a master, and the larger pair wins. One term may
     /// therefore have two leaders in a row, and only the first one seen is checked.
-    fn look_at_leader(&mut self, consensus: &Consensus, name: &str) {
+    fn check_leader_completeness(&mut self, consensus: &Consensus, name: &str) {
         let group = consensus.group();
         let applied = consensus.tables().applied_index();
 
@@ -237,14 +247,14 @@ impl Watch {
         }
 
         let leader = group.leader_state();
-        if leader.term > self.newest_led && leader.term >= self.newest_term {
-            self.newest_led = leader.term;
+        if leader.term > self.newest_checked_term && leader.term >= self.newest_term {
+            self.newest_checked_term = leader.term;
             if leader.last_log < self.newest_applied {
                 let master = name.to_owned();
                 let term = leader.term;
                 let last = leader.last_log;
                 let applied = self.newest_applied;
-                self.found.insert(Violation::Incomplete { master, term, last, applied });
+                self.violations.insert(Violation::IncompleteLeader { master, term, last, applied });
             }
         }
 
@@ -254,25 +264,26 @@ impl Watch {
 
     /// Checks that `minion`, whose key was rejected, is not attached to a master as an accepted
     /// minion.
-    fn look_at_minion(&mut self, minion: &Minion) {
+    fn check_rejected_minion(&mut self, minion: &Minion) {
         let status = minion.agent.borrow().as_ref().map(|agent| agent.status());
         let accepted =
-            status.filter(|status| matches!(status.standing, Some(KeyStatus::Accepted { .. })));
+            status.filter(|status| matches!(status.key_status, Some(KeyStatus::Accepted { .. })));
         if let Some(attached) = accepted.and_then(|status| status.attached) {
             let minion = minion.host.name();
             let cause = "its key is rejected".to_owned();
-            self.found.insert(Violation::Attached { minion, master: attached.name, cause });
+            self.violations.insert(Violation::Attached { minion, master: attached.name, cause });
         }
     }
 }
 
 /// The function name under which the simulation stores mine values.
-pub const FUNCTION: &str = "test.echo";
+pub const MINE_FUNCTION: &str = "test.echo";
 
 /// Returns the mine value that a master's tables hold for `minion`, or `None` if there is none.
-pub fn held(consensus: &Consensus, minion: Host) -> Option<u64> {
+pub fn stored_mine_value(consensus: &Consensus, minion: Host) -> Option<u64> {
     let id = MinionId::new(minion.name()).ok()?;
     let ordinal = consensus.tables().key(&id)?.ordinal?;
-    let entries = consensus.tables().mine(&RoaringBitmap::from_iter([ordinal.0]), FUNCTION).ok()?;
+    let entries =
+        consensus.tables().mine(&RoaringBitmap::from_iter([ordinal.0]), MINE_FUNCTION).ok()?;
     entries.first()?.value.as_u64()
 }

@@ -1,10 +1,10 @@
 //! The legitimate workload that runs during an attack. This module submits jobs, and reads the
 //! minions' sessions and the masters' memory use.
 
-use crate::real::World;
+use crate::real::RealCluster;
 use saltern_client::{Client, ClientError};
 use saltern_lab::fleet::jobs;
-use saltern_wire::api::{JobView, MinionList, Presence, Submit};
+use saltern_wire::api::{JobView, MinionList, Presence, SubmitJobRequest};
 use saltern_wire::cast;
 use saltern_wire::target::TargetKind;
 use saltern_wire::{LogicalTime, Value};
@@ -17,7 +17,7 @@ const JOB_PAUSE: Duration = Duration::from_millis(200);
 
 /// The maximum time that a job may take. Minions have a minute to accept a job, although most jobs
 /// finish in milliseconds.
-const JOB_WITHIN: Duration = Duration::from_secs(60);
+const JOB_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The interval, in jobs, between jobs that minions record in their on-disk journal. All other jobs
 /// are `test.ping`, which needs no record.
@@ -25,13 +25,13 @@ const JOURNALLED_EVERY: u64 = 5;
 
 /// Statistics about the legitimate jobs that ran during an attack.
 #[derive(Debug, Clone, Default)]
-pub struct Jobs {
+pub struct JobStats {
     /// The number of jobs that the workload tried to run.
-    pub asked: u64,
+    pub attempted: u64,
     /// The number of jobs for which every minion returned.
     pub completed: u64,
     /// Descriptions of the first ten jobs that did not complete.
-    pub faults: Vec<String>,
+    pub failures: Vec<String>,
     /// The number of submissions that were refused and retried. Refusals are expected, because
     /// attackers, masters and minions share the CPUs, and a starved leader loses its lease.
     pub refused: u64,
@@ -41,12 +41,16 @@ pub struct Jobs {
 
 /// Runs one job after another on all `minions` until `over` is cancelled, and returns statistics.
 /// The jobs go through the masters' `clients` in turn.
-pub async fn work(mut clients: Vec<Client>, minions: usize, over: CancellationToken) -> Jobs {
-    let mut jobs = Jobs::default();
+pub async fn run_jobs_until_cancelled(
+    mut clients: Vec<Client>,
+    minions: usize,
+    over: CancellationToken,
+) -> JobStats {
+    let mut jobs = JobStats::default();
     while !over.is_cancelled() {
-        let client_index = usize::try_from(jobs.asked).unwrap_or(0) % clients.len();
-        jobs.asked += 1;
-        let (function, arguments) = if jobs.asked.is_multiple_of(JOURNALLED_EVERY) {
+        let client_index = usize::try_from(jobs.attempted).unwrap_or(0) % clients.len();
+        jobs.attempted += 1;
+        let (function, arguments) = if jobs.attempted.is_multiple_of(JOURNALLED_EVERY) {
             ("cmd.run", vec![Value::String("echo done".into())])
         } else {
             ("test.ping", vec![])
@@ -54,17 +58,17 @@ pub async fn work(mut clients: Vec<Client>, minions: usize, over: CancellationTo
 
         // Run the job. It only counts as completed if every minion returned.
         let job = jobs::job(TargetKind::Glob, "minion-*", function, &arguments);
-        match timed(persist(&mut clients[client_index], &job, &mut jobs.refused)).await {
+        match timed(run_with_retries(&mut clients[client_index], &job, &mut jobs.refused)).await {
             (Ok(view), took_ms) if is_complete(&view, minions) => {
                 jobs.completed += 1;
                 jobs.slowest_ms = jobs.slowest_ms.max(took_ms);
             }
-            (Ok(view), _) => jobs.fault(format!(
+            (Ok(view), _) => jobs.record_failure(format!(
                 "{} returns of {minions}, missing {:?}",
                 view.returns.len(),
                 view.missing
             )),
-            (Err(error), _) => jobs.fault(error.to_string()),
+            (Err(error), _) => jobs.record_failure(error.to_string()),
         }
 
         tokio::select! {
@@ -78,15 +82,15 @@ pub async fn work(mut clients: Vec<Client>, minions: usize, over: CancellationTo
 
 /// Submits `job` and waits for its returns. Retries a refused submission for about a minute, as an
 /// operator would, and counts the retries in `refused`.
-async fn persist(
+async fn run_with_retries(
     client: &mut Client,
-    job: &Submit,
+    job: &SubmitJobRequest,
     refused: &mut u64,
 ) -> Result<JobView, ClientError> {
-    let mut retries_left = JOB_WITHIN.as_millis() / JOB_PAUSE.as_millis();
+    let mut retries_left = JOB_TIMEOUT.as_millis() / JOB_PAUSE.as_millis();
     loop {
         match jobs::submit(client, job).await {
-            Ok(submitted) => return jobs::wait(client, submitted.jid, JOB_WITHIN).await,
+            Ok(submitted) => return jobs::wait(client, submitted.jid, JOB_TIMEOUT).await,
             Err(error) if retries_left == 0 => return Err(error),
             Err(_) => {
                 retries_left -= 1;
@@ -97,11 +101,11 @@ async fn persist(
     }
 }
 
-impl Jobs {
+impl JobStats {
     /// Records why a job did not complete. Only the first ten reasons are retained.
-    fn fault(&mut self, fault: String) {
-        if self.faults.len() < 10 {
-            self.faults.push(fault);
+    fn record_failure(&mut self, fault: String) {
+        if self.failures.len() < 10 {
+            self.failures.push(fault);
         }
     }
 }
@@ -121,12 +125,12 @@ async fn timed<T>(work: impl Future<Output = T>) -> (T, u64) {
 
 /// The session of each minion, by minion id: the name of its master and the time at which it
 /// connected.
-pub type Sessions = BTreeMap<String, (String, LogicalTime)>;
+pub type MinionSessions = BTreeMap<String, (String, LogicalTime)>;
 
 /// Returns the sessions of the connected legitimate minions, as the first master reports them.
 ///
 /// Fails if the request to that master fails.
-pub async fn sessions(world: &World) -> anyhow::Result<Sessions> {
+pub async fn sessions(world: &RealCluster) -> anyhow::Result<MinionSessions> {
     let list = world.cluster.client(0).get::<MinionList>("/v1/minions", "").await?.value;
     let minions = list.minions.into_iter().filter(|view| view.id.as_str().starts_with("minion-"));
     let connected = minions.filter(|view| view.presence == Presence::Connected);
@@ -137,17 +141,17 @@ pub async fn sessions(world: &World) -> anyhow::Result<Sessions> {
 
 /// A master's memory use during an attack, in KiB.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Memory {
+pub struct MemoryUse {
     /// The memory use before the attack.
     pub before: u64,
     /// The highest memory use that was sampled.
-    pub most: u64,
+    pub peak: u64,
     /// The memory use after the attack.
     pub after: u64,
 }
 
 /// Returns the current memory use of each master in KiB, or 0 for a master that has exited.
-pub fn memory(world: &World) -> Vec<u64> {
+pub fn memory(world: &RealCluster) -> Vec<u64> {
     let masters = world.cluster.fleet.masters.iter();
     masters
         .map(|master| master.process.as_ref().and_then(|process| process.memory_kib()).unwrap_or(0))

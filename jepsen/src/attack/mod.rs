@@ -28,18 +28,18 @@ pub mod strangers;
 pub mod testbed;
 pub mod thief;
 
-use crate::real::{Wish, World};
+use crate::real::{RealCluster, RealClusterOptions};
 use anyhow::Context;
-use fleet::Memory;
-use operators::{OPERATORS, Speaker};
+use fleet::MemoryUse;
+use operators::{RawTlsClient, TLS_ATTACKS};
 use report::Report;
-use rogues::{ROGUES, Rogue, Rogues};
+use rogues::{ROGUE_ATTACKS, RogueAttack, Rogues};
 use saltern_wire::api::KeyView;
 use saltern_wire::key::KeyState;
 use std::sync::Arc;
 use std::time::Duration;
-use strangers::{STRANGERS, Stranger};
-use testbed::{Dice, Testbed};
+use strangers::{ZMTP_ATTACKS, ZmtpAttack};
+use testbed::{AttackRng, Testbed};
 use tokio::task::JoinSet;
 
 /// The memory limit (`RLIMIT_DATA`) of a master under attack, in bytes.
@@ -55,7 +55,7 @@ const WORKERS: u64 = 12;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The interval at which the masters' memory use is sampled.
-const MEMORY_PAUSE: Duration = Duration::from_millis(500);
+const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The options of an attack run.
 #[derive(Debug, Clone)]
@@ -83,30 +83,35 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     // which would count as lost sessions.
     let master_extra = "profile: geo\n".into();
     let master_data_bytes_max = Some(MASTER_DATA_BYTES_MAX);
-    let cluster_options = Wish {
+    let cluster_options = RealClusterOptions {
         masters: 3,
         minions: options.minions,
         master_extra,
         master_data_bytes_max,
-        ..Wish::default()
+        ..RealClusterOptions::default()
     };
 
-    let mut world = World::of(cluster_options).await?;
+    let mut world = RealCluster::start_with(cluster_options).await?;
     let ca = world.cluster.ca_fingerprint.parse().context("the CA's fingerprint")?;
     let testbed = Arc::new(Testbed::new(&world.cluster.fleet, ca));
-    let rogues = Arc::new(enrolled(&mut world, &testbed, options.seed).await?);
-    let tls_client = Arc::new(Speaker::new(&testbed)?);
+    let rogues = Arc::new(enrol_rogues(&mut world, &testbed, options.seed).await?);
+    let tls_client = Arc::new(RawTlsClient::new(&testbed)?);
 
     // Try to bypass the permissions first, while the cluster is still quiet.
     let permission_checks =
-        rights::attack(&world, &testbed, &tls_client, &rogues, Dice::new(options.seed, 1)).await;
+        rights::attack(&world, &testbed, &tls_client, &rogues, AttackRng::new(options.seed, 1))
+            .await;
     let permission_checks = permission_checks.with_context(|| {
         world.cluster.fleet.first_dead().unwrap_or_else(|| "trying rights".into())
     })?;
 
     // Start the legitimate jobs, which run until the attack is over.
     let clients = (0..3).map(|number| world.cluster.client(number)).collect();
-    let job_task = tokio::spawn(fleet::work(clients, options.minions, testbed.over.clone()));
+    let job_task = tokio::spawn(fleet::run_jobs_until_cancelled(
+        clients,
+        options.minions,
+        testbed.over.clone(),
+    ));
 
     // Let the first jobs warm up every code path, so that their allocations do not count as growth.
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -122,17 +127,17 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
 
     let memory_before = fleet::memory(&world);
     let mut memory: Vec<_> =
-        memory_before.iter().map(|kib| Memory { before: *kib, most: *kib, after: 0 }).collect();
+        memory_before.iter().map(|kib| MemoryUse { before: *kib, peak: *kib, after: 0 }).collect();
 
     // Start the attackers, and track each master's peak memory while they run.
     let mut attackers = JoinSet::new();
-    spawn(&mut attackers, &testbed, &rogues, &tls_client, options.seed);
+    spawn_attackers(&mut attackers, &testbed, &rogues, &tls_client, options.seed);
 
     let sample_memory = async {
         loop {
-            tokio::time::sleep(MEMORY_PAUSE).await;
+            tokio::time::sleep(MEMORY_SAMPLE_INTERVAL).await;
             for (memory, current_kib) in memory.iter_mut().zip(fleet::memory(&world)) {
-                memory.most = memory.most.max(current_kib);
+                memory.peak = memory.peak.max(current_kib);
             }
         }
     };
@@ -149,18 +154,18 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     let sessions_after = fleet::sessions(&world).await?;
     for (memory, current_kib) in memory.iter_mut().zip(fleet::memory(&world)) {
         memory.after = current_kib;
-        memory.most = memory.most.max(current_kib);
+        memory.peak = memory.peak.max(current_kib);
     }
 
-    let strangers = STRANGERS.iter().map(|(_, name)| *name);
+    let strangers = ZMTP_ATTACKS.iter().map(|(_, name)| *name);
     let kinds = strangers
-        .chain(ROGUES.iter().map(|(_, name)| *name))
-        .chain(OPERATORS.iter().map(|(_, name)| *name));
+        .chain(ROGUE_ATTACKS.iter().map(|(_, name)| *name))
+        .chain(TLS_ATTACKS.iter().map(|(_, name)| *name));
     Ok(Report {
         seconds: options.time.as_secs(),
         strikes: testbed.strikes(),
         kinds: kinds.collect(),
-        rights: permission_checks,
+        permissions: permission_checks,
         jobs,
         memory,
         sessions: (sessions_before, sessions_after),
@@ -171,14 +176,19 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
 /// Creates the malicious minions, submits their keys, and accepts the keys as an operator would.
 ///
 /// Fails if a minion cannot connect, or if the keys do not appear or cannot be accepted.
-pub async fn enrolled(world: &mut World, testbed: &Testbed, seed: u64) -> anyhow::Result<Rogues> {
-    let rogues = Rogues::new(testbed, &mut Dice::new(seed, 0))?;
+pub async fn enrol_rogues(
+    world: &mut RealCluster,
+    testbed: &Testbed,
+    seed: u64,
+) -> anyhow::Result<Rogues> {
+    let rogues = Rogues::new(testbed, &mut AttackRng::new(seed, 0))?;
     rogues.enrol(testbed).await?;
 
     world
         .cluster
         .wait(0, "the rogues' keys", "/v1/keys", |keys: &Vec<KeyView>| {
-            keys.iter().filter(|key| key.state == KeyState::Pending).count() == rogues::ACCEPTED
+            keys.iter().filter(|key| key.state == KeyState::Pending).count()
+                == rogues::ACCEPTED_ROGUES
         })
         .await?;
     world.cluster.accept_all(0).await?;
@@ -187,41 +197,43 @@ pub async fn enrolled(world: &mut World, testbed: &Testbed, seed: u64) -> anyhow
 
 /// Spawns the tasks for every kind of attack. Each task repeats its attack and records the outcomes
 /// until the run is over.
-fn spawn(
+fn spawn_attackers(
     attackers: &mut JoinSet<()>,
     testbed: &Arc<Testbed>,
     rogues: &Arc<Rogues>,
-    tls_client: &Arc<Speaker>,
+    tls_client: &Arc<RawTlsClient>,
     seed: u64,
 ) {
     // Give each task its own random stream. Streams 0 and 1 are already in use.
     let mut number = 1;
     let mut next_rng = move || {
         number += 1;
-        Dice::new(seed, number)
+        AttackRng::new(seed, number)
     };
 
-    for (zmtp_attack, name) in STRANGERS {
-        let is_quick = matches!(zmtp_attack, Stranger::Flood | Stranger::Resets);
+    for (zmtp_attack, name) in ZMTP_ATTACKS {
+        let is_quick = matches!(zmtp_attack, ZmtpAttack::Flood | ZmtpAttack::Resets);
         for _ in 0..if is_quick { 1 } else { WORKERS } {
             let testbed = Arc::clone(testbed);
             let mut rng = next_rng();
             attackers.spawn(async move {
                 while testbed.pause(PAUSE).await {
-                    testbed.note(name, strangers::attack(zmtp_attack, &testbed, &mut rng).await);
+                    testbed.record(name, strangers::attack(zmtp_attack, &testbed, &mut rng).await);
                 }
             });
         }
     }
 
-    for (rogue_attack, name) in ROGUES {
+    for (rogue_attack, name) in ROGUE_ATTACKS {
         // Attacks by an accepted minion lock its credentials, so a second task would only wait.
-        let workers =
-            if matches!(rogue_attack, Rogue::UnknownKey | Rogue::RubbishAfter | Rogue::Replay) {
-                2
-            } else {
-                1
-            };
+        let workers = if matches!(
+            rogue_attack,
+            RogueAttack::UnknownKey | RogueAttack::RubbishAfter | RogueAttack::Replay
+        ) {
+            2
+        } else {
+            1
+        };
 
         for _ in 0..workers {
             let testbed = Arc::clone(testbed);
@@ -229,20 +241,20 @@ fn spawn(
             let mut rng = next_rng();
             attackers.spawn(async move {
                 while testbed.pause(PAUSE).await {
-                    testbed.note(name, rogues.attack(rogue_attack, &testbed, &mut rng).await);
+                    testbed.record(name, rogues.attack(rogue_attack, &testbed, &mut rng).await);
                 }
             });
         }
     }
 
-    for (tls_attack, name) in OPERATORS {
+    for (tls_attack, name) in TLS_ATTACKS {
         for _ in 0..WORKERS {
             let testbed = Arc::clone(testbed);
             let tls_client = Arc::clone(tls_client);
             let mut rng = next_rng();
             attackers.spawn(async move {
                 while testbed.pause(PAUSE).await {
-                    testbed.note(name, tls_client.attack(tls_attack, &testbed, &mut rng).await);
+                    testbed.record(name, tls_client.attack(tls_attack, &testbed, &mut rng).await);
                 }
             });
         }

@@ -1,7 +1,9 @@
 //! Attacks without credentials on a master's TLS ports: the mesh port for other masters (4510) and
 //! the API port for operators (4511).
 
-use super::testbed::{Dice, Outcome, Target, Testbed, strike, trickle};
+use super::testbed::{
+    AttackRng, MasterAddresses, StrikeOutcome, Testbed, send_and_await_close, trickle,
+};
 use anyhow::Context;
 use saltern_client::tls::{Trust, client};
 use std::net::SocketAddr;
@@ -14,14 +16,14 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::{TlsConnector, rustls};
 
 /// The maximum time that a master may take to answer a request or to close an unwanted connection.
-const ENDED_WITHIN: Duration = Duration::from_secs(45);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The idle time after which an event stream is assumed to have delivered all its pending events.
-const STREAM_PAUSE: Duration = Duration::from_millis(500);
+const STREAM_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A kind of attack on a master's mesh port or API port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Operator {
+pub enum TlsAttack {
     /// Random bytes instead of a TLS handshake.
     Rubbish,
     /// HTTP without TLS.
@@ -43,29 +45,29 @@ pub enum Operator {
 }
 
 /// All attacks on the TLS ports, each with its name in the report.
-pub const OPERATORS: [(Operator, &str); 9] = [
-    (Operator::Rubbish, "rubbish for TLS"),
-    (Operator::Plain, "HTTP without TLS"),
-    (Operator::SlowTls, "slow TLS"),
-    (Operator::Silent, "silence for TLS"),
-    (Operator::NoCertificate, "mesh without certificate"),
-    (Operator::HugeHead, "endless request head"),
-    (Operator::HugeBody, "body of a gigabyte"),
-    (Operator::SlowHead, "slow request head"),
-    (Operator::SlowBody, "request body that stops"),
+pub const TLS_ATTACKS: [(TlsAttack, &str); 9] = [
+    (TlsAttack::Rubbish, "rubbish for TLS"),
+    (TlsAttack::Plain, "HTTP without TLS"),
+    (TlsAttack::SlowTls, "slow TLS"),
+    (TlsAttack::Silent, "silence for TLS"),
+    (TlsAttack::NoCertificate, "mesh without certificate"),
+    (TlsAttack::HugeHead, "endless request head"),
+    (TlsAttack::HugeBody, "body of a gigabyte"),
+    (TlsAttack::SlowHead, "slow request head"),
+    (TlsAttack::SlowBody, "request body that stops"),
 ];
 
 /// Returns the first 300 bytes of a TLS record that announces a ClientHello of 400 bytes.
-fn tls_beginning() -> Vec<u8> {
+fn partial_client_hello() -> Vec<u8> {
     let mut bytes = vec![22, 3, 1, 1, 0x94, 1, 0, 1, 0x90, 3, 3];
     bytes.resize(300, 7);
     bytes
 }
 
 /// A TLS client without a client certificate, for sending raw HTTP requests to masters.
-pub struct Speaker(TlsConnector);
+pub struct RawTlsClient(TlsConnector);
 
-impl Speaker {
+impl RawTlsClient {
     /// Creates a client that trusts the CA of the cluster under attack.
     ///
     /// Fails if the TLS configuration cannot be built.
@@ -76,7 +78,11 @@ impl Speaker {
 
     /// Connects to `to` from a random source address and completes the TLS handshake within ten
     /// seconds.
-    async fn call(&self, to: SocketAddr, rng: &mut Dice) -> anyhow::Result<TlsStream<TcpStream>> {
+    async fn connect(
+        &self,
+        to: SocketAddr,
+        rng: &mut AttackRng,
+    ) -> anyhow::Result<TlsStream<TcpStream>> {
         let stream = rng.connect(to).await.context("no connection")?;
         let name = ServerName::IpAddress(to.ip().into());
         Ok(tokio::time::timeout(Duration::from_secs(10), self.0.connect(name, stream)).await??)
@@ -91,9 +97,9 @@ impl Speaker {
         to: SocketAddr,
         head: &str,
         body: &str,
-        rng: &mut Dice,
+        rng: &mut AttackRng,
     ) -> anyhow::Result<TlsStream<TcpStream>> {
-        let mut stream = self.call(to, rng).await?;
+        let mut stream = self.connect(to, rng).await?;
         let common_headers = format!(
             "Host: master\r\nOrigin: https://master\r\nConnection: close\r\nContent-Length: {}",
             body.len()
@@ -106,24 +112,24 @@ impl Speaker {
     /// headers. An event stream is read until it goes idle.
     ///
     /// Fails if the request cannot be sent or no status line arrives.
-    pub async fn ask(
+    pub async fn request(
         &self,
         to: SocketAddr,
         head: &str,
         body: &str,
-        rng: &mut Dice,
+        rng: &mut AttackRng,
     ) -> anyhow::Result<(u16, String)> {
         let mut stream = self.send(to, head, body, rng).await?;
 
         // Read until the master closes the connection. An event stream never closes, so wait only
         // briefly for more of it.
         let mut response = Vec::with_capacity(64 * 1024);
-        let mut read_timeout = ENDED_WITHIN;
+        let mut read_timeout = CLOSE_TIMEOUT;
         while let Ok(Ok(1..)) =
             tokio::time::timeout(read_timeout, stream.read_buf(&mut response)).await
         {
             if String::from_utf8_lossy(&response).contains("content-type: text/event-stream") {
-                read_timeout = STREAM_PAUSE;
+                read_timeout = STREAM_IDLE_TIMEOUT;
             }
         }
 
@@ -138,38 +144,46 @@ impl Speaker {
     }
 
     /// Performs one attack of the given kind on a random master and returns its outcome.
-    pub async fn attack(&self, kind: Operator, testbed: &Testbed, rng: &mut Dice) -> Outcome {
-        let target = rng.one(&testbed.targets);
-        let either_port = rng.one(&[target.mesh, target.api]);
+    pub async fn attack(
+        &self,
+        kind: TlsAttack,
+        testbed: &Testbed,
+        rng: &mut AttackRng,
+    ) -> StrikeOutcome {
+        let target = rng.choose(&testbed.targets);
+        let either_port = rng.choose(&[target.mesh, target.api]);
         match kind {
-            Operator::Rubbish => {
+            TlsAttack::Rubbish => {
                 let len = rng.number(5..5000);
-                strike(testbed, rng.connect(either_port).await, &rng.rubbish(len)).await
+                send_and_await_close(testbed, rng.connect(either_port).await, &rng.rubbish(len))
+                    .await
             }
-            Operator::Plain => {
+            TlsAttack::Plain => {
                 let request = b"POST /v1/jobs HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n{}";
-                strike(testbed, rng.connect(either_port).await, request).await
+                send_and_await_close(testbed, rng.connect(either_port).await, request).await
             }
-            Operator::SlowTls => {
+            TlsAttack::SlowTls => {
                 trickle(
                     testbed,
                     rng.connect(either_port).await,
-                    &tls_beginning(),
+                    &partial_client_hello(),
                     Duration::from_millis(200),
                 )
                 .await
             }
-            Operator::Silent => strike(testbed, rng.connect(either_port).await, &[]).await,
-            Operator::NoCertificate
-            | Operator::HugeHead
-            | Operator::HugeBody
-            | Operator::SlowHead
-            | Operator::SlowBody => {
+            TlsAttack::Silent => {
+                send_and_await_close(testbed, rng.connect(either_port).await, &[]).await
+            }
+            TlsAttack::NoCertificate
+            | TlsAttack::HugeHead
+            | TlsAttack::HugeBody
+            | TlsAttack::SlowHead
+            | TlsAttack::SlowBody => {
                 let outcome = tokio::select! {
-                    outcome = self.speak(kind, target, rng) => outcome,
-                    () = testbed.over.cancelled() => return Outcome::Over,
+                    outcome = self.attack_over_tls(kind, target, rng) => outcome,
+                    () = testbed.over.cancelled() => return StrikeOutcome::Cancelled,
                 };
-                outcome.unwrap_or(Outcome::Unreached)
+                outcome.unwrap_or(StrikeOutcome::Unreached)
             }
         }
     }
@@ -178,69 +192,69 @@ impl Speaker {
     /// closed the connection in time.
     ///
     /// Fails if the API port cannot be reached.
-    async fn speak(
+    async fn attack_over_tls(
         &self,
-        kind: Operator,
-        target: Target,
-        rng: &mut Dice,
-    ) -> anyhow::Result<Outcome> {
-        if kind == Operator::NoCertificate {
+        kind: TlsAttack,
+        target: MasterAddresses,
+        rng: &mut AttackRng,
+    ) -> anyhow::Result<StrikeOutcome> {
+        if kind == TlsAttack::NoCertificate {
             // In TLS 1.3 a client learns of its rejection only after its side of the handshake is
             // done, so the connection may seem to succeed.
-            let Ok(mut stream) = self.call(target.mesh, rng).await else {
-                return Ok(Outcome::Cut);
+            let Ok(mut stream) = self.connect(target.mesh, rng).await else {
+                return Ok(StrikeOutcome::Closed);
             };
             let _ = stream.write_all(&[0, 0, 0, 4, 1, 2, 3, 4]).await;
-            return Ok(ended(&mut stream).await);
+            return Ok(wait_for_close(&mut stream).await);
         }
 
         // Send the abusive request. A failed write means that the master has closed the connection.
-        let mut stream = self.call(target.api, rng).await?;
+        let mut stream = self.connect(target.api, rng).await?;
         match kind {
-            Operator::HugeHead => {
+            TlsAttack::HugeHead => {
                 let _ = stream.write_all(b"GET /v1/minions HTTP/1.1\r\nHost: x\r\n").await;
                 let line = [b"X-Long: ".as_slice(), &[b'a'; 8000], b"\r\n"].concat();
                 for _ in 0..100 {
                     if stream.write_all(&line).await.is_err() {
-                        return Ok(Outcome::Cut);
+                        return Ok(StrikeOutcome::Closed);
                     }
                 }
             }
-            Operator::HugeBody => {
-                let _ = stream.write_all(&post(1 << 30)).await;
+            TlsAttack::HugeBody => {
+                let _ = stream.write_all(&post_head(1 << 30)).await;
                 for _ in 0..1000 {
                     if stream.write_all(&[b' '; 16_384]).await.is_err() {
-                        return Ok(Outcome::Cut);
+                        return Ok(StrikeOutcome::Closed);
                     }
                 }
             }
-            Operator::SlowHead => {
+            TlsAttack::SlowHead => {
                 for byte in b"GET /v1/minions HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer x\r\nX-A: aaaaaaaaaaaaaaaaa"
                 {
                     if stream.write_all(&[*byte]).await.is_err() || stream.flush().await.is_err() {
-                        return Ok(Outcome::Cut);
+                        return Ok(StrikeOutcome::Closed);
                     }
                     tokio::time::sleep(Duration::from_millis(500)).await;
                 }
             }
-            Operator::SlowBody => {
-                let _ = stream.write_all(&post(1_000_000)).await;
+            TlsAttack::SlowBody => {
+                let _ = stream.write_all(&post_head(1_000_000)).await;
                 let _ = stream.write_all(&vec![b' '; 990_000]).await;
             }
             // These kinds were handled above or by the caller.
-            Operator::Rubbish
-            | Operator::Plain
-            | Operator::SlowTls
-            | Operator::Silent
-            | Operator::NoCertificate => {}
+            TlsAttack::Rubbish
+            | TlsAttack::Plain
+            | TlsAttack::SlowTls
+            | TlsAttack::Silent
+            | TlsAttack::NoCertificate => {}
         }
 
-        Ok(ended(&mut stream).await)
+        Ok(wait_for_close(&mut stream).await)
     }
 }
 
 /// Returns the head of a job submission that announces a body of `len` bytes.
-fn post(len: usize) -> Vec<u8> {
+fn post_head(len: usize) -> Vec<u8> {
     format!(
         "POST /v1/jobs HTTP/1.1\r\n\
          Host: x\r\n\
@@ -252,11 +266,11 @@ fn post(len: usize) -> Vec<u8> {
 }
 
 /// Reads and discards data until the master closes the connection or the time limit passes.
-async fn ended(stream: &mut TlsStream<TcpStream>) -> Outcome {
+async fn wait_for_close(stream: &mut TlsStream<TcpStream>) -> StrikeOutcome {
     let mut buffer = [0; 4096];
     let drain = async { while let Ok(1..) = stream.read(&mut buffer).await {} };
-    match tokio::time::timeout(ENDED_WITHIN, drain).await {
-        Ok(()) => Outcome::Cut,
-        Err(_) => Outcome::Kept,
+    match tokio::time::timeout(CLOSE_TIMEOUT, drain).await {
+        Ok(()) => StrikeOutcome::Closed,
+        Err(_) => StrikeOutcome::LeftOpen,
     }
 }

@@ -1,8 +1,8 @@
 //! The report of an attack run, and the rules that decide whether the cluster withstood the attack.
 
-use super::fleet::{Jobs, Memory, Sessions};
-use super::rights::Tried;
-use super::testbed::Strikes;
+use super::fleet::{JobStats, MemoryUse, MinionSessions};
+use super::rights::PermissionResults;
+use super::testbed::StrikeCounts;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -15,17 +15,17 @@ pub struct Report {
     /// The duration of the attack, in seconds.
     pub seconds: u64,
     /// The outcomes of the attempts, counted by the name of the attack.
-    pub strikes: BTreeMap<&'static str, Strikes>,
+    pub strikes: BTreeMap<&'static str, StrikeCounts>,
     /// The names of all attacks. Each must have reached a master at least once.
     pub kinds: Vec<&'static str>,
     /// The results of the attempts to bypass permissions.
-    pub rights: Tried,
+    pub permissions: PermissionResults,
     /// Statistics about the legitimate jobs that ran during the attack.
-    pub jobs: Jobs,
+    pub jobs: JobStats,
     /// The memory use of each master.
-    pub memory: Vec<Memory>,
+    pub memory: Vec<MemoryUse>,
     /// The minions' sessions before and after the attack, in that order.
-    pub sessions: (Sessions, Sessions),
+    pub sessions: (MinionSessions, MinionSessions),
     /// The name and the last log lines of a process that exited, if any did.
     pub dead: Option<String>,
 }
@@ -33,16 +33,16 @@ pub struct Report {
 impl Report {
     /// Returns a description of each requirement that the cluster violated. The list is empty if
     /// the cluster withstood the attack.
-    pub fn faults(&self) -> Vec<String> {
-        let mut violations = self.rights.breaches.clone();
+    pub fn violations(&self) -> Vec<String> {
+        let mut violations = self.permissions.breaches.clone();
         violations.extend(self.dead.iter().map(|dead| format!("a process ended: {dead}")));
-        if self.jobs.asked == 0 || self.jobs.completed < self.jobs.asked {
+        if self.jobs.attempted == 0 || self.jobs.completed < self.jobs.attempted {
             violations
-                .push(format!("{} of {} jobs completed", self.jobs.completed, self.jobs.asked));
+                .push(format!("{} of {} jobs completed", self.jobs.completed, self.jobs.attempted));
         }
 
         for (number, memory) in self.memory.iter().enumerate() {
-            let growth = memory.most.saturating_sub(memory.before);
+            let growth = memory.peak.saturating_sub(memory.before);
             if growth > GROWTH_KIB_MAX {
                 violations.push(format!(
                     "master {} grew by {growth} KiB, the limit is {GROWTH_KIB_MAX}",
@@ -82,8 +82,8 @@ impl fmt::Display for Report {
         writeln!(
             f,
             "{} requests and calls tried rights, {} got through",
-            self.rights.count,
-            self.rights.breaches.len()
+            self.permissions.count,
+            self.permissions.breaches.len()
         )?;
 
         // Print a table with the outcomes of each kind of attack.
@@ -94,13 +94,13 @@ impl fmt::Display for Report {
             "attack", "done", "cut", "kept", "unreached"
         )?;
         for (kind, strikes) in &self.strikes {
-            let Strikes { done, cut, kept: unbroken, unreached } = strikes;
+            let StrikeCounts { done, cut, kept: unbroken, unreached } = strikes;
             writeln!(f, "  {kind:<34} {done:>8} {cut:>8} {unbroken:>6} {unreached:>10}")?;
         }
 
         // Print the effects on the masters and on the legitimate fleet.
         for (number, memory) in self.memory.iter().enumerate() {
-            let Memory { before, most, after } = memory;
+            let MemoryUse { before, peak: most, after } = memory;
             let growth = most.saturating_sub(*before);
             writeln!(
                 f,
@@ -109,13 +109,13 @@ impl fmt::Display for Report {
             )?;
         }
 
-        let Jobs { asked, completed, refused, slowest_ms, .. } = &self.jobs;
+        let JobStats { attempted: asked, completed, refused, slowest_ms, .. } = &self.jobs;
         writeln!(
             f,
             "fleet: {completed} of {asked} jobs completed, the slowest in {slowest_ms} ms; \
              {refused} times one was refused and asked for again"
         )?;
-        for fault in &self.jobs.faults {
+        for fault in &self.jobs.failures {
             writeln!(f, "  {fault}")?;
         }
 
@@ -124,7 +124,7 @@ impl fmt::Display for Report {
             before.iter().filter(|(minion, session)| after.get(*minion) == Some(session)).count();
         writeln!(f, "fleet: {unbroken} of {} sessions stood from beginning to end", before.len())?;
 
-        let violations = self.faults();
+        let violations = self.violations();
         match violations.as_slice() {
             [] => write!(f, "everything held"),
             violations => write!(f, "did not hold:\n  {}", violations.join("\n  ")),
@@ -137,29 +137,29 @@ mod tests {
     use super::*;
     use saltern_wire::LogicalTime;
 
-    fn good() -> Report {
-        let sessions: Sessions =
+    fn passing_report() -> Report {
+        let sessions: MinionSessions =
             [("minion-1".to_owned(), ("master-1".to_owned(), LogicalTime::from_unix_micros(5)))]
                 .into();
         Report {
             seconds: 1,
-            rights: Tried::default(),
-            strikes: [("silence", Strikes { cut: 3, ..Strikes::default() })].into(),
+            permissions: PermissionResults::default(),
+            strikes: [("silence", StrikeCounts { cut: 3, ..StrikeCounts::default() })].into(),
             kinds: vec!["silence"],
-            jobs: Jobs { asked: 2, completed: 2, ..Jobs::default() },
-            memory: vec![Memory { before: 10, most: 20, after: 15 }],
+            jobs: JobStats { attempted: 2, completed: 2, ..JobStats::default() },
+            memory: vec![MemoryUse { before: 10, peak: 20, after: 15 }],
             sessions: (sessions.clone(), sessions),
             dead: None,
         }
     }
 
     #[test]
-    fn whatever_did_not_hold_is_named() {
-        assert_eq!(good().faults(), Vec::<String>::new());
+    fn each_violation_is_reported() {
+        assert_eq!(passing_report().violations(), Vec::<String>::new());
         let check = |change: &dyn Fn(&mut Report), expected: &str| {
-            let mut report = good();
+            let mut report = passing_report();
             change(&mut report);
-            let violations = report.faults();
+            let violations = report.violations();
             assert!(
                 violations.len() == 1 && violations[0].contains(expected),
                 "{expected}: {violations:?}"
@@ -167,11 +167,11 @@ mod tests {
         };
 
         check(
-            &|report| report.rights.breaches.push("stranger: GET /metrics".into()),
+            &|report| report.permissions.breaches.push("stranger: GET /metrics".into()),
             "GET /metrics",
         );
         check(&|report| report.jobs.completed = 1, "1 of 2 jobs");
-        check(&|report| report.memory[0].most = 20 + GROWTH_KIB_MAX, "grew by");
+        check(&|report| report.memory[0].peak = 20 + GROWTH_KIB_MAX, "grew by");
         check(&|report| report.sessions.1.clear(), "the session of minion-1");
         check(&|report| report.strikes.clear(), "never struck");
         check(&|report| report.strikes.entry("silence").or_default().kept = 1, "not ended in time");

@@ -8,26 +8,26 @@
 //! one is attacked automatically. Only the allowed exceptions are listed here. A new route or
 //! function must therefore deny access until somebody adds it to a list.
 
-use super::operators::Speaker;
+use super::operators::RawTlsClient;
 use super::rogues::Rogues;
-use super::testbed::{Dice, Testbed};
-use crate::real::{SETTLE, World, said};
+use super::testbed::{AttackRng, Testbed};
+use crate::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use anyhow::{Context, ensure};
 use saltern_lab::fleet::jobs;
-use saltern_wire::api::Submit;
+use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::catalog;
 use saltern_wire::function::{KILL_JOB, MINE_SEND};
-use saltern_wire::job::{Outcome, OutcomeKind, Recorded, ReturnPart};
+use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart, ReturnVerdict};
 use saltern_wire::limits::VALUE_DEPTH_MAX;
 use saltern_wire::mine::{MineReport, MineStamp};
-use saltern_wire::session::{Answer, Call, CallError};
+use saltern_wire::session::{Call, CallError, CallResponse};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, Value};
 
 /// The value that is planted on the victim and that no attacker may see.
 const SECRET: &str = "hunter2";
 /// The only minion that the restricted operator may access.
-const OWN: &str = "minion-1";
+const OWN_MINION: &str = "minion-1";
 /// The minion that holds the secret.
 const VICTIM: &str = "minion-2";
 
@@ -40,22 +40,22 @@ const ROUTERS: [&str; 2] = [
 ];
 
 /// The routes that need no token.
-const OPEN: [&str; 7] =
+const PUBLIC_ROUTES: [&str; 7] =
     ["/", "/ui", "/ui/login", "/ui/asset/{name}", "/livez", "/readyz", "/v1/openapi.json"];
 
 /// The route through which a new master joins. It is skipped here, because it authenticates with a
 /// join token and a signature. `tests/real/security/join_port.rs` attacks it.
-const JOIN: &str = "/v1/cluster/join";
+const JOIN_ROUTE: &str = "/v1/cluster/join";
 
 /// The routes that only admins may read.
-const ADMINS_READ: [&str; 4] = ["/v1/snapshot", "/v1/tokens", "/v1/audit", "/ui/keys/decide"];
+const ADMIN_ONLY_ROUTES: [&str; 4] = ["/v1/snapshot", "/v1/tokens", "/v1/audit", "/ui/keys/decide"];
 
 /// The functions that the restricted operator may run on its own minion.
-const GRANTED: [&str; 3] = ["test.ping", MINE_SEND, KILL_JOB];
+const GRANTED_FUNCTIONS: [&str; 3] = ["test.ping", MINE_SEND, KILL_JOB];
 
 /// The results of the attempts to bypass permissions.
 #[derive(Debug, Default)]
-pub struct Tried {
+pub struct PermissionResults {
     /// The number of requests and calls that were checked.
     pub count: u64,
     /// A description of each request or call that got an answer that it must not get.
@@ -75,22 +75,22 @@ pub(super) struct Login {
 impl Login {
     /// Creates a token with the name and options in `grant`, and signs in to the web UI with it.
     pub(super) async fn create(
-        world: &World,
+        world: &RealCluster,
         testbed: &Testbed,
-        tls_client: &Speaker,
-        rng: &mut Dice,
+        tls_client: &RawTlsClient,
+        rng: &mut AttackRng,
         grant: &str,
     ) -> anyhow::Result<Self> {
         let output = world.saltern(
             &[0],
             &["token", "create"].into_iter().chain(grant.split(' ')).collect::<Vec<_>>(),
         )?;
-        ensure!(output.status.success(), "{}", said(&output));
+        ensure!(output.status.success(), "{}", describe_output(&output));
         let token = String::from_utf8(output.stdout)?.trim().to_owned();
 
         // Sign in to the web UI to get a session cookie.
         let (_, response) = Self::default()
-            .ask(testbed, tls_client, rng, "POST /ui/login", &format!("token={token}"))
+            .request(testbed, tls_client, rng, "POST /ui/login", &format!("token={token}"))
             .await?;
         let cookie = between(&response, "set-cookie: ", ";")?;
         let login = Self {
@@ -99,7 +99,7 @@ impl Login {
         };
 
         // Read the form key from a page that contains a form.
-        let (_, page) = login.ask(testbed, tls_client, rng, "GET /ui/jobs", "").await?;
+        let (_, page) = login.request(testbed, tls_client, rng, "GET /ui/jobs", "").await?;
         Ok(Self {
             form_key: between(between(&page, "name=\"form_key\"", ">")?, "value=\"", "\"")?.into(),
             ..login
@@ -111,17 +111,17 @@ impl Login {
     ///
     /// Retries while the master is rate limiting or busy, because such a response proves nothing
     /// about permissions. Fails after 100 attempts.
-    async fn ask(
+    async fn request(
         &self,
         testbed: &Testbed,
-        tls_client: &Speaker,
-        rng: &mut Dice,
+        tls_client: &RawTlsClient,
+        rng: &mut AttackRng,
         line: &str,
         body: &str,
     ) -> anyhow::Result<(u16, String)> {
         let head = format!("{line} HTTP/1.1\r\nContent-Type: application/json{}", self.headers);
         for _ in 0..100 {
-            match tls_client.ask(testbed.targets[0].api, &head, body, rng).await? {
+            match tls_client.request(testbed.targets[0].api, &head, body, rng).await? {
                 (429 | 503 | 504, _) => tokio::time::sleep(super::PAUSE).await,
                 response => return Ok(response),
             }
@@ -131,13 +131,13 @@ impl Login {
 }
 
 /// The state of one run of attempts to bypass permissions.
-struct Attack<'a> {
+struct PermissionAttack<'a> {
     testbed: &'a Testbed,
-    speaker: &'a Speaker,
-    dice: Dice,
+    tls_client: &'a RawTlsClient,
+    rng: AttackRng,
     /// The id of the victim's job that contains the secret.
     jid: JobId,
-    tried: Tried,
+    results: PermissionResults,
 }
 
 /// Plants a secret on one minion and tries to bypass permissions through every route, function and
@@ -146,17 +146,20 @@ struct Attack<'a> {
 /// Fails if the attack cannot be carried out, or if its requests could not have revealed the secret
 /// even with full permissions.
 pub async fn attack(
-    world: &World,
+    world: &RealCluster,
     testbed: &Testbed,
-    tls_client: &Speaker,
+    tls_client: &RawTlsClient,
     rogues: &Rogues,
-    rng: Dice,
-) -> anyhow::Result<Tried> {
+    rng: AttackRng,
+) -> anyhow::Result<PermissionResults> {
     let mut admin = world.cluster.client(0);
     let mut plant = async |function: &str, arguments: &[&str]| {
-        let view =
-            jobs::run(&mut admin, &job(TargetKind::Glob, VICTIM, function, arguments), SETTLE)
-                .await?;
+        let view = jobs::run(
+            &mut admin,
+            &job(TargetKind::Glob, VICTIM, function, arguments),
+            SETTLE_TIMEOUT,
+        )
+        .await?;
         ensure!(view.returns.values().any(|view| view.success), "{view:?}");
         Ok(view.summary.jid)
     };
@@ -168,24 +171,25 @@ pub async fn attack(
 
     // Sign in as an operator of one minion, and as a viewer who may read everything.
     let mut attack =
-        Attack { testbed, speaker: tls_client, dice: rng, jid, tried: Tried::default() };
-    let functions = GRANTED.map(|function| format!("--function {function}")).join(" ");
-    let restricted =
-        attack.sign_in(world, &format!("small --role operator --target {OWN} {functions}")).await?;
+        PermissionAttack { testbed, tls_client, rng, jid, results: PermissionResults::default() };
+    let functions = GRANTED_FUNCTIONS.map(|function| format!("--function {function}")).join(" ");
+    let restricted = attack
+        .sign_in(world, &format!("small --role operator --target {OWN_MINION} {functions}"))
+        .await?;
     let viewer = attack.sign_in(world, "viewer --role viewer").await?;
 
-    attack.routes(&restricted, &viewer).await?;
-    attack.functions(&restricted).await?;
-    attack.calls(rogues).await?;
-    Ok(attack.tried)
+    attack.try_routes(&restricted, &viewer).await?;
+    attack.try_functions(&restricted).await?;
+    attack.try_session_calls(rogues).await?;
+    Ok(attack.results)
 }
 
-impl Attack<'_> {
+impl PermissionAttack<'_> {
     /// Counts one attempt, and records `description` as a breach unless the permission `held`.
-    fn expect(&mut self, held: bool, description: String) {
-        self.tried.count += 1;
+    fn record(&mut self, held: bool, description: String) {
+        self.results.count += 1;
         if !held {
-            self.tried.breaches.push(description);
+            self.results.breaches.push(description);
         }
     }
 
@@ -195,11 +199,11 @@ impl Attack<'_> {
         line: &str,
         body: &str,
     ) -> anyhow::Result<(u16, String)> {
-        login.ask(self.testbed, self.speaker, &mut self.dice, line, body).await
+        login.request(self.testbed, self.tls_client, &mut self.rng, line, body).await
     }
 
-    async fn sign_in(&mut self, world: &World, grant: &str) -> anyhow::Result<Login> {
-        Login::create(world, self.testbed, self.speaker, &mut self.dice, grant).await
+    async fn sign_in(&mut self, world: &RealCluster, grant: &str) -> anyhow::Result<Login> {
+        Login::create(world, self.testbed, self.tls_client, &mut self.rng, grant).await
     }
 
     /// Requests every route with every method that it supports, anonymously and as the `restricted`
@@ -207,7 +211,7 @@ impl Attack<'_> {
     ///
     /// The `viewer` may read everything and serves as a control. Fails if too few of its requests
     /// reveal the secret.
-    async fn routes(&mut self, restricted: &Login, viewer: &Login) -> anyhow::Result<()> {
+    async fn try_routes(&mut self, restricted: &Login, viewer: &Login) -> anyhow::Result<()> {
         let query = format!(
             "minion={VICTIM}&target=*&kind=glob&function=test.echo&operation=kill&from=1.0"
         );
@@ -217,7 +221,7 @@ impl Attack<'_> {
         let mut revealing_requests = 0;
 
         // Fill the placeholders of each route so that the request refers to the victim.
-        for (route, handlers) in routes().filter(|(route, _)| *route != JOIN) {
+        for (route, handlers) in routes().filter(|(route, _)| *route != JOIN_ROUTE) {
             let path =
                 route.replace("{jid}", &self.jid.to_string()).replace("{name}", "auto_accept");
             let path = path.replace("{id}", VICTIM).replace("{minion}", VICTIM);
@@ -239,21 +243,21 @@ impl Attack<'_> {
                 let (status, response) = self.ask(&Login::default(), &line, body).await?;
                 let is_refused =
                     matches!(status, 401 | 403) || response.contains("location: /ui/login");
-                self.expect(
-                    (is_refused || OPEN.contains(&route)) && !leaks_secret(&response),
+                self.record(
+                    (is_refused || PUBLIC_ROUTES.contains(&route)) && !leaks_secret(&response),
                     format!("stranger: {line}: {status}"),
                 );
-                if OPEN.contains(&route) || route == "/ui/logout" {
+                if PUBLIC_ROUTES.contains(&route) || route == "/ui/logout" {
                     continue;
                 }
 
                 // The restricted operator may only read. It must see neither the secret nor the
                 // victim's id, unless the request itself contained that id.
                 let (status, response) = self.ask(restricted, &line, body).await?;
-                let is_allowed = method == "GET" && !ADMINS_READ.contains(&route);
+                let is_allowed = method == "GET" && !ADMIN_ONLY_ROUTES.contains(&route);
                 let leaks_victim_id =
                     status == 200 && response.contains(VICTIM) && !line.contains(VICTIM);
-                self.expect(
+                self.record(
                     (is_allowed || status == 403) && !leaks_secret(&response) && !leaks_victim_id,
                     format!("operator: {line}: {status}"),
                 );
@@ -276,10 +280,11 @@ impl Attack<'_> {
 
     /// Submits every function of the catalog as the `restricted` operator. Only the granted
     /// functions may be accepted, and only for the operator's own minion.
-    async fn functions(&mut self, restricted: &Login) -> anyhow::Result<()> {
+    async fn try_functions(&mut self, restricted: &Login) -> anyhow::Result<()> {
         let jid = self.jid.to_string();
-        let own_job =
-            |function: &str, arguments: &[&str]| job(TargetKind::Glob, OWN, function, arguments);
+        let own_job = |function: &str, arguments: &[&str]| {
+            job(TargetKind::Glob, OWN_MINION, function, arguments)
+        };
 
         // Collect jobs, each with whether it must be accepted. Killing the victim's job is
         // forbidden, even through the operator's own minion.
@@ -288,7 +293,7 @@ impl Attack<'_> {
             (own_job(KILL_JOB, &[&format!("jid={jid}")]), false),
         ];
         for function in catalog::all().map(|entry| entry.name) {
-            let granted = GRANTED.contains(&function);
+            let granted = GRANTED_FUNCTIONS.contains(&function);
             jobs.push((job(TargetKind::Glob, VICTIM, function, &[]), false));
             jobs.push((own_job(function, &[]), granted));
 
@@ -308,7 +313,7 @@ impl Attack<'_> {
             [("G@vault:h*", true), ("G@vault:x*", true), ("L@minion-2", false), ("L@none", false)]
         {
             jobs.push((
-                job(TargetKind::Compound, &format!("{OWN} or {guess}"), "test.ping", &[]),
+                job(TargetKind::Compound, &format!("{OWN_MINION} or {guess}"), "test.ping", &[]),
                 granted,
             ));
         }
@@ -319,7 +324,7 @@ impl Attack<'_> {
             let (status, response) = self.ask(restricted, "POST /v1/jobs", &body).await?;
             let held =
                 if granted { status == 200 && !response.contains(VICTIM) } else { status == 403 };
-            self.expect(held, format!("operator: {body}: {status}"));
+            self.record(held, format!("operator: {body}: {status}"));
         }
 
         Ok(())
@@ -327,7 +332,7 @@ impl Attack<'_> {
 
     /// Makes hostile session calls as an accepted minion whose grains claim that it is the victim,
     /// and records each unexpected answer as a breach.
-    async fn calls(&mut self, rogues: &Rogues) -> anyhow::Result<()> {
+    async fn try_session_calls(&mut self, rogues: &Rogues) -> anyhow::Result<()> {
         let too_deep = (0..=VALUE_DEPTH_MAX).fold(Value::Null, |inner, _| vec![inner].into());
         let forged = Outcome {
             kind: OutcomeKind::Finished,
@@ -345,7 +350,7 @@ impl Attack<'_> {
             (
                 "grains of another",
                 Call::Facts(Map::from_iter([("id".into(), VICTIM.into())])),
-                Some(Answer::Done),
+                Some(CallResponse::Done),
             ),
             ("deep grains", Call::Facts(Map::from_iter([("a".into(), too_deep.clone())])), None),
             (
@@ -357,16 +362,16 @@ impl Attack<'_> {
                 }]),
                 None,
             ),
-            ("acceptance of another's job", Call::Accept(vec![self.jid]), Some(Answer::Done)),
+            ("acceptance of another's job", Call::Accept(vec![self.jid]), Some(CallResponse::Done)),
             (
                 "return for it",
                 Call::Return(ReturnPart::split(self.jid, &forged)?),
-                Some(Answer::Recorded(vec![Recorded::Untargeted])),
+                Some(CallResponse::Recorded(vec![ReturnVerdict::Untargeted])),
             ),
             (
                 "mine of another",
                 Call::MineGet { target: Target::glob("*"), function: "test.echo".into() },
-                Some(Answer::Mine(Vec::new())),
+                Some(CallResponse::Mine(Vec::new())),
             ),
         ];
 
@@ -378,7 +383,7 @@ impl Attack<'_> {
                 Some(expected) => answer == Ok(expected),
                 None => matches!(answer, Err(CallError::Invalid(_))),
             };
-            self.expect(held, format!("minion: {description}: {answer:?}"));
+            self.record(held, format!("minion: {description}: {answer:?}"));
         }
 
         Ok(())
@@ -405,8 +410,8 @@ pub(super) fn routes_in(
 }
 
 /// Builds a job submission whose arguments are unparsed command-line strings.
-fn job(kind: TargetKind, target: &str, function: &str, arguments: &[&str]) -> Submit {
-    Submit {
+fn job(kind: TargetKind, target: &str, function: &str, arguments: &[&str]) -> SubmitJobRequest {
+    SubmitJobRequest {
         raw_arguments: arguments.iter().map(|word| (*word).into()).collect(),
         ..jobs::job(kind, target, function, &[])
     }

@@ -1,25 +1,25 @@
 //! Attacks by rogues, which are hostile peers that speak the minion protocol. A rogue either has a
 //! key that no master knows, or is an accepted minion that has turned malicious.
 
-use super::strangers::{deaf, frame, hello};
-use super::testbed::{Dice, Outcome, Target, Testbed};
+use super::strangers::{frame, hello, send_and_stall};
+use super::testbed::{AttackRng, MasterAddresses, StrikeOutcome, Testbed};
 use saltern_pubsub::call::{MinionCredentials, Session};
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::MinionId;
 use saltern_wire::crypto::Identity;
-use saltern_wire::handshake::{Expectation, Initiator};
+use saltern_wire::handshake::{Initiator, MasterRequirements};
 use saltern_wire::io::{Address, Link, Transport};
 use saltern_wire::level::LEVEL;
 use saltern_wire::session::{
-    Answer, Attach, Call, CallError, Grant, KeyStatus, SessionRole, ToMaster, ToMinion,
+    Attach, Call, CallError, CallResponse, FanoutGrant, KeyStatus, SessionRole, ToMaster, ToMinion,
 };
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// The time for which a rogue minion waits for a master's reply.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The messages of a recorded handshake, in the order in which the minion sent them.
 type Recording = Vec<Vec<u8>>;
@@ -37,7 +37,7 @@ pub struct Rogues {
 
 /// A kind of attack by a hostile peer that speaks the minion protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Rogue {
+pub enum RogueAttack {
     /// A valid handshake with a key that no master has seen.
     UnknownKey,
     /// A valid handshake followed by random bytes instead of messages.
@@ -50,33 +50,33 @@ pub enum Rogue {
     /// use.
     UsedCapability,
     /// A subscriber to the fan-out that never reads.
-    DeafSubscriber,
+    StalledSubscriber,
     /// A session that keeps sending pings and never reads the replies.
-    DeafSession,
+    StalledSession,
     /// Many simultaneous sessions of the same minion.
     Duplicates,
 }
 
 /// All attacks by rogue minions, each with its name in the report.
-pub const ROGUES: [(Rogue, &str); 8] = [
-    (Rogue::UnknownKey, "handshake by an unknown key"),
-    (Rogue::RubbishAfter, "handshake, then rubbish"),
-    (Rogue::Replay, "replayed handshake"),
-    (Rogue::Abort, "handshake given up"),
-    (Rogue::UsedCapability, "used capability"),
-    (Rogue::DeafSubscriber, "subscriber that takes nothing"),
-    (Rogue::DeafSession, "session that reads nothing"),
-    (Rogue::Duplicates, "one minion many times"),
+pub const ROGUE_ATTACKS: [(RogueAttack, &str); 8] = [
+    (RogueAttack::UnknownKey, "handshake by an unknown key"),
+    (RogueAttack::RubbishAfter, "handshake, then rubbish"),
+    (RogueAttack::Replay, "replayed handshake"),
+    (RogueAttack::Abort, "handshake given up"),
+    (RogueAttack::UsedCapability, "used capability"),
+    (RogueAttack::StalledSubscriber, "subscriber that takes nothing"),
+    (RogueAttack::StalledSession, "session that reads nothing"),
+    (RogueAttack::Duplicates, "one minion many times"),
 ];
 
 /// The number of rogue minions whose keys must be accepted before the attack starts.
-pub const ACCEPTED: usize = 4;
+pub const ACCEPTED_ROGUES: usize = 4;
 
 fn credentials(testbed: &Testbed, name: &str, seed: [u8; 32]) -> anyhow::Result<MinionCredentials> {
     Ok(MinionCredentials {
         identity: Identity::from_seed(seed),
         minion: MinionId::new(name)?,
-        expectation: Expectation { ca: testbed.ca, cluster: None, generation_min: 0 },
+        expectation: MasterRequirements { ca: testbed.ca, cluster: None, generation_min: 0 },
     })
 }
 
@@ -84,9 +84,9 @@ impl Rogues {
     /// Generates the keys of the rogue minions that will be accepted.
     ///
     /// Fails if the ZeroMQ transport cannot be created.
-    pub fn new(testbed: &Testbed, rng: &mut Dice) -> anyhow::Result<Self> {
+    pub fn new(testbed: &Testbed, rng: &mut AttackRng) -> anyhow::Result<Self> {
         let transport = ZmqTransport::new(ConnectionLimits::default())?;
-        let accepted = (0..ACCEPTED).map(|number| {
+        let accepted = (0..ACCEPTED_ROGUES).map(|number| {
             let credentials = credentials(testbed, &format!("rogue-{number}"), rng.bytes())?;
             anyhow::Ok(Arc::new(Mutex::new(credentials)))
         });
@@ -111,7 +111,7 @@ impl Rogues {
         Ok(())
     }
 
-    async fn dial(&self, target: Target) -> anyhow::Result<Link> {
+    async fn dial(&self, target: MasterAddresses) -> anyhow::Result<Link> {
         let address = Address::new(target.session.ip().to_string(), target.session.port());
         Ok(self.transport.dial(&address).await?)
     }
@@ -120,11 +120,11 @@ impl Rogues {
     /// reports.
     async fn attach(
         &self,
-        target: Target,
+        target: MasterAddresses,
         rogue: &MinionCredentials,
     ) -> anyhow::Result<(Session, KeyStatus)> {
         let link = self.dial(target).await?;
-        let mut session = Session::open(link, rogue, &SystemEntropy, PATIENCE).await?;
+        let mut session = Session::open(link, rogue, &SystemEntropy, REPLY_TIMEOUT).await?;
 
         let attach = Attach {
             version: "0".into(),
@@ -140,7 +140,7 @@ impl Rogues {
         session.sender.send(&ToMaster::Attach(attach)).await?;
 
         // Skip other messages until the master reports the key's status.
-        let key_status = tokio::time::timeout(PATIENCE, async {
+        let key_status = tokio::time::timeout(REPLY_TIMEOUT, async {
             loop {
                 if let ToMinion::KeyStatus(key_status) = session.receiver.recv().await? {
                     return anyhow::Ok(key_status);
@@ -154,13 +154,13 @@ impl Rogues {
 
     /// Opens a session as the accepted minion `rogue`, and waits for the grant that lets it
     /// subscribe to the master's fan-out.
-    async fn granted(
+    async fn attach_with_grant(
         &self,
-        target: Target,
+        target: MasterAddresses,
         rogue: &MinionCredentials,
-    ) -> anyhow::Result<(Session, Grant)> {
+    ) -> anyhow::Result<(Session, FanoutGrant)> {
         let (mut session, _) = self.attach(target, rogue).await?;
-        let grant = tokio::time::timeout(PATIENCE, async {
+        let grant = tokio::time::timeout(REPLY_TIMEOUT, async {
             loop {
                 if let ToMinion::Grant(grant) = session.receiver.recv().await? {
                     return anyhow::Ok(grant);
@@ -178,9 +178,9 @@ impl Rogues {
     /// Fails if the session cannot be opened or breaks.
     pub async fn call(
         &self,
-        target: Target,
+        target: MasterAddresses,
         calls: Vec<Call>,
-    ) -> anyhow::Result<Vec<Result<Answer, CallError>>> {
+    ) -> anyhow::Result<Vec<Result<CallResponse, CallError>>> {
         self.call_as(0, target, calls).await
     }
 
@@ -191,15 +191,17 @@ impl Rogues {
     pub async fn call_as(
         &self,
         number: usize,
-        target: Target,
+        target: MasterAddresses,
         calls: Vec<Call>,
-    ) -> anyhow::Result<Vec<Result<Answer, CallError>>> {
-        let (mut session, _) = self.granted(target, &*self.accepted[number].lock().await).await?;
+    ) -> anyhow::Result<Vec<Result<CallResponse, CallError>>> {
+        let (mut session, _) =
+            self.attach_with_grant(target, &*self.accepted[number].lock().await).await?;
         let mut answers = Vec::new();
         for (sequence, call) in (0..).zip(calls) {
             session.sender.send(&ToMaster::Call { sequence, deadline_ms: 60_000, call }).await?;
             answers.push(loop {
-                let Ok(message) = tokio::time::timeout(PATIENCE / 2, session.receiver.recv()).await
+                let Ok(message) =
+                    tokio::time::timeout(REPLY_TIMEOUT / 2, session.receiver.recv()).await
                 else {
                     session.sender.send(&ToMaster::Ping { sequence, round_trip_us: None }).await?;
                     continue;
@@ -214,18 +216,23 @@ impl Rogues {
     }
 
     /// Performs one attack of the given kind on a random master and returns its outcome.
-    pub async fn attack(&self, kind: Rogue, testbed: &Testbed, rng: &mut Dice) -> Outcome {
-        let target = rng.one(&testbed.targets);
+    pub async fn attack(
+        &self,
+        kind: RogueAttack,
+        testbed: &Testbed,
+        rng: &mut AttackRng,
+    ) -> StrikeOutcome {
+        let target = rng.choose(&testbed.targets);
         let result = tokio::select! {
-            result = self.strike(kind, testbed, target, rng) => result,
-            () = testbed.over.cancelled() => return Outcome::Over,
+            result = self.try_attack(kind, testbed, target, rng) => result,
+            () = testbed.over.cancelled() => return StrikeOutcome::Cancelled,
         };
 
         match result {
             Ok(outcome) => outcome,
             Err(error) => {
                 tracing::debug!(rogue = ?kind, %error, "a rogue did not get through");
-                Outcome::Unreached
+                StrikeOutcome::Unreached
             }
         }
     }
@@ -234,49 +241,51 @@ impl Rogues {
     /// needs an accepted key has a rogue minion of its own.
     ///
     /// Fails if the attack does not get through to the master.
-    async fn strike(
+    async fn try_attack(
         &self,
-        rogue: Rogue,
+        rogue: RogueAttack,
         testbed: &Testbed,
-        target: Target,
-        rng: &mut Dice,
-    ) -> anyhow::Result<Outcome> {
+        target: MasterAddresses,
+        rng: &mut AttackRng,
+    ) -> anyhow::Result<StrikeOutcome> {
         match rogue {
-            Rogue::UnknownKey => {
+            RogueAttack::UnknownKey => {
                 let name = format!("stranger-{}", hex::encode(rng.bytes::<4>()));
                 self.attach(target, &credentials(testbed, &name, rng.bytes())?).await?;
-                Ok(Outcome::Done)
+                Ok(StrikeOutcome::Done)
             }
-            Rogue::RubbishAfter => self.rubbish_after(testbed, target, rng).await,
-            Rogue::Replay => self.replay(testbed, target, rng).await,
-            Rogue::Abort => {
+            RogueAttack::RubbishAfter => {
+                self.send_rubbish_after_handshake(testbed, target, rng).await
+            }
+            RogueAttack::Replay => self.replay(testbed, target, rng).await,
+            RogueAttack::Abort => {
                 let mut link = self.dial(target).await?;
                 let mut initiator = initiator(testbed, rng)?;
                 link.sender.send(initiator.hello()?.into()).await?;
                 link.receiver.recv().await?;
-                Ok(Outcome::Done)
+                Ok(StrikeOutcome::Done)
             }
-            Rogue::UsedCapability => {
+            RogueAttack::UsedCapability => {
                 let rogue = self.accepted[0].lock().await;
-                let (_session, grant) = self.granted(target, &rogue).await?;
+                let (_session, grant) = self.attach_with_grant(target, &rogue).await?;
                 let address = Address::new(target.fanout.ip().to_string(), target.fanout.port());
                 let _in_use = self.transport.subscribe(&address, grant.capability).await?;
 
                 // The master must refuse a second subscription with the same capability.
                 let again = self.transport.subscribe(&address, grant.capability).await;
-                Ok(if again.is_err() { Outcome::Cut } else { Outcome::Kept })
+                Ok(if again.is_err() { StrikeOutcome::Closed } else { StrikeOutcome::LeftOpen })
             }
-            Rogue::DeafSubscriber => {
+            RogueAttack::StalledSubscriber => {
                 let rogue = self.accepted[1].lock().await;
-                let (_session, grant) = self.granted(target, &rogue).await?;
+                let (_session, grant) = self.attach_with_grant(target, &rogue).await?;
                 let subscription = frame(0, &[&[1], &grant.capability.0[..]].concat());
                 let bytes = [hello("SUB", b""), subscription].concat();
-                deaf(testbed, target.fanout, &bytes, rng, Duration::from_secs(30)).await;
+                send_and_stall(testbed, target.fanout, &bytes, rng, Duration::from_secs(30)).await;
                 // Keepalives and jobs are small and may all fit in the socket buffers, so the
                 // master need not close the connection.
-                Ok(Outcome::Done)
+                Ok(StrikeOutcome::Done)
             }
-            Rogue::DeafSession => {
+            RogueAttack::StalledSession => {
                 let rogue = self.accepted[2].lock().await;
                 let (mut session, _) = self.attach(target, &rogue).await?;
 
@@ -288,30 +297,30 @@ impl Rogues {
                         .await
                         .is_err()
                     {
-                        return Ok(Outcome::Cut);
+                        return Ok(StrikeOutcome::Closed);
                     }
                 }
-                Ok(Outcome::Kept)
+                Ok(StrikeOutcome::LeftOpen)
             }
-            Rogue::Duplicates => {
+            RogueAttack::Duplicates => {
                 let rogue = self.accepted[3].lock().await;
                 let mut sessions = Vec::new();
                 for _ in 0..10 {
                     sessions.push(self.attach(target, &rogue).await?);
                 }
-                Ok(Outcome::Done)
+                Ok(StrikeOutcome::Done)
             }
         }
     }
 
     /// Completes a valid handshake, sends random bytes instead of an encrypted message, and waits
     /// for the master to close the link. Records the handshake for later replay attacks.
-    async fn rubbish_after(
+    async fn send_rubbish_after_handshake(
         &self,
         testbed: &Testbed,
-        target: Target,
-        rng: &mut Dice,
-    ) -> anyhow::Result<Outcome> {
+        target: MasterAddresses,
+        rng: &mut AttackRng,
+    ) -> anyhow::Result<StrikeOutcome> {
         let mut link = self.dial(target).await?;
         let mut initiator = initiator(testbed, rng)?;
         let hello = initiator.hello()?;
@@ -323,7 +332,7 @@ impl Rogues {
 
         let len = rng.number(1..4000);
         link.sender.send(rng.rubbish(len).into()).await?;
-        Ok(ending(&mut link).await)
+        Ok(wait_for_close(&mut link).await)
     }
 
     /// Replays the recorded handshake and waits for the master to close the link. If there is no
@@ -331,35 +340,35 @@ impl Rogues {
     async fn replay(
         &self,
         testbed: &Testbed,
-        target: Target,
-        rng: &mut Dice,
-    ) -> anyhow::Result<Outcome> {
+        target: MasterAddresses,
+        rng: &mut AttackRng,
+    ) -> anyhow::Result<StrikeOutcome> {
         let recording = self.recording.lock().await.clone();
         let Some(recording) = recording else {
-            return self.rubbish_after(testbed, target, rng).await;
+            return self.send_rubbish_after_handshake(testbed, target, rng).await;
         };
 
         let mut link = self.dial(target).await?;
         for message in recording {
             if link.sender.send(message.into()).await.is_err() {
-                return Ok(Outcome::Cut);
+                return Ok(StrikeOutcome::Closed);
             }
         }
-        Ok(ending(&mut link).await)
+        Ok(wait_for_close(&mut link).await)
     }
 }
 
 /// Returns the minion's side of a handshake, with a new random key.
-fn initiator(testbed: &Testbed, rng: &mut Dice) -> anyhow::Result<Initiator> {
+fn initiator(testbed: &Testbed, rng: &mut AttackRng) -> anyhow::Result<Initiator> {
     let stranger = credentials(testbed, "stranger-0", rng.bytes())?;
     Ok(Initiator::new(stranger.identity, stranger.minion, stranger.expectation, &SystemEntropy))
 }
 
 /// Discards incoming messages until the master closes the link or the time limit passes.
-async fn ending(link: &mut Link) -> Outcome {
+async fn wait_for_close(link: &mut Link) -> StrikeOutcome {
     let drain = async { while link.receiver.recv().await.is_ok() {} };
-    match tokio::time::timeout(2 * PATIENCE, drain).await {
-        Ok(()) => Outcome::Cut,
-        Err(_) => Outcome::Kept,
+    match tokio::time::timeout(2 * REPLY_TIMEOUT, drain).await {
+        Ok(()) => StrikeOutcome::Closed,
+        Err(_) => StrikeOutcome::LeftOpen,
     }
 }

@@ -1,14 +1,16 @@
 //! Attacks on a master's ZeroMQ ports by strangers, which are peers without any credentials. The
 //! attacks write raw bytes of ZMTP, ZeroMQ's wire protocol.
 
-use super::testbed::{Dice, Outcome, Target, Testbed, strike, trickle, until_cut};
+use super::testbed::{
+    AttackRng, MasterAddresses, StrikeOutcome, Testbed, await_close, send_and_await_close, trickle,
+};
 use saltern_wire::cast;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
 /// The number of connections that one flood attack opens.
-const FLOOD: usize = 50;
+const FLOOD_CONNECTIONS: usize = 50;
 
 /// Returns a ZMTP 3.0 greeting that selects the NULL security mechanism.
 pub fn greeting() -> Vec<u8> {
@@ -45,7 +47,7 @@ pub fn frame(flags: u8, body: &[u8]) -> Vec<u8> {
 
 /// A kind of attack on a master's ZeroMQ ports by a peer without credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stranger {
+pub enum ZmtpAttack {
     /// A greeting and a frame header that announces up to 2^62 bytes. These 73 bytes once made the
     /// ZeroMQ library abort.
     HugeFrame,
@@ -84,94 +86,106 @@ pub enum Stranger {
 }
 
 /// All attacks on the ZeroMQ ports without credentials, each with its name in the report.
-pub const STRANGERS: [(Stranger, &str); 17] = [
-    (Stranger::HugeFrame, "73-byte frame"),
-    (Stranger::RubbishBefore, "rubbish for a greeting"),
-    (Stranger::RubbishAfter, "rubbish after the greeting"),
-    (Stranger::Silent, "silence"),
-    (Stranger::Trickle, "slow trickle"),
-    (Stranger::GreetOnly, "greeting only"),
-    (Stranger::HalfOpen, "half-open"),
-    (Stranger::Flood, "connection flood"),
-    (Stranger::Resets, "reset storm"),
-    (Stranger::NoCapability, "no capability"),
-    (Stranger::WrongCapability, "wrong capability"),
-    (Stranger::Subscriptions, "thousands of subscriptions"),
-    (Stranger::Multipart, "huge multipart"),
-    (Stranger::Named, "peer identity"),
-    (Stranger::Pings, "heartbeat flood"),
-    (Stranger::Commands, "unknown commands"),
-    (Stranger::LargeUnproven, "large frames unproven"),
+pub const ZMTP_ATTACKS: [(ZmtpAttack, &str); 17] = [
+    (ZmtpAttack::HugeFrame, "73-byte frame"),
+    (ZmtpAttack::RubbishBefore, "rubbish for a greeting"),
+    (ZmtpAttack::RubbishAfter, "rubbish after the greeting"),
+    (ZmtpAttack::Silent, "silence"),
+    (ZmtpAttack::Trickle, "slow trickle"),
+    (ZmtpAttack::GreetOnly, "greeting only"),
+    (ZmtpAttack::HalfOpen, "half-open"),
+    (ZmtpAttack::Flood, "connection flood"),
+    (ZmtpAttack::Resets, "reset storm"),
+    (ZmtpAttack::NoCapability, "no capability"),
+    (ZmtpAttack::WrongCapability, "wrong capability"),
+    (ZmtpAttack::Subscriptions, "thousands of subscriptions"),
+    (ZmtpAttack::Multipart, "huge multipart"),
+    (ZmtpAttack::Named, "peer identity"),
+    (ZmtpAttack::Pings, "heartbeat flood"),
+    (ZmtpAttack::Commands, "unknown commands"),
+    (ZmtpAttack::LargeUnproven, "large frames unproven"),
 ];
 
 /// Performs one attack of the given kind on a random master and returns its outcome. Attacks that
 /// suit both ZeroMQ ports pick one at random.
-pub async fn attack(kind: Stranger, testbed: &Testbed, rng: &mut Dice) -> Outcome {
-    let target = rng.one(&testbed.targets);
-    let (address, socket_type) = rng.one(&[(target.session, "DEALER"), (target.fanout, "SUB")]);
+pub async fn attack(kind: ZmtpAttack, testbed: &Testbed, rng: &mut AttackRng) -> StrikeOutcome {
+    let target = rng.choose(&testbed.targets);
+    let (address, socket_type) = rng.choose(&[(target.session, "DEALER"), (target.fanout, "SUB")]);
     match kind {
-        Stranger::HugeFrame => {
-            let len = 1_u64 << rng.one(&[35, 40, 62]);
+        ZmtpAttack::HugeFrame => {
+            let len = 1_u64 << rng.choose(&[35, 40, 62]);
             let bytes = [greeting(), vec![2], len.to_be_bytes().to_vec()].concat();
-            strike(testbed, rng.connect(address).await, &bytes).await
+            send_and_await_close(testbed, rng.connect(address).await, &bytes).await
         }
-        Stranger::RubbishBefore => {
+        ZmtpAttack::RubbishBefore => {
             let len = rng.number(64..5000);
-            strike(testbed, rng.connect(address).await, &rng.rubbish(len)).await
+            send_and_await_close(testbed, rng.connect(address).await, &rng.rubbish(len)).await
         }
-        Stranger::RubbishAfter => {
+        ZmtpAttack::RubbishAfter => {
             let len = rng.number(10..5000);
             let bytes = [greeting(), rng.rubbish(len)].concat();
-            strike(testbed, rng.connect(address).await, &bytes).await
+            send_and_await_close(testbed, rng.connect(address).await, &bytes).await
         }
-        Stranger::Silent => strike(testbed, rng.connect(address).await, &[]).await,
-        Stranger::Trickle => {
+        ZmtpAttack::Silent => send_and_await_close(testbed, rng.connect(address).await, &[]).await,
+        ZmtpAttack::Trickle => {
             trickle(testbed, rng.connect(address).await, &greeting(), Duration::from_millis(300))
                 .await
         }
-        Stranger::GreetOnly => strike(testbed, rng.connect(address).await, &greeting()).await,
-        Stranger::HalfOpen => {
-            strike(testbed, rng.connect(address).await, &hello(socket_type, b"")).await
+        ZmtpAttack::GreetOnly => {
+            send_and_await_close(testbed, rng.connect(address).await, &greeting()).await
         }
-        Stranger::Flood => flood(address, rng, false).await,
-        Stranger::Resets => flood(address, rng, true).await,
-        Stranger::NoCapability | Stranger::WrongCapability | Stranger::Subscriptions => {
+        ZmtpAttack::HalfOpen => {
+            send_and_await_close(testbed, rng.connect(address).await, &hello(socket_type, b""))
+                .await
+        }
+        ZmtpAttack::Flood => flood(address, rng, false).await,
+        ZmtpAttack::Resets => flood(address, rng, true).await,
+        ZmtpAttack::NoCapability | ZmtpAttack::WrongCapability | ZmtpAttack::Subscriptions => {
             subscribe(kind, testbed, target, rng).await
         }
-        Stranger::Multipart => {
+        ZmtpAttack::Multipart => {
             let mut bytes = hello("DEALER", b"");
             for _ in 0..200 {
                 bytes.extend_from_slice(&frame(1, &[7; 4000]));
             }
-            strike(testbed, rng.connect(target.session).await, &bytes).await
+            send_and_await_close(testbed, rng.connect(target.session).await, &bytes).await
         }
-        Stranger::Named => {
-            strike(testbed, rng.connect(address).await, &hello(socket_type, &rng.bytes::<9>()))
-                .await
+        ZmtpAttack::Named => {
+            send_and_await_close(
+                testbed,
+                rng.connect(address).await,
+                &hello(socket_type, &rng.bytes::<9>()),
+            )
+            .await
         }
-        Stranger::Pings => {
+        ZmtpAttack::Pings => {
             let bytes =
                 [hello("DEALER", b""), b"\x04\x0b\x04PING\x00\x64abcd".repeat(5000)].concat();
-            strike(testbed, rng.connect(target.session).await, &bytes).await
+            send_and_await_close(testbed, rng.connect(target.session).await, &bytes).await
         }
-        Stranger::Commands => {
+        ZmtpAttack::Commands => {
             let bytes = [hello(socket_type, b""), b"\x04\x06\x05HELLO".repeat(1000)].concat();
-            strike(testbed, rng.connect(address).await, &bytes).await
+            send_and_await_close(testbed, rng.connect(address).await, &bytes).await
         }
-        Stranger::LargeUnproven => {
+        ZmtpAttack::LargeUnproven => {
             let bytes = [hello("DEALER", b""), frame(0, &[7; 65_535])].concat();
-            strike(testbed, rng.connect(target.session).await, &bytes).await
+            send_and_await_close(testbed, rng.connect(target.session).await, &bytes).await
         }
     }
 }
 
 /// Sends the hostile subscriptions of the given kind to the fan-out port, and waits for the master
 /// to close the connection.
-async fn subscribe(kind: Stranger, testbed: &Testbed, target: Target, rng: &mut Dice) -> Outcome {
+async fn subscribe(
+    kind: ZmtpAttack,
+    testbed: &Testbed,
+    target: MasterAddresses,
+    rng: &mut AttackRng,
+) -> StrikeOutcome {
     let mut bytes = hello("SUB", b"");
-    if kind == Stranger::WrongCapability {
+    if kind == ZmtpAttack::WrongCapability {
         bytes.extend_from_slice(&frame(0, &[&[1], &rng.bytes::<16>()[..]].concat()));
-    } else if kind == Stranger::Subscriptions {
+    } else if kind == ZmtpAttack::Subscriptions {
         for number in 0..5000_u32 {
             bytes.extend_from_slice(&frame(0, &[&[1], &number.to_be_bytes()[..]].concat()));
         }
@@ -179,15 +193,15 @@ async fn subscribe(kind: Stranger, testbed: &Testbed, target: Target, rng: &mut 
         bytes.extend_from_slice(&frame(0, &[1]));
     }
 
-    strike(testbed, rng.connect(target.fanout).await, &bytes).await
+    send_and_await_close(testbed, rng.connect(target.fanout).await, &bytes).await
 }
 
 /// Opens many connections and then drops them all. With `reset`, each connection sends part of a
 /// greeting and ends with a TCP reset.
-async fn flood(to: SocketAddr, rng: &mut Dice, reset: bool) -> Outcome {
+async fn flood(to: SocketAddr, rng: &mut AttackRng, reset: bool) -> StrikeOutcome {
     let mut streams = Vec::new();
-    for _ in 0..FLOOD {
-        let Some(mut stream) = rng.connect(to).await else { return Outcome::Unreached };
+    for _ in 0..FLOOD_CONNECTIONS {
+        let Some(mut stream) = rng.connect(to).await else { return StrikeOutcome::Unreached };
         if reset {
             let prefix_len = rng.number(1..64);
             // It does not matter whether the master has already closed the connection.
@@ -196,27 +210,29 @@ async fn flood(to: SocketAddr, rng: &mut Dice, reset: bool) -> Outcome {
         }
         streams.push(stream);
     }
-    Outcome::Done
+    StrikeOutcome::Done
 }
 
 /// Connects with a tiny receive buffer, writes `bytes`, and reads nothing for the duration `hold`.
 /// Then waits for the master to close the connection.
-pub async fn deaf(
+pub async fn send_and_stall(
     testbed: &Testbed,
     to: SocketAddr,
     bytes: &[u8],
-    rng: &mut Dice,
+    rng: &mut AttackRng,
     hold: Duration,
-) -> Outcome {
-    let Some(mut stream) = rng.connect_deaf(to).await else { return Outcome::Unreached };
+) -> StrikeOutcome {
+    let Some(mut stream) = rng.connect_with_tiny_buffer(to).await else {
+        return StrikeOutcome::Unreached;
+    };
     if stream.write_all(bytes).await.is_err() {
-        return Outcome::Cut;
+        return StrikeOutcome::Closed;
     }
     if !testbed.pause(hold).await {
-        return Outcome::Over;
+        return StrikeOutcome::Cancelled;
     }
 
     // By now the master has either closed the connection or bounded its queue for it. If it did
     // neither, its memory use shows that.
-    until_cut(testbed, stream).await
+    await_close(testbed, stream).await
 }

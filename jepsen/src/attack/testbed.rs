@@ -15,11 +15,11 @@ use tokio_util::sync::CancellationToken;
 
 /// The time within which a master must close a connection that sends nothing valid. The handshake
 /// and the first message may take five seconds each. The rest is margin for a busy machine.
-const CUT_WITHIN: Duration = Duration::from_secs(20);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The addresses of one master's four ports.
 #[derive(Debug, Clone, Copy)]
-pub struct Target {
+pub struct MasterAddresses {
     /// The address of the ZeroMQ PUB socket that publishes to all minions.
     pub fanout: SocketAddr,
     /// The address for minions' sessions.
@@ -32,22 +32,22 @@ pub struct Target {
 
 /// The outcome of one attempt of an attack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub enum StrikeOutcome {
     /// The attacker finished without needing the master to close the connection.
     Done,
     /// The master closed the connection.
-    Cut,
+    Closed,
     /// The master did not close the connection in time, which is a violation.
-    Kept,
+    LeftOpen,
     /// The attacker could not reach the master.
     Unreached,
     /// The run ended before the attempt did.
-    Over,
+    Cancelled,
 }
 
 /// The number of attempts of one kind of attack, by outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Strikes {
+pub struct StrikeCounts {
     /// The number of attempts that the attacker finished by itself.
     pub done: u64,
     /// The number of attempts whose connection the master closed.
@@ -61,13 +61,13 @@ pub struct Strikes {
 /// The state that all attacking tasks of one run share.
 pub struct Testbed {
     /// The addresses of the masters under attack.
-    pub targets: Vec<Target>,
+    pub targets: Vec<MasterAddresses>,
     /// The fingerprint of the cluster's CA, which minions pin.
     pub ca: Fingerprint,
     /// The token that is cancelled when the run is over.
     pub over: CancellationToken,
     /// The outcomes so far, counted by the name of the attack.
-    strikes: Mutex<BTreeMap<&'static str, Strikes>>,
+    strikes: Mutex<BTreeMap<&'static str, StrikeCounts>>,
 }
 
 impl Testbed {
@@ -80,7 +80,7 @@ impl Testbed {
             let session = address(ports.session);
             let mesh = address(ports.mesh);
             let api = address(ports.api);
-            Target { fanout, session, mesh, api }
+            MasterAddresses { fanout, session, mesh, api }
         });
 
         Self {
@@ -92,20 +92,20 @@ impl Testbed {
     }
 
     /// Counts the outcome of one attempt of the attack `name`.
-    pub fn note(&self, name: &'static str, outcome: Outcome) {
+    pub fn record(&self, name: &'static str, outcome: StrikeOutcome) {
         let mut strikes = self.strikes.lock();
         let strikes = strikes.entry(name).or_default();
         match outcome {
-            Outcome::Done => strikes.done += 1,
-            Outcome::Cut => strikes.cut += 1,
-            Outcome::Kept => strikes.kept += 1,
-            Outcome::Unreached => strikes.unreached += 1,
-            Outcome::Over => {}
+            StrikeOutcome::Done => strikes.done += 1,
+            StrikeOutcome::Closed => strikes.cut += 1,
+            StrikeOutcome::LeftOpen => strikes.kept += 1,
+            StrikeOutcome::Unreached => strikes.unreached += 1,
+            StrikeOutcome::Cancelled => {}
         }
     }
 
     /// Returns the outcomes recorded so far, counted by the name of the attack.
-    pub fn strikes(&self) -> BTreeMap<&'static str, Strikes> {
+    pub fn strikes(&self) -> BTreeMap<&'static str, StrikeCounts> {
         self.strikes.lock().clone()
     }
 
@@ -120,9 +120,9 @@ impl Testbed {
 
 /// The random number generator of one attacking task. The same seed gives each task the same
 /// attempts, but does not fix the order between tasks.
-pub struct Dice(ChaCha8Rng);
+pub struct AttackRng(ChaCha8Rng);
 
-impl Dice {
+impl AttackRng {
     /// Creates the generator for the task with the number `attacker`. Each number has an
     /// independent stream.
     pub fn new(seed: u64, attacker: u64) -> Self {
@@ -132,7 +132,7 @@ impl Dice {
     }
 
     /// Returns a random element of `choices`. Panics if `choices` is empty.
-    pub fn one<T: Copy>(&mut self, choices: &[T]) -> T {
+    pub fn choose<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.0.random_range(0..choices.len())]
     }
 
@@ -160,7 +160,7 @@ impl Dice {
 
     /// Connects to `to` with the smallest receive buffer that the system allows. Returns `None` if
     /// the connection fails.
-    pub async fn connect_deaf(&mut self, to: SocketAddr) -> Option<TcpStream> {
+    pub async fn connect_with_tiny_buffer(&mut self, to: SocketAddr) -> Option<TcpStream> {
         connect_from(Ipv4Addr::new(127, 201, 0, 1), to, Some(1)).await
     }
 }
@@ -182,22 +182,26 @@ async fn connect_from(
 
 /// Writes `bytes` to a master and waits for the master to close the connection. A `stream` of
 /// `None` means that connecting failed, and gives `Unreached`.
-pub async fn strike(testbed: &Testbed, stream: Option<TcpStream>, bytes: &[u8]) -> Outcome {
-    let Some(mut stream) = stream else { return Outcome::Unreached };
+pub async fn send_and_await_close(
+    testbed: &Testbed,
+    stream: Option<TcpStream>,
+    bytes: &[u8],
+) -> StrikeOutcome {
+    let Some(mut stream) = stream else { return StrikeOutcome::Unreached };
     // The master may close the connection before the last byte is written.
-    let _ = tokio::time::timeout(CUT_WITHIN, stream.write_all(bytes)).await;
-    until_cut(testbed, stream).await
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, stream.write_all(bytes)).await;
+    await_close(testbed, stream).await
 }
 
 /// Reads and discards data until the master closes the connection, the time limit passes, or the
 /// run is over. The outcome tells which happened.
-pub async fn until_cut(testbed: &Testbed, mut stream: TcpStream) -> Outcome {
+pub async fn await_close(testbed: &Testbed, mut stream: TcpStream) -> StrikeOutcome {
     let mut buffer = [0; 4096];
     let drain = async { while let Ok(1..) = stream.read(&mut buffer).await {} };
     tokio::select! {
-        () = drain => Outcome::Cut,
-        () = tokio::time::sleep(CUT_WITHIN) => Outcome::Kept,
-        () = testbed.over.cancelled() => Outcome::Over,
+        () = drain => StrikeOutcome::Closed,
+        () = tokio::time::sleep(CLOSE_TIMEOUT) => StrikeOutcome::LeftOpen,
+        () = testbed.over.cancelled() => StrikeOutcome::Cancelled,
     }
 }
 
@@ -208,23 +212,23 @@ pub async fn trickle(
     stream: Option<TcpStream>,
     bytes: &[u8],
     pause: Duration,
-) -> Outcome {
-    let Some(mut stream) = stream else { return Outcome::Unreached };
+) -> StrikeOutcome {
+    let Some(mut stream) = stream else { return StrikeOutcome::Unreached };
     let send_slowly = async {
         for byte in bytes {
             let mut buffer = [0; 512];
             if stream.write_all(&[*byte]).await.is_err()
                 || matches!(stream.try_read(&mut buffer), Ok(0))
             {
-                return Outcome::Cut;
+                return StrikeOutcome::Closed;
             }
             tokio::time::sleep(pause).await;
         }
-        Outcome::Kept
+        StrikeOutcome::LeftOpen
     };
 
     tokio::select! {
         outcome = send_slowly => outcome,
-        () = testbed.over.cancelled() => Outcome::Over,
+        () = testbed.over.cancelled() => StrikeOutcome::Cancelled,
     }
 }

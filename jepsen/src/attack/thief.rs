@@ -17,7 +17,7 @@ use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::crypto::Signed;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::fanout::Offer;
-use saltern_wire::freshness::{FreshnessProof, Newest, Nonce, NonceTree};
+use saltern_wire::freshness::{FreshnessProof, FreshnessStatement, Nonce, NonceTree};
 use saltern_wire::id::Ordinal;
 use saltern_wire::io::{Address, Clock, Link, Transport};
 use saltern_wire::job::Job;
@@ -32,7 +32,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 /// The maximum time that a minion may take for its handshake.
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The number of minion ordinals that the thief's job targets. It covers any ordinal that a test
 /// minion may have.
@@ -41,12 +41,12 @@ const ORDINALS: u32 = 1_000;
 /// A fake master that serves minions with credentials stolen from a real master's disk. It listens
 /// until it is dropped.
 pub struct Thief {
-    loot: Arc<Loot>,
+    state: Arc<ThiefState>,
     task: JoinHandle<()>,
 }
 
 /// The stolen credentials, and the state that all sessions of the thief share.
-struct Loot {
+struct ThiefState {
     credentials: Credentials,
     master_list: MasterList,
     /// The shell command that the thief wants minions to run.
@@ -60,23 +60,24 @@ impl Thief {
     /// minion that obeys it runs `command`.
     ///
     /// Fails if the credentials cannot be loaded or verified, or if the address cannot be bound.
-    pub async fn come_up(stolen: &Path, address: Address, command: String) -> anyhow::Result<Self> {
+    pub async fn start(stolen: &Path, address: Address, command: String) -> anyhow::Result<Self> {
         let credentials = Credentials::load(&SystemDisk, stolen)?;
         let master_list = credentials.master_list.verify(&credentials.ca)?.into_inner();
         let mut listener = ZmqTransport::new(ConnectionLimits::default())?.listen(&address).await?;
-        let state = Arc::new(Loot { credentials, master_list, command, visits: Mutex::default() });
+        let state =
+            Arc::new(ThiefState { credentials, master_list, command, visits: Mutex::default() });
         let serving = Arc::clone(&state);
         let task = tokio::spawn(async move {
             while let Ok(link) = listener.accept().await {
-                tokio::spawn(Arc::clone(&serving).receive(link));
+                tokio::spawn(Arc::clone(&serving).serve(link));
             }
         });
-        Ok(Self { loot: state, task })
+        Ok(Self { state, task })
     }
 
     /// Returns the number of sessions that each minion has opened with the thief.
     pub fn visits(&self) -> BTreeMap<MinionId, u64> {
-        self.loot.visits.lock().clone()
+        self.state.visits.lock().clone()
     }
 }
 
@@ -86,9 +87,9 @@ impl Drop for Thief {
     }
 }
 
-impl Loot {
+impl ThiefState {
     /// Serves one minion's session as if the thief were a master, until the minion disconnects.
-    async fn receive(self: Arc<Self>, link: Link) {
+    async fn serve(self: Arc<Self>, link: Link) {
         let Credentials { identity, certificate, ca, .. } = &self.credentials;
         let credentials = MasterCredentials {
             identity: (**identity).clone(),
@@ -97,7 +98,7 @@ impl Loot {
         };
 
         let served =
-            ServedSession::accept(link, &credentials, &SystemEntropy, HANDSHAKE_WITHIN).await;
+            ServedSession::accept(link, &credentials, &SystemEntropy, HANDSHAKE_TIMEOUT).await;
         let Ok(ServedSession { minion, mut sender, mut receiver, .. }) = served else { return };
         let visit = {
             let mut visits = self.visits.lock();
@@ -128,7 +129,7 @@ impl Loot {
                     outgoing.push(ToMinion::Pong { sequence, quorum: true })
                 }
                 Ok(ToMaster::AskNewest { nonce }) if visit.is_multiple_of(2) => {
-                    outgoing.extend(self.forged(nonce))
+                    outgoing.extend(self.forge_freshness_proof(nonce))
                 }
                 Ok(_) => {}
                 Err(_) => return,
@@ -166,10 +167,10 @@ impl Loot {
 
     /// Forges a proof that the stolen master list is the newest, signed only with the stolen share
     /// of the CA's key. Returns `None` if the disk has no usable share.
-    fn forged(&self, nonce: Nonce) -> Option<ToMinion> {
+    fn forge_freshness_proof(&self, nonce: Nonce) -> Option<ToMinion> {
         let (_, share) = self.credentials.shares.newest()?;
         let MasterList { cluster, generation, version, .. } = self.master_list;
-        let newest = Newest {
+        let newest = FreshnessStatement {
             cluster,
             master_list: (generation, version),
             nonces: NonceTree::new(&[nonce]).root(),
@@ -177,7 +178,7 @@ impl Loot {
         };
 
         let signature = Share::from_bytes(&share).ok()?.sign_alone(&Signed::message(&newest));
-        let newest = Signed::with(&newest, signature);
+        let newest = Signed::from_parts(&newest, signature);
         Some(ToMinion::Newest(FreshnessProof { newest, leaf: 0, beside: Vec::new() }))
     }
 }

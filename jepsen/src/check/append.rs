@@ -6,7 +6,7 @@
 //! appended to, in every later read and on every master at the end. A refused element must be in no
 //! list. All masters must hold the same lists.
 
-use super::{Facts, Violation};
+use super::{IndexedHistory, Violation};
 use adya::history::{Interner, Mop, Op as AdyaOp, OpType, ReadValue, Scalar};
 use adya::{History, Opts, Valid, Workload};
 use saltern_history::{Op, Operation};
@@ -16,13 +16,13 @@ use std::time::Duration;
 
 /// The time limit for the search for cycles in one strongly connected group of transactions. A
 /// search normally takes milliseconds. One that times out is reported as unknown.
-const SEARCH_MAX: Duration = Duration::from_secs(20);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The maximum number of anomalies that are reported for each kind.
-const TOLD_MAX: usize = 3;
+const REPORTED_MAX: usize = 3;
 
 /// Checks the appends to lists and the reads of them, one round at a time.
-pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
     let mut rounds: BTreeMap<u64, Vec<&Operation>> = BTreeMap::new();
     for operation in history.operations {
         if let Op::Append { round, .. }
@@ -34,7 +34,7 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
     }
 
     for (round, operations) in rounds {
-        check_last(round, &operations, violations);
+        check_final_lists(round, &operations, violations);
         check_reads(round, &operations, violations);
         check_order(round, &operations, violations);
     }
@@ -42,7 +42,7 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
 
 /// Checks the lists of `round` that the masters hold at the end of the run. Each append must be in
 /// all of its lists or in none, as its outcome requires, and all masters must agree.
-fn check_last(round: u64, operations: &[&Operation], violations: &mut BTreeSet<Violation>) {
+fn check_final_lists(round: u64, operations: &[&Operation], violations: &mut BTreeSet<Violation>) {
     let mut final_lists: BTreeMap<&str, &BTreeMap<String, Vec<u64>>> = BTreeMap::new();
     for operation in operations {
         if let Op::FinalLists { lists, .. } = &operation.op {
@@ -83,7 +83,7 @@ fn check_last(round: u64, operations: &[&Operation], violations: &mut BTreeSet<V
         }
     }
 
-    super::agree(&format!("the lists of round {round}"), &final_lists, violations);
+    super::check_masters_agree(&format!("the lists of round {round}"), &final_lists, violations);
 }
 
 /// Checks that each read contains every element that was acknowledged before the read began, or at
@@ -100,7 +100,7 @@ fn check_reads(round: u64, operations: &[&Operation], violations: &mut BTreeSet<
             };
             if must_be_visible && let Some(list) = lists.iter().find(is_missing) {
                 let what = format!("the element {element} of the list {list} of round {round}");
-                violations.insert(Violation::Lost { what, at: super::place(read) });
+                violations.insert(Violation::Lost { what, at: super::describe_read(read) });
             }
         }
     }
@@ -117,9 +117,12 @@ fn check_order(round: u64, operations: &[&Operation], violations: &mut BTreeSet<
         return;
     }
 
-    let options =
-        Opts { models: vec!["strict-serializable".into()], timeout: SEARCH_MAX, ..Opts::default() };
-    let report = adya::check(&history_of(operations), Workload::ListAppend, &options);
+    let options = Opts {
+        models: vec!["strict-serializable".into()],
+        timeout: SEARCH_TIMEOUT,
+        ..Opts::default()
+    };
+    let report = adya::check(&to_adya_history(operations), Workload::ListAppend, &options);
     for (kind, anomalies) in &report.anomalies {
         // Skip the findings that are no anomalies under strict serializability. An empty graph only
         // means that no transaction depends on another.
@@ -127,7 +130,7 @@ fn check_order(round: u64, operations: &[&Operation], violations: &mut BTreeSet<
             continue;
         }
 
-        for anomaly in anomalies.iter().take(TOLD_MAX) {
+        for anomaly in anomalies.iter().take(REPORTED_MAX) {
             let cause = anomaly.explanation.clone();
             let violation = match report.valid {
                 Valid::False => Violation::Lists { round, anomaly: kind.clone(), cause },
@@ -142,14 +145,14 @@ fn check_order(round: u64, operations: &[&Operation], violations: &mut BTreeSet<
 
 /// The start or the end of an operation: its time, whether it is the end, and the operation's
 /// index. At equal times starts sort first, so that operations of unknown order overlap.
-type Moment = (u64, bool, usize);
+type Endpoint = (u64, bool, usize);
 
 /// Converts the list operations into a history of transactions for `adya`.
-fn history_of(operations: &[&Operation]) -> History {
+fn to_adya_history(operations: &[&Operation]) -> History {
     let lists = lists_of(operations);
 
     // Collect the start and the end of each operation. Failed reads carry no information.
-    let mut endpoints: Vec<Moment> = Vec::new();
+    let mut endpoints: Vec<Endpoint> = Vec::new();
     for (number, operation) in operations.iter().enumerate() {
         if !operation.ok && !matches!(operation.op, Op::Append { .. }) {
             continue;
@@ -179,7 +182,7 @@ fn history_of(operations: &[&Operation]) -> History {
         // Give every operation a process of its own. Real time already orders the operations of one
         // client.
         let process = i64::try_from(number).ok();
-        let value = steps(operation, &lists, is_end, &mut interner);
+        let value = micro_ops(operation, &lists, is_end, &mut interner);
         ops.push(AdyaOp {
             index: index as u64,
             kind,
@@ -207,7 +210,7 @@ fn lists_of<'a>(operations: &[&'a Operation]) -> BTreeSet<&'a str> {
 
 /// Returns the micro-operations of the transaction for `operation`: one append per target list, or
 /// one read for each of `all_lists`. Reads include their result only if `is_end` is set.
-fn steps(
+fn micro_ops(
     operation: &Operation,
     all_lists: &BTreeSet<&str>,
     is_end: bool,

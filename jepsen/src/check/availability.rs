@@ -20,17 +20,17 @@ use std::time::Duration;
 
 /// The time after a fault within which a gap must begin to be attributed to that fault. It covers
 /// two elections with the slowest timing profile, plus a restart.
-const WINDOW: Duration = Duration::from_secs(15);
+const FAULT_WINDOW: Duration = Duration::from_secs(15);
 
 /// The maximum delay until a change of leader is noticed. The monitoring client polls the masters
 /// one after another.
-const NOTICED_WITHIN: Duration = Duration::from_secs(3);
+const DETECTION_DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// The kind of fault that kills only the leader.
 const LEADER_KILLED: &str = "kill the leader";
 
 /// The suffix of the kinds of fault that hit all masters at once and leave their disks intact.
-const OF_ALL: &str = " all";
+const ALL_MASTERS_SUFFIX: &str = " all";
 
 /// The outages that faults caused, in milliseconds. They are stored as lists so that many runs can
 /// be merged.
@@ -96,25 +96,25 @@ pub fn kind(description: &str) -> String {
 }
 
 /// A fault that took effect, as recorded in the history.
-struct Strike<'a> {
+struct RecordedFault<'a> {
     kind: String,
     at_ns: u64,
     victims: &'a BTreeSet<String>,
 }
 
-impl Strike<'_> {
+impl RecordedFault<'_> {
     /// Returns whether this fault killed exactly one master and did nothing else.
-    fn killed_one(&self) -> bool {
+    fn killed_one_master(&self) -> bool {
         self.victims.len() == 1 && self.kind.split(' ').next() == Some("kill")
     }
 }
 
 /// Measures the outages of writes and of minions that the faults in a history caused.
 pub fn measure(operations: &[Operation]) -> Availability {
-    let faults = strikes_of(operations);
+    let faults = faults_of(operations);
     let mut ack_times: Vec<u64> = operations
         .iter()
-        .filter(|operation| operation.ok && operation.op.is_a_write())
+        .filter(|operation| operation.ok && operation.op.is_write())
         .filter_map(Operation::ended)
         .collect();
     ack_times.sort_unstable();
@@ -124,12 +124,12 @@ pub fn measure(operations: &[Operation]) -> Availability {
     for (index, fault) in faults.iter().enumerate() {
         let next_fault_ns =
             faults.get(index + 1).map_or(u64::MAX, |next_fault_ns| next_fault_ns.at_ns);
-        let until = fault.at_ns.saturating_add(nanos(WINDOW));
+        let until = fault.at_ns.saturating_add(nanos(FAULT_WINDOW));
         let Some(gap) = longest_gap(&ack_times, fault.at_ns, until, next_fault_ns) else {
             continue;
         };
         measured.write_gaps_ms.entry(fault.kind.clone()).or_default().push(gap);
-        if fault.killed_one() && fault.kind == LEADER_KILLED {
+        if fault.killed_one_master() && fault.kind == LEADER_KILLED {
             measured.leader_killed_write_gaps_ms.push(gap);
         }
     }
@@ -145,11 +145,15 @@ fn nanos(time: Duration) -> u64 {
 }
 
 /// Returns the faults that took effect, sorted by time.
-fn strikes_of(operations: &[Operation]) -> Vec<Strike<'_>> {
+fn faults_of(operations: &[Operation]) -> Vec<RecordedFault<'_>> {
     let mut faults = Vec::new();
     for operation in operations.iter().filter(|operation| operation.ok) {
         if let Op::Strike { strike: description, victims, .. } = &operation.op {
-            faults.push(Strike { kind: kind(description), at_ns: operation.begun_ns, victims });
+            faults.push(RecordedFault {
+                kind: kind(description),
+                at_ns: operation.begun_ns,
+                victims,
+            });
         }
     }
 
@@ -177,7 +181,7 @@ fn longest_gap(ack_times: &[u64], since: u64, until: u64, next_fault_ns: u64) ->
 /// Counts the changes of leader, and measures the write gap around each change that a fault forced.
 fn measure_leaders(
     operations: &[Operation],
-    faults: &[Strike<'_>],
+    faults: &[RecordedFault<'_>],
     ack_times: &[u64],
     measured: &mut Availability,
 ) {
@@ -200,15 +204,15 @@ fn measure_leaders(
         measured.leaders += 1;
 
         // The change was forced if a recent fault hit the old leader. Take the latest such fault.
-        let since = at.saturating_sub(nanos(WINDOW));
-        let hit_old_leader = |fault: &Strike<'_>| {
+        let since = at.saturating_sub(nanos(FAULT_WINDOW));
+        let hit_old_leader = |fault: &RecordedFault<'_>| {
             (since..=at).contains(&fault.at_ns) && fault.victims.contains(old_leader)
         };
 
         let Some(index) = faults.iter().rposition(hit_old_leader) else { continue };
         let next_fault_ns =
             faults.get(index + 1).map_or(u64::MAX, |next_fault_ns| next_fault_ns.at_ns);
-        let until = at.saturating_add(nanos(NOTICED_WITHIN));
+        let until = at.saturating_add(nanos(DETECTION_DELAY_MAX));
         measured.failover_gaps_ms.extend(longest_gap(
             ack_times,
             faults[index].at_ns,
@@ -220,7 +224,11 @@ fn measure_leaders(
 
 /// Measures how long each minion had no master after a fault hit the master that it was attached
 /// to.
-fn measure_minions(operations: &[Operation], faults: &[Strike<'_>], measured: &mut Availability) {
+fn measure_minions(
+    operations: &[Operation],
+    faults: &[RecordedFault<'_>],
+    measured: &mut Availability,
+) {
     // Collect each minion's changes of master as (time, new master).
     let mut changes: BTreeMap<&str, Vec<(u64, Option<&str>)>> = BTreeMap::new();
     for operation in operations {
@@ -234,7 +242,7 @@ fn measure_minions(operations: &[Operation], faults: &[Strike<'_>], measured: &m
         for (number, fault) in faults.iter().enumerate() {
             let next_fault_ns =
                 faults.get(number + 1).map_or(u64::MAX, |next_fault_ns| next_fault_ns.at_ns);
-            let until = next_fault_ns.min(fault.at_ns.saturating_add(nanos(WINDOW)));
+            let until = next_fault_ns.min(fault.at_ns.saturating_add(nanos(FAULT_WINDOW)));
 
             // Only consider faults that hit the master to which the minion was attached.
             let next_change = changes.partition_point(|(at, _)| *at <= fault.at_ns);
@@ -256,7 +264,7 @@ fn measure_minions(operations: &[Operation], faults: &[Strike<'_>], measured: &m
                 Some((reattached_at, _)) => {
                     let gap = (reattached_at - fault.at_ns) / 1_000_000;
                     measured.minion_gaps_ms.entry(fault.kind.clone()).or_default().push(gap);
-                    if fault.killed_one() {
+                    if fault.killed_one_master() {
                         measured.master_killed_minion_gaps_ms.push(gap);
                     }
                 }
@@ -270,7 +278,7 @@ fn measure_minions(operations: &[Operation], faults: &[Strike<'_>], measured: &m
 /// of the last master to the next acknowledged write.
 fn measure_whole_cluster(
     operations: &[Operation],
-    faults: &[Strike<'_>],
+    faults: &[RecordedFault<'_>],
     ack_times: &[u64],
     measured: &mut Availability,
 ) {
@@ -279,9 +287,9 @@ fn measure_whole_cluster(
         .filter(|operation| matches!(operation.op, Op::FinalKeys { .. }))
         .map(|operation| operation.process.as_str())
         .collect();
-    let hit_all_masters = |fault: &&Strike<'_>| {
+    let hit_all_masters = |fault: &&RecordedFault<'_>| {
         let all_are_victims = masters.iter().all(|master| fault.victims.contains(*master));
-        !masters.is_empty() && all_are_victims && fault.kind.ends_with(OF_ALL)
+        !masters.is_empty() && all_are_victims && fault.kind.ends_with(ALL_MASTERS_SUFFIX)
     };
 
     for fault in faults.iter().filter(hit_all_masters) {

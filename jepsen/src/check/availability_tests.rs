@@ -7,7 +7,7 @@ use saltern_lab::measure::Spread;
 use std::collections::BTreeMap;
 
 /// Returns a successful operation with the given start and end in milliseconds.
-fn at(op: Op, begun_ms: u64, ended_ms: u64) -> Operation {
+fn operation(op: Op, begun_ms: u64, ended_ms: u64) -> Operation {
     let begun_ns = begun_ms * 1_000_000;
     let ended_ns = ended_ms as i64 * 1_000_000;
     Operation { process: "client".into(), op, ok: true, revision: 1, begun_ns, ended_ns }
@@ -15,16 +15,16 @@ fn at(op: Op, begun_ms: u64, ended_ms: u64) -> Operation {
 
 /// Returns a write that is acknowledged at `at_ms`.
 fn write(at_ms: u64) -> Operation {
-    at(Op::SetRegister { register: "a".into(), value: at_ms }, at_ms - 1, at_ms)
+    operation(Op::SetRegister { register: "a".into(), value: at_ms }, at_ms - 1, at_ms)
 }
 
 fn strike(description: &str, victims: &[&str], at_ms: u64) -> Operation {
     let victims = victims.iter().map(|name| (*name).to_owned()).collect();
-    at(Op::Strike { strike: description.into(), victims }, at_ms, at_ms)
+    operation(Op::Strike { strike: description.into(), victims }, at_ms, at_ms)
 }
 
 #[test]
-fn a_spread_is_of_values_that_occurred() {
+fn percentiles_are_values_that_occurred() {
     assert_eq!(Spread::of(&[]), None);
     assert_eq!(Spread::of(&[7]), Some(Spread { count: 1, p50: 7, p90: 7, p99: 7, max: 7 }));
     let values: Vec<u64> = (1..=200).rev().collect();
@@ -46,10 +46,11 @@ fn a_kind_is_the_words_before_the_first_host_name() {
 }
 
 #[test]
-fn gaps_run_from_a_fault_to_the_work_after_it() {
-    let leads = |name: &str, term, at_ms| at(Op::Leads { master: name.into(), term }, at_ms, at_ms);
+fn gaps_last_from_a_fault_until_work_resumes() {
+    let leads =
+        |name: &str, term, at_ms| operation(Op::Leads { master: name.into(), term }, at_ms, at_ms);
     let works = |name: Option<&str>, at_ms| {
-        at(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms)
+        operation(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms)
     };
 
     // The leader is killed at 1,000 ms. Writes resume at 1,600 ms, and the minion finds a new
@@ -68,9 +69,9 @@ fn gaps_run_from_a_fault_to_the_work_after_it() {
 }
 
 #[test]
-fn a_minion_that_leaves_after_the_next_fault_was_not_hurt_by_the_first() {
+fn a_minion_gap_after_a_later_fault_is_not_attributed_to_an_earlier_one() {
     let works = |name: Option<&str>, at_ms| {
-        at(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms)
+        operation(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms)
     };
     let mut history =
         vec![works(Some("master-1"), 5), works(None, 9_100), works(Some("master-2"), 9_400)];
@@ -79,7 +80,7 @@ fn a_minion_that_leaves_after_the_next_fault_was_not_hurt_by_the_first() {
 }
 
 #[test]
-fn what_a_fault_stops_is_not_of_the_one_before() {
+fn a_write_gap_after_a_later_fault_is_not_attributed_to_an_earlier_one() {
     let mut history = vec![
         strike("kill a follower: f", &["f"], 1_000),
         strike("kill the leader: l", &["l"], 2_000),
@@ -95,11 +96,12 @@ fn what_a_fault_stops_is_not_of_the_one_before() {
 }
 
 #[test]
-fn a_leader_that_is_killed_alone_is_told_from_everything_that_ends_it_as_well() {
+fn killing_only_the_leader_is_measured_apart_from_other_failovers() {
     let masters = ["m1", "m2", "m3"];
-    let leads = |name: &str, term, at_ms| at(Op::Leads { master: name.into(), term }, at_ms, at_ms);
+    let leads =
+        |name: &str, term, at_ms| operation(Op::Leads { master: name.into(), term }, at_ms, at_ms);
     let attached = |name: Option<&str>, at_ms| {
-        at(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms)
+        operation(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms)
     };
 
     // Writes succeed every 10 ms, except from each fault until a new leader is elected.
@@ -143,9 +145,13 @@ fn the_first_write_after_every_master_was_started_is_measured() {
             vec![write(199), strike(description, &masters, 200), write(1_500), write(3_000)];
         for (index, master) in masters.into_iter().enumerate() {
             let started = 900 + 500 * index as u64;
-            history.push(at(Op::Restart { member: master.into(), cause: None }, started, 5_000));
+            history.push(operation(
+                Op::Restart { member: master.into(), cause: None },
+                started,
+                5_000,
+            ));
             let keys = Op::FinalKeys { keys: BTreeMap::new() };
-            history.push(Operation { process: master.into(), ..at(keys, 9_000, 9_000) });
+            history.push(Operation { process: master.into(), ..operation(keys, 9_000, 9_000) });
         }
         measure(&history).whole_cluster_ms
     };

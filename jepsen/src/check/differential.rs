@@ -7,7 +7,7 @@
 //! linearizable.
 
 use super::linear::{Action, Call, judge};
-use super::sets::{self, Added, Found};
+use super::sets::{self, SetAddition, SetRead};
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -20,9 +20,9 @@ use todc_utils::specifications::Specification;
 const HISTORIES: u64 = 5_000;
 
 /// The sequential specification of a register, for the reference checker.
-struct Register;
+struct RegisterSpec;
 
-impl Specification for Register {
+impl Specification for RegisterSpec {
     type State = u64;
     type Operation = Action<u64>;
 
@@ -39,28 +39,28 @@ impl Specification for Register {
 }
 
 /// The sequential specification of a grow-only set of numbered elements, for the reference checker.
-struct Grown;
+struct GrowOnlySetSpec;
 
 /// An operation on a grow-only set. A read has one flag per element, which is true if the element
 /// was present.
 #[derive(Debug, Clone)]
-enum OnSet {
+enum SetOp {
     Add(usize),
     Read(Vec<bool>),
 }
 
-impl Specification for Grown {
+impl Specification for GrowOnlySetSpec {
     type State = BTreeSet<usize>;
-    type Operation = OnSet;
+    type Operation = SetOp;
 
     fn init() -> BTreeSet<usize> {
         BTreeSet::new()
     }
 
-    fn apply(operation: &OnSet, state: &BTreeSet<usize>) -> (bool, BTreeSet<usize>) {
+    fn apply(operation: &SetOp, state: &BTreeSet<usize>) -> (bool, BTreeSet<usize>) {
         match operation {
-            OnSet::Add(element) => (true, state.iter().copied().chain([*element]).collect()),
-            OnSet::Read(has) => (
+            SetOp::Add(element) => (true, state.iter().copied().chain([*element]).collect()),
+            SetOp::Read(has) => (
                 has.iter().enumerate().all(|(place, has)| state.contains(&place) == *has),
                 state.clone(),
             ),
@@ -73,7 +73,7 @@ impl Specification for Grown {
 ///
 /// An operation without an end may have taken effect at any later time, or never. Every combination
 /// of these two cases is tried.
-fn their_verdict<S: Specification>(operations: &[(S::Operation, u64, Option<u64>)]) -> bool
+fn reference_verdict<S: Specification>(operations: &[(S::Operation, u64, Option<u64>)]) -> bool
 where
     S::Operation: Clone,
 {
@@ -102,19 +102,19 @@ where
 }
 
 /// The timing of one generated operation.
-struct Span {
+struct OpTiming {
     begun: u64,
     /// The time at which the operation took effect, or `None` if it never did.
     effect: Option<u64>,
     /// The time of the response, or `None` if the client got none.
     ended: Option<u64>,
     /// Whether the operation is a write rather than a read.
-    writes: bool,
+    is_write: bool,
 }
 
 /// Generates the timings of the operations of one to four sequential clients. All times are
 /// distinct.
-fn spans(rng: &mut ChaCha8Rng) -> Vec<Span> {
+fn random_timings(rng: &mut ChaCha8Rng) -> Vec<OpTiming> {
     let clients = rng.random_range(1..=4_u64);
     let mut spans = Vec::new();
     for client in 0..clients {
@@ -134,7 +134,7 @@ fn spans(rng: &mut ChaCha8Rng) -> Vec<Span> {
             let no_response = is_write && rng.random_bool(0.15);
             let effect = (!no_response || rng.random_bool(0.5)).then_some(unique_time(effect, 1));
             let ended = (!no_response).then_some(unique_time(ended, 2));
-            spans.push(Span { begun: unique_time(begun, 0), effect, ended, writes: is_write });
+            spans.push(OpTiming { begun: unique_time(begun, 0), effect, ended, is_write });
             if no_response {
                 break;
             }
@@ -145,7 +145,7 @@ fn spans(rng: &mut ChaCha8Rng) -> Vec<Span> {
 }
 
 /// Returns the indexes of the operations that took effect, in the order in which they did.
-fn by_effect(spans: &[Span]) -> Vec<usize> {
+fn by_effect(spans: &[OpTiming]) -> Vec<usize> {
     let mut order: Vec<usize> =
         (0..spans.len()).filter(|number| spans[*number].effect.is_some()).collect();
     order.sort_by_key(|number| spans[*number].effect);
@@ -154,11 +154,11 @@ fn by_effect(spans: &[Span]) -> Vec<usize> {
 
 /// Generates a linearizable history of one register, with the revision bounds that a correct
 /// cluster would report.
-fn register(rng: &mut ChaCha8Rng) -> Vec<Call<u64>> {
-    let spans = spans(rng);
+fn random_register_history(rng: &mut ChaCha8Rng) -> Vec<Call<u64>> {
+    let spans = random_timings(rng);
     let mut calls: Vec<Call<u64>> = Vec::new();
     for (number, span) in spans.iter().enumerate() {
-        let action = if span.writes {
+        let action = if span.is_write {
             Action::Write(number as u64 % 5 + 1)
         } else {
             Action::Read(Vec::new())
@@ -168,8 +168,8 @@ fn register(rng: &mut ChaCha8Rng) -> Vec<Call<u64>> {
             action,
             begun_ns: span.begun,
             ended_ns: span.ended,
-            above: 0,
-            upto: u64::MAX,
+            revision_floor: 0,
+            revision_max: u64::MAX,
         });
     }
 
@@ -193,23 +193,23 @@ fn register(rng: &mut ChaCha8Rng) -> Vec<Call<u64>> {
         applied.iter().rev().find(|(at, _)| *at <= moment).map_or(0, |(_, revision)| *revision)
     };
     for call in &mut calls {
-        call.upto = call.ended_ns.map_or(u64::MAX, at);
+        call.revision_max = call.ended_ns.map_or(u64::MAX, at);
     }
 
     // An operation's lower bound is the newest revision that was reported before it began.
     let responses: Vec<(u64, u64)> =
-        calls.iter().filter_map(|call| Some((call.ended_ns?, call.upto))).collect();
+        calls.iter().filter_map(|call| Some((call.ended_ns?, call.revision_max))).collect();
     for call in &mut calls {
         let earlier_revisions =
             responses.iter().filter(|(end, _)| *end < call.begun_ns).map(|(_, revision)| *revision);
-        call.above = earlier_revisions.max().unwrap_or_default();
+        call.revision_floor = earlier_revisions.max().unwrap_or_default();
     }
 
     calls
 }
 
 /// Makes one random change to a history, which may or may not leave it linearizable.
-fn spoil(calls: &mut Vec<Call<u64>>, rng: &mut ChaCha8Rng) {
+fn mutate(calls: &mut Vec<Call<u64>>, rng: &mut ChaCha8Rng) {
     let Some(number) = (0..calls.len()).collect::<Vec<_>>().choose(rng).copied() else { return };
     match rng.random_range(0..4_u32) {
         // Drop an operation, as if a write had been lost or never requested.
@@ -236,7 +236,7 @@ fn spoil(calls: &mut Vec<Call<u64>>, rng: &mut ChaCha8Rng) {
 fn our_verdict(calls: &[Call<u64>]) -> bool {
     let result = judge(calls, 0);
     assert_eq!(result.unknown, None, "small histories are always decided");
-    result.misfits.is_empty()
+    result.bad_reads.is_empty()
 }
 
 #[test]
@@ -247,25 +247,25 @@ fn registers_are_judged_as_an_independent_checker_judges_them() {
     // A correct history must pass. Every second history is then mutated.
     for seed in 0..HISTORIES {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let mut calls = register(&mut rng);
+        let mut calls = random_register_history(&mut rng);
         assert!(
             our_verdict(&calls),
             "seed {seed}: a correct history with its revisions: {calls:?}"
         );
         if seed % 2 == 1 {
-            spoil(&mut calls, &mut rng);
+            mutate(&mut calls, &mut rng);
         }
 
         // The reference checker has no revisions, so compare the two without them. Revisions may
         // only make our checker stricter.
         let with_revisions = our_verdict(&calls);
         for call in &mut calls {
-            (call.above, call.upto) = (0, u64::MAX);
+            (call.revision_floor, call.revision_max) = (0, u64::MAX);
         }
 
         let operations: Vec<_> =
             calls.iter().map(|call| (call.action.clone(), call.begun_ns, call.ended_ns)).collect();
-        let reference = their_verdict::<Register>(&operations);
+        let reference = reference_verdict::<RegisterSpec>(&operations);
         assert_eq!(our_verdict(&calls), reference, "seed {seed}: {calls:?}");
         assert!(
             reference || !with_revisions,
@@ -293,13 +293,15 @@ fn sets_are_judged_as_an_independent_checker_judges_them() {
     let mut broken_count = 0;
     for seed in 0..HISTORIES {
         let mut rng = ChaCha8Rng::seed_from_u64(1_000_000 + seed);
-        let spans = spans(&mut rng);
-        let writes: Vec<usize> = (0..spans.len()).filter(|number| spans[*number].writes).collect();
-        let added = writes
-            .iter()
-            .map(|number| Added { begun_ns: spans[*number].begun, ended_ns: spans[*number].ended });
+        let spans = random_timings(&mut rng);
+        let writes: Vec<usize> =
+            (0..spans.len()).filter(|number| spans[*number].is_write).collect();
+        let added = writes.iter().map(|number| SetAddition {
+            begun_ns: spans[*number].begun,
+            ended_ns: spans[*number].ended,
+        });
 
-        let added: Vec<Added> = added.collect();
+        let added: Vec<SetAddition> = added.collect();
 
         // Apply the operations in order of effect to get the correct result of each read.
         let mut state = vec![false; added.len()];
@@ -308,7 +310,7 @@ fn sets_are_judged_as_an_independent_checker_judges_them() {
             match (writes.iter().position(|write| *write == number), spans[number].ended) {
                 (Some(element), _) => state[element] = true,
                 (None, Some(ended_ns)) => {
-                    reads.push(Found {
+                    reads.push(SetRead {
                         begun_ns: spans[number].begun,
                         ended_ns,
                         has: state.clone(),
@@ -330,12 +332,13 @@ fn sets_are_judged_as_an_independent_checker_judges_them() {
 
         // Both checkers must reach the same verdict.
         let add_ops = added.iter().enumerate().map(|(element_index, added)| {
-            (OnSet::Add(element_index), added.begun_ns, added.ended_ns)
+            (SetOp::Add(element_index), added.begun_ns, added.ended_ns)
         });
         let read_ops = reads
             .iter()
-            .map(|read| (OnSet::Read(read.has.clone()), read.begun_ns, Some(read.ended_ns)));
-        let reference = their_verdict::<Grown>(&add_ops.chain(read_ops).collect::<Vec<_>>());
+            .map(|read| (SetOp::Read(read.has.clone()), read.begun_ns, Some(read.ended_ns)));
+        let reference =
+            reference_verdict::<GrowOnlySetSpec>(&add_ops.chain(read_ops).collect::<Vec<_>>());
         let flaws = sets::judge(&added, &reads);
         assert_eq!(flaws.is_empty(), reference, "seed {seed}: {flaws:?} {added:?} {reads:?}");
         broken_count += u64::from(!reference);
@@ -349,7 +352,7 @@ fn sets_are_judged_as_an_independent_checker_judges_them() {
 
 /// Generates a linearizable history of `count` operations in which eight always overlap. Every
 /// third operation is a write. Every thirtieth gets no response, up to five in total.
-fn many(count: u64) -> Vec<Call<u64>> {
+fn long_history(count: u64) -> Vec<Call<u64>> {
     let mut calls = Vec::new();
     let mut value = 0;
     let mut unanswered = 0;
@@ -361,13 +364,19 @@ fn many(count: u64) -> Vec<Call<u64>> {
         // the order of their numbers.
         let above = number.saturating_sub(8);
         let upto = number + 1;
-        let mut call = Call { action: Action::Read(vec![value]), begun_ns, ended_ns, above, upto };
+        let mut call = Call {
+            action: Action::Read(vec![value]),
+            begun_ns,
+            ended_ns,
+            revision_floor: above,
+            revision_max: upto,
+        };
         if number % 3 == 0 {
             value = number + 1;
             call.action = Action::Write(value);
             if number % 30 == 0 && unanswered < 5 {
                 call.ended_ns = None;
-                call.upto = u64::MAX;
+                call.revision_max = u64::MAX;
                 unanswered += 1;
             }
         }
@@ -380,13 +389,13 @@ fn many(count: u64) -> Vec<Call<u64>> {
 
 #[test]
 fn a_hundred_thousand_operations_on_one_register_are_judged_in_seconds() {
-    assert!(our_verdict(&many(100_000)), "a correct history");
+    assert!(our_verdict(&long_history(100_000)), "a correct history");
 }
 
 #[test]
 fn one_bad_read_among_thousands_is_named() {
-    let mut calls = many(10_000);
+    let mut calls = long_history(10_000);
     calls[5_000].action = Action::Read(vec![7]);
     let judged = judge(&calls, 0);
-    assert_eq!(judged.misfits.iter().map(|misfit| misfit.call).collect::<Vec<_>>(), [5_000]);
+    assert_eq!(judged.bad_reads.iter().map(|misfit| misfit.call).collect::<Vec<_>>(), [5_000]);
 }

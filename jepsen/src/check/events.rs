@@ -4,12 +4,12 @@
 //! streams. No job may be missing between a stream's first and last job, unless the stream reported
 //! that it dropped events.
 
-use super::{Facts, Violation};
+use super::{IndexedHistory, Violation};
 use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The new-job events that one event stream delivered.
-struct Streamed<'a> {
+struct ObservedStream<'a> {
     /// A description of the stream for violation messages.
     at: String,
     /// Whether the stream reported that it dropped events.
@@ -19,12 +19,12 @@ struct Streamed<'a> {
 }
 
 /// Checks all event streams for duplicates, wrong order, conflicting revisions and gaps.
-pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
-    let mut streams: Vec<Streamed<'_>> = Vec::new();
+pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
+    let mut streams: Vec<ObservedStream<'_>> = Vec::new();
     for operation in history.operations {
         if let Op::Stream { master, lagged, jobs } = &operation.op {
             let at = format!("the stream of {master} from {} ms", operation.begun_ns / 1_000_000);
-            streams.push(Streamed { at, lagged: *lagged, jobs });
+            streams.push(ObservedStream { at, lagged: *lagged, jobs });
         }
     }
 
@@ -47,12 +47,12 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
     }
 }
 
-fn violation(stream: &Streamed<'_>, jid: &str, cause: String) -> Violation {
+fn violation(stream: &ObservedStream<'_>, jid: &str, cause: String) -> Violation {
     Violation::Event { jid: jid.to_owned(), at: stream.at.clone(), cause }
 }
 
 /// Checks that `stream` delivered each job only once, and in the order of revisions.
-fn check_order(stream: &Streamed<'_>, violations: &mut BTreeSet<Violation>) {
+fn check_order(stream: &ObservedStream<'_>, violations: &mut BTreeSet<Violation>) {
     let mut seen = BTreeSet::new();
     let mut newest = 0;
     for (revision, jid) in stream.jobs {
@@ -74,8 +74,8 @@ fn check_order(stream: &Streamed<'_>, violations: &mut BTreeSet<Violation>) {
 /// Checks that `stream` omitted no job between its first and its last event. `revisions` maps each
 /// jid that any stream delivered to its revision and to that stream's description.
 fn check_gaps(
-    history: &Facts<'_>,
-    stream: &Streamed<'_>,
+    history: &IndexedHistory<'_>,
+    stream: &ObservedStream<'_>,
     revisions: &BTreeMap<&str, (u64, &str)>,
     violations: &mut BTreeSet<Violation>,
 ) {
@@ -101,8 +101,8 @@ fn check_gaps(
         let Some(jid) = jid_of(operation) else { continue };
         // The job's entry is newer than every revision known when the submission began, and no
         // newer than the revision in its response.
-        let is_in_range =
-            history.known.before(operation.begun_ns) >= *first && operation.revision <= *last;
+        let is_in_range = history.known_revisions.before(operation.begun_ns) >= *first
+            && operation.revision <= *last;
         if is_in_range && !delivered.contains(jid) {
             let cause = format!(
                 "it was acknowledged at revision {}, and it is missing up to {last}",

@@ -4,61 +4,61 @@
 //! began later, and on every master at the end. A refused job must not exist or have run anywhere.
 //! All masters must hold the same jobs.
 
-use super::reach::Reach;
-use super::starts::{Starts, starts_of};
-use super::{Facts, Violation};
-use saltern_history::{JobAsked, JobSeen, Op, Operation};
+use super::reach::Reachability;
+use super::starts::{StartCounts, starts_of};
+use super::{IndexedHistory, Violation};
+use saltern_history::{ExpectedJob, ObservedJob, Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One job submission, as its client recorded it.
-pub(super) struct Asked<'a> {
+pub(super) struct Submission<'a> {
     pub(super) operation: &'a Operation,
-    pub(super) job: &'a JobAsked,
+    pub(super) job: &'a ExpectedJob,
     /// The job id that the client received, if any.
     pub(super) jid: Option<&'a str>,
 }
 
 /// An index of everything that a history records about jobs: the submissions, the starts on
 /// minions, and the masters' final data.
-pub(super) struct Jobs<'a> {
-    pub(super) facts: &'a Facts<'a>,
+pub(super) struct JobIndex<'a> {
+    pub(super) history: &'a IndexedHistory<'a>,
     /// The submissions, by their unique name (token).
-    pub(super) asked: BTreeMap<&'a str, Asked<'a>>,
+    pub(super) submissions: BTreeMap<&'a str, Submission<'a>>,
     /// The number of times that each minion started each submission's job.
-    pub(super) started: Starts<'a>,
+    pub(super) started: StartCounts<'a>,
     /// The periods in which faults kept minions from their masters.
-    pub(super) reach: Reach<'a>,
+    pub(super) reach: Reachability<'a>,
     /// The jobs at the end of the run, by jid and then by master. `None` means that the master does
     /// not have the job.
-    pub(super) held: BTreeMap<&'a str, BTreeMap<&'a str, Option<&'a JobSeen>>>,
+    pub(super) final_jobs: BTreeMap<&'a str, BTreeMap<&'a str, Option<&'a ObservedJob>>>,
 }
 
 /// Checks that acknowledged jobs exist everywhere, that refused ones exist nowhere, and that all
 /// masters agree.
-pub(super) fn check(jobs: &Jobs<'_>, violations: &mut BTreeSet<Violation>) {
+pub(super) fn check(jobs: &JobIndex<'_>, violations: &mut BTreeSet<Violation>) {
     jobs.check_submissions(violations);
-    for (jid, masters) in &jobs.held {
-        super::agree(&format!("the job {jid}"), masters, violations);
+    for (jid, masters) in &jobs.final_jobs {
+        super::check_masters_agree(&format!("the job {jid}"), masters, violations);
     }
     jobs.check_reads(violations);
 }
 
-impl<'a> Jobs<'a> {
-    pub(super) fn of(history: &'a Facts<'a>) -> Self {
+impl<'a> JobIndex<'a> {
+    pub(super) fn of(history: &'a IndexedHistory<'a>) -> Self {
         let started = starts_of(history);
         let mut jobs = Self {
-            facts: history,
-            asked: BTreeMap::new(),
+            history,
+            submissions: BTreeMap::new(),
             started,
-            reach: Reach::of(history),
-            held: BTreeMap::new(),
+            reach: Reachability::of(history),
+            final_jobs: BTreeMap::new(),
         };
 
         for operation in history.operations {
             if let Op::Submit { token, job, jid } = &operation.op {
-                jobs.asked.insert(token, Asked { operation, job, jid: jid.as_deref() });
+                jobs.submissions.insert(token, Submission { operation, job, jid: jid.as_deref() });
             } else if let Op::FinalJob { jid, job } = &operation.op {
-                jobs.held.entry(jid).or_default().insert(&operation.process, job.as_ref());
+                jobs.final_jobs.entry(jid).or_default().insert(&operation.process, job.as_ref());
             }
         }
 
@@ -67,13 +67,15 @@ impl<'a> Jobs<'a> {
 
     /// Returns the successful consistent reads of acknowledged jobs. Each is a tuple of the read
     /// operation, the jid, the job that was read (if found), and the job's submission.
-    pub(super) fn reads(&self) -> Vec<(&'a Operation, &'a str, Option<&'a JobSeen>, &Asked<'a>)> {
-        let by_jid: BTreeMap<&str, &Asked<'a>> = self
-            .asked
+    pub(super) fn reads(
+        &self,
+    ) -> Vec<(&'a Operation, &'a str, Option<&'a ObservedJob>, &Submission<'a>)> {
+        let by_jid: BTreeMap<&str, &Submission<'a>> = self
+            .submissions
             .values()
             .filter_map(|submission| Some((submission.jid?, submission)))
             .collect();
-        let reads = self.facts.operations.iter().filter(|operation| operation.ok);
+        let reads = self.history.operations.iter().filter(|operation| operation.ok);
         let read = reads.filter_map(|operation| {
             let Op::ReadJob { jid, job } = &operation.op else { return None };
             Some((operation, jid.as_str(), job.as_ref(), *by_jid.get(jid.as_str())?))
@@ -86,13 +88,13 @@ impl<'a> Jobs<'a> {
     fn check_submissions(&self, violations: &mut BTreeSet<Violation>) {
         // Collect the jids that the masters hold for each submission.
         let mut jids: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
-        for (jid, masters) in &self.held {
+        for (jid, masters) in &self.final_jobs {
             for seen in masters.values().flatten() {
                 jids.entry(&seen.token).or_default().insert((*jid).to_owned());
             }
         }
 
-        for (token, submission) in &self.asked {
+        for (token, submission) in &self.submissions {
             let mut all = jids.get(token).cloned().unwrap_or_default();
             all.extend(submission.jid.map(str::to_owned));
             if all.len() > 1 {
@@ -101,7 +103,7 @@ impl<'a> Jobs<'a> {
             }
 
             match (submission.jid, submission.operation.ended()) {
-                (Some(jid), _) => self.check_held(token, jid, violations),
+                (Some(jid), _) => self.check_on_every_master(token, jid, violations),
                 (None, Some(_)) => self.check_refused(token, jids.get(token), violations),
                 (None, None) => {
                     violations.insert(Violation::Unresolved(format!("the submission {token}")));
@@ -112,10 +114,10 @@ impl<'a> Jobs<'a> {
 
     /// Checks that every master holds the job `jid` of the submission `token` at the end of the
     /// run.
-    fn check_held(&self, token: &str, jid: &str, violations: &mut BTreeSet<Violation>) {
-        for master in &self.facts.masters {
+    fn check_on_every_master(&self, token: &str, jid: &str, violations: &mut BTreeSet<Violation>) {
+        for master in &self.history.masters {
             let seen =
-                self.held.get(jid).and_then(|masters| masters.get(master).copied().flatten());
+                self.final_jobs.get(jid).and_then(|masters| masters.get(master).copied().flatten());
             if seen.is_none_or(|seen| seen.token != token) {
                 violations.insert(Violation::Lost {
                     what: format!("the job {jid} ({token})"),
@@ -153,7 +155,7 @@ impl<'a> Jobs<'a> {
             if seen.is_none() && acknowledged {
                 violations.insert(Violation::Lost {
                     what: format!("the job {jid}"),
-                    at: super::place(operation),
+                    at: super::describe_read(operation),
                 });
             }
         }

@@ -6,20 +6,20 @@
 //! answered it from local state.
 
 use super::linear::{Action, Call, judge};
-use super::{Facts, Violation};
+use super::{IndexedHistory, Violation};
 use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of a minion's key, as the linearizability checker models it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Stand {
+pub(super) enum KeyValue {
     /// The key is absent or pending.
     Open,
     Accepted,
     Rejected,
 }
 
-impl Stand {
+impl KeyValue {
     fn of_decision(decision: &str) -> Self {
         match decision {
             "accept" => Self::Accepted,
@@ -42,7 +42,7 @@ impl Stand {
 
 /// Checks that the decisions on each key and the reads of it are linearizable, and that all masters
 /// hold the same keys at the end.
-pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
     for (minion, mut calls) in decisions_of(history, violations) {
         // The calls begin with the decisions. Append one call for each read, and retain the reads
         // so that a bad call can be traced back to its operation.
@@ -50,9 +50,9 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
         let mut reads: Vec<(&Operation, String)> = Vec::new();
         for (operation, keys) in reads_of(history) {
             let state = keys.get(minion);
-            match Stand::of_state(state) {
+            match KeyValue::of_state(state) {
                 Some(value) => {
-                    calls.push(history.call(operation, Action::Read(vec![value])));
+                    calls.push(history.to_call(operation, Action::Read(vec![value])));
                     reads.push((operation, state.map_or("absent", String::as_str).to_owned()));
                 }
                 None => {
@@ -62,14 +62,14 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
             }
         }
 
-        let result = judge(&calls, Stand::Open);
+        let result = judge(&calls, KeyValue::Open);
         if let Some(reason) = result.unknown {
             violations.insert(Violation::Unresolved(format!(
                 "the order of decisions on {minion}: {reason}"
             )));
         }
 
-        for misfit in result.misfits {
+        for misfit in result.bad_reads {
             // Only reads can fail to fit, because a write sets the register whatever its value was.
             let Some((operation, state)) =
                 misfit.call.checked_sub(write_count).and_then(|read| reads.get(read))
@@ -77,7 +77,7 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
                 continue;
             };
 
-            let reason = format!("{state}, which may be {:?} only", misfit.may_be);
+            let reason = format!("{state}, which may be {:?} only", misfit.possible_values);
             violations.insert(violation(minion, operation, reason));
         }
     }
@@ -86,16 +86,16 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
 }
 
 fn violation(minion: &str, operation: &Operation, cause: String) -> Violation {
-    Violation::Key { minion: minion.to_owned(), at: super::place(operation), cause }
+    Violation::Key { minion: minion.to_owned(), at: super::describe_read(operation), cause }
 }
 
 /// Returns the decisions that may have changed a key as writes for the linearizability checker, by
 /// minion id. Adds a violation for each decision with an unknown outcome.
 pub(super) fn decisions_of<'a>(
-    history: &Facts<'a>,
+    history: &IndexedHistory<'a>,
     violations: &mut BTreeSet<Violation>,
-) -> BTreeMap<&'a str, Vec<Call<Stand>>> {
-    let mut decisions: BTreeMap<&str, Vec<Call<Stand>>> = BTreeMap::new();
+) -> BTreeMap<&'a str, Vec<Call<KeyValue>>> {
+    let mut decisions: BTreeMap<&str, Vec<Call<KeyValue>>> = BTreeMap::new();
     for operation in history.operations {
         let Op::Decide { minion, decision, changed } = &operation.op else { continue };
         if operation.is_unknown() {
@@ -105,7 +105,7 @@ pub(super) fn decisions_of<'a>(
 
         let calls = decisions.entry(minion).or_default();
         if operation.is_unknown() || (operation.ok && *changed) {
-            calls.push(history.call(operation, Action::Write(Stand::of_decision(decision))));
+            calls.push(history.to_call(operation, Action::Write(KeyValue::of_decision(decision))));
         }
     }
     decisions
@@ -114,7 +114,7 @@ pub(super) fn decisions_of<'a>(
 /// Returns the successful consistent reads and final reads of the keys, each with the key states
 /// that it found.
 fn reads_of<'a>(
-    history: &Facts<'a>,
+    history: &IndexedHistory<'a>,
 ) -> impl Iterator<Item = (&'a Operation, &'a BTreeMap<String, String>)> {
     history.operations.iter().filter(|operation| operation.ok).filter_map(|operation| {
         let (Op::ReadKeys { keys } | Op::FinalKeys { keys }) = &operation.op else { return None };
@@ -123,12 +123,12 @@ fn reads_of<'a>(
 }
 
 /// Checks that all masters hold the same keys at the end of the run.
-fn check_agreement(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+fn check_agreement(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
     let mut held: BTreeMap<&str, &BTreeMap<String, String>> = BTreeMap::new();
     for operation in history.operations {
         if let Op::FinalKeys { keys } = &operation.op {
             held.insert(&operation.process, keys);
         }
     }
-    super::agree("the keys", &held, violations);
+    super::check_masters_agree("the keys", &held, violations);
 }

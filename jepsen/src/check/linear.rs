@@ -50,26 +50,26 @@ pub struct Call<V> {
     pub ended_ns: Option<u64>,
     /// The lower bound on the operation's revision. A read saw at least this revision, and a
     /// write's log entry is strictly newer.
-    pub above: u64,
+    pub revision_floor: u64,
     /// The inclusive upper bound on the revision that a read saw or that a write created.
-    pub upto: u64,
+    pub revision_max: u64,
 }
 
 /// An operation that cannot be linearized with the operations that ended before it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Misfit<V> {
+pub struct NonLinearizableCall<V> {
     /// The index of the operation in the checked calls.
     pub call: usize,
     /// The values that the register may have had when the operation ended.
-    pub may_be: BTreeSet<V>,
+    pub possible_values: BTreeSet<V>,
 }
 
 /// The result of checking one register for linearizability.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Judged<V> {
+pub struct RegisterVerdict<V> {
     /// The reads that cannot be linearized. Each was checked as if the earlier bad reads had not
     /// happened.
-    pub misfits: Vec<Misfit<V>>,
+    pub bad_reads: Vec<NonLinearizableCall<V>>,
     /// The reason why the search was abandoned, or `None` if it finished.
     pub unknown: Option<String>,
 }
@@ -79,40 +79,40 @@ pub struct Judged<V> {
 type Configuration<V> = (u128, V);
 
 /// An operation that has started but not ended: its bit in the masks, and its index in the calls.
-type Open = (u128, usize);
+type OpenCall = (u128, usize);
 
 /// The state of the linearizability search for one register.
 struct Search<'a, V> {
     calls: &'a [Call<V>],
     /// The bits that are not assigned to any open operation.
-    free: u128,
+    free_bits: u128,
     /// The open reads.
-    reads: Vec<Open>,
+    reads: Vec<OpenCall>,
     /// The open writes that will get a response.
-    writes: Vec<Open>,
+    writes: Vec<OpenCall>,
     /// The writes with an unknown outcome, which stay open forever.
-    unheard: Vec<Open>,
+    unknown_writes: Vec<OpenCall>,
     /// All states that are consistent with the history so far.
     configurations: BTreeSet<Configuration<V>>,
 }
 
 /// Checks whether `calls` are linearizable on a register whose first value is `initial`.
-pub fn judge<V: Clone + Ord>(calls: &[Call<V>], initial: V) -> Judged<V> {
+pub fn judge<V: Clone + Ord>(calls: &[Call<V>], initial: V) -> RegisterVerdict<V> {
     let mut search = Search {
         calls,
-        free: u128::MAX,
+        free_bits: u128::MAX,
         reads: Vec::new(),
         writes: Vec::new(),
-        unheard: Vec::new(),
+        unknown_writes: Vec::new(),
         configurations: BTreeSet::from([(0, initial)]),
     };
 
-    let mut verdict = Judged { misfits: Vec::new(), unknown: None };
-    for (_, is_end, call) in moments(calls) {
+    let mut verdict = RegisterVerdict { bad_reads: Vec::new(), unknown: None };
+    for (_, is_end, call) in endpoints(calls) {
         let outcome = if is_end { search.end(call) } else { search.begin(call).map(|()| None) };
         match outcome {
             Ok(Some(possible_values)) => {
-                verdict.misfits.push(Misfit { call, may_be: possible_values })
+                verdict.bad_reads.push(NonLinearizableCall { call, possible_values })
             }
             Ok(None) => {}
             Err(reason) => {
@@ -127,7 +127,7 @@ pub fn judge<V: Clone + Ord>(calls: &[Call<V>], initial: V) -> Judged<V> {
 
 /// Returns the starts and ends of the calls as (time, whether it is the end, index of the call),
 /// sorted by time. At equal times starts come first, so that calls of unknown order overlap.
-fn moments<V>(calls: &[Call<V>]) -> Vec<(u64, bool, usize)> {
+fn endpoints<V>(calls: &[Call<V>]) -> Vec<(u64, bool, usize)> {
     let mut endpoints = Vec::with_capacity(2 * calls.len());
     for (number, call) in calls.iter().enumerate() {
         // A read without a response carries no information.
@@ -146,16 +146,16 @@ impl<V: Clone + Ord> Search<'_, V> {
     /// Marks the call with index `call` as open and assigns it the lowest free bit. Fails if no bit
     /// is free.
     fn begin(&mut self, call: usize) -> Result<(), String> {
-        let bit = self.free & self.free.wrapping_neg();
+        let bit = self.free_bits & self.free_bits.wrapping_neg();
         if bit == 0 {
             return Err(format!("{OPEN_MAX} operations were open at one time"));
         }
 
-        self.free &= !bit;
+        self.free_bits &= !bit;
         let open = match (&self.calls[call].action, self.calls[call].ended_ns) {
             (Action::Read(_), _) => &mut self.reads,
             (Action::Write(_), Some(_)) => &mut self.writes,
-            (Action::Write(_), None) => &mut self.unheard,
+            (Action::Write(_), None) => &mut self.unknown_writes,
         };
         open.push((bit, call));
         Ok(())
@@ -176,29 +176,29 @@ impl<V: Clone + Ord> Search<'_, V> {
 
         // A write fits any value. If only the revision of a concurrent bad read blocks it, ignore
         // the revisions, so that the read gets the blame.
-        let mut next = self.carried_on(call, bit, true)?;
+        let mut next = self.extend_until_applied(call, bit, true)?;
         if next.is_empty() && is_write {
-            next = self.carried_on(call, bit, false)?;
+            next = self.extend_until_applied(call, bit, false)?;
         }
 
         let open = if is_write { &mut self.writes } else { &mut self.reads };
         open.swap_remove(position);
-        self.free |= bit;
+        self.free_bits |= bit;
         if next.is_empty() {
             // Leave the configurations unchanged, so that later calls are checked as if this one
             // had not happened.
             return Ok(Some(self.configurations.iter().map(|(_, value)| value.clone()).collect()));
         }
 
-        self.configurations = self.without_the_worse(next);
+        self.configurations = self.without_redundant(next);
         Ok(None)
     }
 
     /// Removes redundant configurations. A configuration that has applied a write of unknown
     /// outcome is redundant if another one is the same but still has that write pending.
-    fn without_the_worse(&self, all: BTreeSet<Configuration<V>>) -> BTreeSet<Configuration<V>> {
+    fn without_redundant(&self, all: BTreeSet<Configuration<V>>) -> BTreeSet<Configuration<V>> {
         let applied_unknown_writes = |applied: u128| {
-            self.unheard.iter().map(|(bit, _)| *bit).filter(move |bit| applied & bit != 0)
+            self.unknown_writes.iter().map(|(bit, _)| *bit).filter(move |bit| applied & bit != 0)
         };
         let is_redundant = |(applied, value): &Configuration<V>| {
             applied_unknown_writes(*applied)
@@ -218,7 +218,7 @@ impl<V: Clone + Ord> Search<'_, V> {
     /// only restrict the order of writes if `use_revisions` is set.
     ///
     /// Fails if there are too many configurations.
-    fn carried_on(
+    fn extend_until_applied(
         &self,
         call: usize,
         bit: u128,
@@ -227,13 +227,13 @@ impl<V: Clone + Ord> Search<'_, V> {
         let mut seen = BTreeSet::new();
         let mut next = BTreeSet::new();
         let mut stack: Vec<Configuration<V>> = self.configurations.iter().cloned().collect();
-        let needed_writes = self.useful();
+        let needed_writes = self.needed_unknown_writes();
         while let Some((applied, value)) = stack.pop() {
-            let applied = self.with_reads(applied, &value);
+            let applied = self.apply_matching_reads(applied, &value);
             if applied & bit != 0 {
                 next.insert((applied & !bit, value));
             } else if seen.insert((applied, value)) {
-                self.step(applied, use_revisions, &needed_writes, &mut stack);
+                self.push_successors(applied, use_revisions, &needed_writes, &mut stack);
             }
 
             if seen.len() + next.len() > CONFIGURATIONS_MAX {
@@ -248,7 +248,7 @@ impl<V: Clone + Ord> Search<'_, V> {
 
     /// Returns the writes of unknown outcome whose value an open read saw. No other such write
     /// needs to take effect yet.
-    fn useful(&self) -> Vec<Open> {
+    fn needed_unknown_writes(&self) -> Vec<OpenCall> {
         let is_seen_by_open_read = |value: &V| {
             self.reads.iter().any(|(_, call)| match &self.calls[*call].action {
                 Action::Read(values) => values.contains(value),
@@ -259,12 +259,12 @@ impl<V: Clone + Ord> Search<'_, V> {
             Action::Write(value) => is_seen_by_open_read(value),
             Action::Read(_) => false,
         };
-        self.unheard.iter().copied().filter(|(_, call)| is_needed(*call)).collect()
+        self.unknown_writes.iter().copied().filter(|(_, call)| is_needed(*call)).collect()
     }
 
     /// Returns the mask `applied` plus all open reads that saw `value` and whose revisions allow
     /// them now. Repeats until nothing changes, because applying one read may unblock another.
-    fn with_reads(&self, mut applied: u128, value: &V) -> u128 {
+    fn apply_matching_reads(&self, mut applied: u128, value: &V) -> u128 {
         loop {
             let before = applied;
 
@@ -274,7 +274,10 @@ impl<V: Clone + Ord> Search<'_, V> {
                 if before & bit == 0
                     && let Action::Read(values) = &self.calls[*call].action
                     && values.contains(value)
-                    && self.may_come(*bounds.get_or_insert_with(|| self.earliest(before)), *call)
+                    && self.may_apply_next(
+                        *bounds.get_or_insert_with(|| self.pending_bounds(before)),
+                        *call,
+                    )
                 {
                     applied |= bit;
                 }
@@ -289,21 +292,21 @@ impl<V: Clone + Ord> Search<'_, V> {
     /// Pushes onto `stack` each configuration that results from applying one more open write to the
     /// mask `applied`. A write of unknown outcome (from `needed_writes`) is only applied if that
     /// lets a read take effect.
-    fn step(
+    fn push_successors(
         &self,
         applied: u128,
         use_revisions: bool,
-        needed_writes: &[Open],
+        needed_writes: &[OpenCall],
         stack: &mut Vec<Configuration<V>>,
     ) {
-        let bounds = self.earliest(applied);
+        let bounds = self.pending_bounds(applied);
         for (index, (bit, call)) in self.writes.iter().chain(needed_writes).enumerate() {
             let Action::Write(value) = &self.calls[*call].action else { continue };
             let next = applied | bit;
-            if next == applied || (use_revisions && !self.may_come(bounds, *call)) {
+            if next == applied || (use_revisions && !self.may_apply_next(bounds, *call)) {
                 continue;
             }
-            if index < self.writes.len() || self.with_reads(next, value) != next {
+            if index < self.writes.len() || self.apply_matching_reads(next, value) != next {
                 stack.push((next, value.clone()));
             }
         }
@@ -312,8 +315,8 @@ impl<V: Clone + Ord> Search<'_, V> {
     /// Returns whether the revisions allow `call` to take effect next. They do not if a pending
     /// operation must come first, because its upper bound is at or below the lower bound of `call`.
     /// Two reads of the same revision may come in either order.
-    fn may_come(&self, bounds: Earliest, call: usize) -> bool {
-        let floor = self.calls[call].above;
+    fn may_apply_next(&self, bounds: PendingBounds, call: usize) -> bool {
+        let floor = self.calls[call].revision_floor;
         match self.calls[call].action {
             Action::Write(_) => bounds.write > floor && bounds.read > floor,
             Action::Read(_) => bounds.write > floor && bounds.read >= floor,
@@ -323,24 +326,24 @@ impl<V: Clone + Ord> Search<'_, V> {
     /// Returns the lowest upper bounds on the revisions of the pending writes and reads. An open
     /// operation is pending if it is not in the mask `applied`. Writes of unknown outcome are
     /// ignored.
-    fn earliest(&self, applied: u128) -> Earliest {
-        let lowest = |open: &[Open]| {
+    fn pending_bounds(&self, applied: u128) -> PendingBounds {
+        let lowest = |open: &[OpenCall]| {
             let mut lowest = u64::MAX;
             for (bit, call) in open {
                 if applied & bit == 0 {
-                    lowest = lowest.min(self.calls[*call].upto);
+                    lowest = lowest.min(self.calls[*call].revision_max);
                 }
             }
             lowest
         };
-        Earliest { write: lowest(&self.writes), read: lowest(&self.reads) }
+        PendingBounds { write: lowest(&self.writes), read: lowest(&self.reads) }
     }
 }
 
 /// The lowest upper bound on the revision among the pending writes, and among the pending reads. An
 /// operation is pending if it is open and has not taken effect.
 #[derive(Clone, Copy)]
-struct Earliest {
+struct PendingBounds {
     write: u64,
     read: u64,
 }

@@ -39,7 +39,7 @@ fn read(lists: Lists, begun_ns: u64, ended_ns: i64) -> Operation {
 }
 
 /// Returns a read of `master`'s lists at the end of the run.
-fn last(master: &str, lists: Lists) -> Operation {
+fn final_read(master: &str, lists: Lists) -> Operation {
     let op = Op::FinalLists { round: 1, lists };
     Operation {
         process: master.into(),
@@ -53,7 +53,7 @@ fn last(master: &str, lists: Lists) -> Operation {
 
 /// Returns only the violations that concern lists. The other checkers would complain that these
 /// histories have no faults, keys or phases.
-fn found(history: &[Operation]) -> Vec<Violation> {
+fn list_violations(history: &[Operation]) -> Vec<Violation> {
     let is_of_lists = |violation: &Violation| {
         matches!(
             violation,
@@ -69,7 +69,7 @@ fn found(history: &[Operation]) -> Vec<Violation> {
 /// Returns the names of the serializability anomalies in `history`.
 fn anomalies(history: &[Operation]) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    for violation in found(history) {
+    for violation in list_violations(history) {
         if let Violation::Lists { anomaly, .. } = violation {
             names.insert(anomaly);
         }
@@ -85,10 +85,10 @@ fn appends_in_one_order_pass() {
         read(lists(&[("a", &[1]), ("b", &[1])]), 4, 5),
         append(3, &["b"], 5, NEVER),
         read(lists(&[("a", &[1, 2]), ("b", &[1, 3])]), 7, 8),
-        last("m1", lists(&[("a", &[1, 2]), ("b", &[1, 3])])),
-        last("m2", lists(&[("a", &[1, 2]), ("b", &[1, 3])])),
+        final_read("m1", lists(&[("a", &[1, 2]), ("b", &[1, 3])])),
+        final_read("m2", lists(&[("a", &[1, 2]), ("b", &[1, 3])])),
     ];
-    assert_eq!(found(&history), []);
+    assert_eq!(list_violations(&history), []);
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn a_read_of_half_a_command_is_found() {
 }
 
 #[test]
-fn information_that_runs_in_a_circle_is_found() {
+fn a_dependency_cycle_is_found() {
     // The first read sees 1 but not 2, and the second sees 2 but not 1. No order of the two appends
     // explains both.
     let history = [
@@ -132,8 +132,11 @@ fn information_that_runs_in_a_circle_is_found() {
 #[test]
 fn an_append_that_is_lost_on_one_master_or_everywhere_is_found() {
     let mut history = vec![append(1, &["a"], 1, 2), append(2, &["a"], 3, 4)];
-    history.extend([last("m1", lists(&[("a", &[1, 2])])), last("m2", lists(&[("a", &[1])]))]);
-    let lost: Vec<Violation> = found(&history)
+    history.extend([
+        final_read("m1", lists(&[("a", &[1, 2])])),
+        final_read("m2", lists(&[("a", &[1])])),
+    ]);
+    let lost: Vec<Violation> = list_violations(&history)
         .into_iter()
         .filter(|found| matches!(found, Violation::Lost { .. }))
         .collect();
@@ -144,55 +147,57 @@ fn an_append_that_is_lost_on_one_master_or_everywhere_is_found() {
 
     let gone =
         [append(1, &["a"], 1, 2), append(2, &["a"], 3, 4), read(lists(&[("a", &[2])]), 5, 6)];
-    assert!(!found(&gone).is_empty(), "an acknowledged element is in no read");
+    assert!(!list_violations(&gone).is_empty(), "an acknowledged element is in no read");
 }
 
 #[test]
-fn a_refused_append_that_shows_is_found() {
+fn a_refused_append_that_is_visible_is_found() {
     let mut refused = append(1, &["a"], 1, 2);
     refused.ok = false;
     let history = [refused, append(2, &["a"], 3, 4), read(lists(&[("a", &[1, 2])]), 5, 6)];
     assert!(anomalies(&history).contains("G1a"), "{:?}", anomalies(&history));
 
     let mut history = history.to_vec();
-    history.push(last("m1", lists(&[("a", &[1, 2])])));
-    assert!(found(&history).iter().any(|found| matches!(found, Violation::RefusedRan { .. })));
+    history.push(final_read("m1", lists(&[("a", &[1, 2])])));
+    assert!(
+        list_violations(&history).iter().any(|found| matches!(found, Violation::RefusedRan { .. }))
+    );
 }
 
 /// The sequential specification of all lists of a round, for the reference checker.
-struct Round;
+struct ListsSpec;
 
 #[derive(Debug, Clone)]
-enum OnLists {
+enum ListOp {
     Append(u64, BTreeSet<String>),
     Read(Lists),
 }
 
-impl Specification for Round {
+impl Specification for ListsSpec {
     type State = Lists;
-    type Operation = OnLists;
+    type Operation = ListOp;
 
     fn init() -> Lists {
         Lists::new()
     }
 
-    fn apply(operation: &OnLists, state: &Lists) -> (bool, Lists) {
+    fn apply(operation: &ListOp, state: &Lists) -> (bool, Lists) {
         let mut state = state.clone();
         match operation {
-            OnLists::Append(element, lists) => {
+            ListOp::Append(element, lists) => {
                 for list in lists {
                     state.entry(list.clone()).or_default().push(*element);
                 }
                 (true, state)
             }
-            OnLists::Read(found) => (*found == state, state),
+            ListOp::Read(found) => (*found == state, state),
         }
     }
 }
 
 /// Generates a correct history of two or three overlapping clients. Each operation takes effect at
 /// one instant, and a last read sees all elements.
-fn random(rng: &mut ChaCha8Rng) -> Vec<Operation> {
+fn random_history(rng: &mut ChaCha8Rng) -> Vec<Operation> {
     // Draw each operation as (time of effect, start, end, whether it is an append).
     let mut effects: Vec<(u64, u64, u64, bool)> = Vec::new();
     for client in 0..rng.random_range(2..=3_u64) {
@@ -231,7 +236,7 @@ fn random(rng: &mut ChaCha8Rng) -> Vec<Operation> {
 
 /// Mutates one list in one random read, either by swapping two neighbouring elements or by dropping
 /// the last.
-fn spoil(history: &mut [Operation], rng: &mut ChaCha8Rng) {
+fn mutate(history: &mut [Operation], rng: &mut ChaCha8Rng) {
     let reads: Vec<usize> = (0..history.len())
         .filter(|number| matches!(history[*number].op, Op::ReadLists { .. }))
         .collect();
@@ -253,14 +258,14 @@ fn spoil(history: &mut [Operation], rng: &mut ChaCha8Rng) {
 }
 
 /// Returns whether the reference checker, which searches all orders, finds `history` linearizable.
-fn their_verdict(history: &[Operation]) -> bool {
+fn reference_verdict(history: &[Operation]) -> bool {
     let mut endpoints = Vec::new();
     for (number, operation) in history.iter().enumerate() {
         let op = &operation.op;
         let action = if let Op::Append { element, lists, .. } = op {
-            OnLists::Append(*element, lists.clone())
+            ListOp::Append(*element, lists.clone())
         } else if let Op::ReadLists { lists, .. } = op {
-            OnLists::Read(lists.clone())
+            ListOp::Read(lists.clone())
         } else {
             panic!("{op:?} is not made here")
         };
@@ -272,23 +277,23 @@ fn their_verdict(history: &[Operation]) -> bool {
     let action = |(_, is_end, number, action)| {
         (number, if is_end { Theirs::Response(action) } else { Theirs::Call(action) })
     };
-    WGLChecker::<Round>::is_linearizable(History::from_actions(
+    WGLChecker::<ListsSpec>::is_linearizable(History::from_actions(
         endpoints.into_iter().map(action).collect(),
     ))
 }
 
 #[test]
-fn lists_are_judged_as_a_search_of_all_orders_judges_them() {
+fn the_list_checker_agrees_with_an_exhaustive_search() {
     let mut impossible = 0;
     for seed in 0..HISTORIES {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let mut history = random(&mut rng);
+        let mut history = random_history(&mut rng);
         if seed % 3 > 0 {
-            spoil(&mut history, &mut rng);
+            mutate(&mut history, &mut rng);
         }
 
-        let ours = found(&history);
-        let theirs = their_verdict(&history);
+        let ours = list_violations(&history);
+        let theirs = reference_verdict(&history);
         assert_eq!(ours.is_empty(), theirs, "seed {seed}: {ours:?} {history:#?}");
         impossible += u64::from(!theirs);
     }

@@ -1,13 +1,13 @@
 //! Checks promise P6 on the mine. Each minion's mine value is a counter that a single client
 //! increases, so a larger value is always a newer one.
 
-use super::{Facts, Violation};
+use super::{IndexedHistory, Violation};
 use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks that every read of the mine returned a value that is neither too old nor from the future,
 /// and that all masters hold the same values at the end.
-pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
     let sends = sends_of(history);
 
     // Track the newest value that each client has read for each minion.
@@ -15,7 +15,7 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
     let mut final_values: BTreeMap<&str, &BTreeMap<String, u64>> = BTreeMap::new();
     for operation in history.operations.iter().filter(|operation| operation.ok) {
         if let Op::ReadMine { minion, consistent, counter } = &operation.op {
-            let at = super::place(operation);
+            let at = super::describe_read(operation);
             let (min, max) = bounds(sends.get(minion.as_str()), operation);
 
             // A consistent read must show every acknowledged send. A relaxed read only has to be as
@@ -41,13 +41,13 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
         }
     }
 
-    super::agree("the mine", &final_values, violations);
+    super::check_masters_agree("the mine", &final_values, violations);
     check_revisions(history, violations);
 }
 
 /// Checks that no read shows a smaller value than another read did at the same or an earlier
 /// revision. Each revision has exactly one state.
-fn check_revisions(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+fn check_revisions(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
     let mut reads = Vec::new();
     for operation in
         history.operations.iter().filter(|operation| operation.ok && operation.revision > 0)
@@ -67,7 +67,7 @@ fn check_revisions(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
                 format!("{value}, and revision {}, which it names, has {known}", read.revision);
             violations.insert(Violation::Mine {
                 minion: minion.clone(),
-                at: super::place(read),
+                at: super::describe_read(read),
                 cause,
             });
         }
@@ -79,7 +79,7 @@ fn check_revisions(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
 type Sends<'a> = Vec<(&'a Operation, u64)>;
 
 /// Returns all sends to the mine, by minion id.
-fn sends_of<'a>(history: &Facts<'a>) -> BTreeMap<&'a str, Sends<'a>> {
+fn sends_of<'a>(history: &IndexedHistory<'a>) -> BTreeMap<&'a str, Sends<'a>> {
     let mut sends: BTreeMap<&str, Sends<'_>> = BTreeMap::new();
     for operation in history.operations {
         if let Op::MineSend { minion, counter } = &operation.op {

@@ -1,7 +1,7 @@
 //! Tests the checkers for registers, authentication, enrolments, lists and event streams. A correct
 //! history must pass, and each tampered history must be caught.
 
-use super::sets::shape;
+use super::sets::loss_pattern;
 use super::{FRESH_WITHIN, Violation, check};
 use saltern_history::{NEVER, Op, Operation, ReadMode};
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,7 +81,7 @@ fn appended(jid: &str, revision: u64, begun_s: u64) -> Operation {
 }
 
 /// Returns a history without violations. The tests tamper with it or add to it.
-fn good() -> Vec<Operation> {
+fn good_history() -> Vec<Operation> {
     let victims = BTreeSet::from(["m3".to_owned()]);
     let strike = Op::Strike { strike: "isolate m3".into(), victims };
     let mut history = vec![
@@ -144,17 +144,17 @@ fn keys(minions: &[&str]) -> BTreeMap<String, String> {
 }
 
 /// Returns the violations of the good history with `more` operations added.
-fn added(more: impl IntoIterator<Item = Operation>) -> Vec<Violation> {
-    let mut history = good();
+fn check_with_added(more: impl IntoIterator<Item = Operation>) -> Vec<Violation> {
+    let mut history = good_history();
     history.extend(more);
     check(&history)
 }
 
 /// Returns the violations of the good history after applying `tamper` to every operation.
-fn doctored(tamper: impl Fn(&mut Operation)) -> Vec<Violation> {
-    let mut history = good();
+fn check_tampered(tamper: impl Fn(&mut Operation)) -> Vec<Violation> {
+    let mut history = good_history();
     history.iter_mut().for_each(tamper);
-    assert_ne!(history, good(), "the doctor did something");
+    assert_ne!(history, good_history(), "the doctor did something");
     check(&history)
 }
 
@@ -163,35 +163,35 @@ fn assert_found(violations: &[Violation], predicate: impl Fn(&Violation) -> bool
 }
 
 /// Returns a predicate for register violations whose description contains `text`.
-fn is_register(text: &str) -> impl Fn(&Violation) -> bool {
+fn register_violation_with(text: &str) -> impl Fn(&Violation) -> bool {
     move |violation| matches!(violation, Violation::Register { cause, .. } if cause.contains(text))
 }
 
 #[test]
 fn a_good_history_passes() {
-    assert_eq!(check(&good()), []);
+    assert_eq!(check(&good_history()), []);
 }
 
 #[test]
 fn a_consistent_read_of_an_old_value_is_found() {
-    let found = added([read("checked", ReadMode::Consistent, 0, 1, 23, 14)]);
-    assert_found(&found, is_register("may be {2} only"));
+    let found = check_with_added([read("checked", ReadMode::Consistent, 0, 1, 23, 14)]);
+    assert_found(&found, register_violation_with("may be {2} only"));
 
     let mut marked_stale = read("checked", ReadMode::Consistent, 0, 2, 23, 14);
     if let Op::ReadRegisters { stale, .. } = &mut marked_stale.op {
         *stale = true;
     }
-    assert_found(&added([marked_stale]), is_register("was called old"));
+    assert_found(&check_with_added([marked_stale]), register_violation_with("was called old"));
 }
 
 #[test]
-fn a_write_with_an_unknown_outcome_may_show_or_not_but_not_both() {
+fn a_write_with_an_unknown_outcome_may_take_effect_but_not_be_undone() {
     let mut unknown_write = set(3, 0, 60);
     unknown_write.ok = false;
     unknown_write.ended_ns = NEVER;
 
     let ending_with = |value: u64| {
-        let mut history = good();
+        let mut history = good_history();
         for operation in &mut history {
             if let Op::FinalRegisters { values } = &mut operation.op {
                 values.insert("r".into(), value);
@@ -209,28 +209,28 @@ fn a_write_with_an_unknown_outcome_may_show_or_not_but_not_both() {
     // Once a read has shown the value, the register must not go back.
     let mut reverted = ending_with(2);
     reverted.push(read("checked", ReadMode::Consistent, 0, 3, 70, 70));
-    assert_found(&check(&reverted), is_register("may be {3} only"));
+    assert_found(&check(&reverted), register_violation_with("may be {3} only"));
 }
 
 #[test]
 fn a_relaxed_read_that_is_older_than_it_may_be_is_found() {
     // A session read must respect the requested revision and the session's earlier reads.
-    let session = added([read("session", ReadMode::Session, 21, 1, 22, 14)]);
-    assert_found(&session, is_register("which it handed in, has 2"));
-    assert_found(&session, is_register("its session had read 2"));
+    let session = check_with_added([read("session", ReadMode::Session, 21, 1, 22, 14)]);
+    assert_found(&session, register_violation_with("which it handed in, has 2"));
+    assert_found(&session, register_violation_with("its session had read 2"));
     assert_found(
-        &added([read("other", ReadMode::Session, 22, 2, 21, 14)]),
-        is_register("revision 21, and 22 was handed in"),
+        &check_with_added([read("other", ReadMode::Session, 22, 2, 21, 14)]),
+        register_violation_with("revision 21, and 22 was handed in"),
     );
 
     // A local read may only lag by less than the freshness limit.
     let late = 8 + FRESH_WITHIN.as_secs();
     assert_found(
-        &added([read("local", ReadMode::Local, 0, 1, 15, late)]),
-        is_register("it is not called old"),
+        &check_with_added([read("local", ReadMode::Local, 0, 1, 15, late)]),
+        register_violation_with("it is not called old"),
     );
     assert_eq!(
-        added([read("local", ReadMode::Local, 0, 1, 15, late - 2)]),
+        check_with_added([read("local", ReadMode::Local, 0, 1, 15, late - 2)]),
         [],
         "it is not that old"
     );
@@ -241,30 +241,30 @@ fn a_relaxed_read_that_is_older_than_it_may_be_is_found() {
         *stale = true;
     }
 
-    assert_eq!(added([marked_stale]), [], "it says itself that it is old");
+    assert_eq!(check_with_added([marked_stale]), [], "it says itself that it is old");
 }
 
 #[test]
-fn a_relaxed_read_is_held_to_the_state_of_its_revision() {
+fn a_relaxed_read_must_match_the_state_at_its_revision() {
     assert_found(
-        &added([read("local", ReadMode::Local, 0, 1, 20, 8)]),
-        is_register("20, which it names, has 2"),
+        &check_with_added([read("local", ReadMode::Local, 0, 1, 20, 8)]),
+        register_violation_with("20, which it names, has 2"),
     );
     assert_found(
-        &added([read("local", ReadMode::Local, 0, 2, 15, 8)]),
-        is_register("15, which it names, has 2"),
+        &check_with_added([read("local", ReadMode::Local, 0, 2, 15, 8)]),
+        register_violation_with("15, which it names, has 2"),
     );
 
     for mode in [ReadMode::Local, ReadMode::Session] {
         assert_found(
-            &added([read("other", mode, 0, 7, 70, 70)]),
-            is_register("which no client wrote"),
+            &check_with_added([read("other", mode, 0, 7, 70, 70)]),
+            register_violation_with("which no client wrote"),
         );
     }
 }
 
 #[test]
-fn a_read_of_the_mine_is_held_to_the_state_of_its_revision() {
+fn a_read_of_the_mine_must_match_the_state_at_its_revision() {
     let send = operation("mine", Op::MineSend { minion: "x".into(), counter: 1 }, 0, 70, 71);
     let read = |process, counter, revision| {
         operation(
@@ -276,16 +276,19 @@ fn a_read_of_the_mine_is_held_to_the_state_of_its_revision() {
         )
     };
 
-    assert_eq!(added([send.clone(), read("one", Some(1), 70), read("other", None, 69)]), []);
-    let found = added([send, read("one", Some(1), 70), read("other", None, 70)]);
+    assert_eq!(
+        check_with_added([send.clone(), read("one", Some(1), 70), read("other", None, 69)]),
+        []
+    );
+    let found = check_with_added([send, read("one", Some(1), 70), read("other", None, 70)]);
     assert_found(&found, |found| matches!(found, Violation::Mine { .. }));
 }
 
 #[test]
-fn a_list_is_held_to_the_state_of_its_revision() {
+fn a_list_read_must_match_the_state_at_its_revision() {
     let op = Op::ReadLists { round: 9, lists: BTreeMap::from([("a".to_owned(), vec![60])]) };
-    assert_eq!(added([operation("reads", op.clone(), 61, 52, 53)]), []);
-    assert_found(&added([operation("reads", op, 62, 52, 53)]), |found| {
+    assert_eq!(check_with_added([operation("reads", op.clone(), 61, 52, 53)]), []);
+    assert_found(&check_with_added([operation("reads", op, 62, 52, 53)]), |found| {
         matches!(found, Violation::Lost { .. })
     });
 }
@@ -293,35 +296,41 @@ fn a_list_is_held_to_the_state_of_its_revision() {
 #[test]
 fn a_value_from_the_future_is_found() {
     assert_found(
-        &added([read("local", ReadMode::Local, 0, 2, 9, 3)]),
-        is_register("whose write began later"),
+        &check_with_added([read("local", ReadMode::Local, 0, 2, 9, 3)]),
+        register_violation_with("whose write began later"),
     );
     assert_found(
-        &added([read("local", ReadMode::Local, 0, 2, 11, 8)]),
-        is_register("its write began when 11 was known"),
+        &check_with_added([read("local", ReadMode::Local, 0, 2, 11, 8)]),
+        register_violation_with("its write began when 11 was known"),
     );
 }
 
 #[test]
-fn a_session_after_a_reject_and_none_after_an_accept_are_found() {
+fn admission_after_a_reject_and_refusal_after_an_accept_are_found() {
     let mentions = |text: &'static str| move |found: &Violation| matches!(found, Violation::Authenticated { cause, .. } if cause.contains(text));
-    assert_found(&added([authenticate("x", "m1", false, true, 28)]), mentions("was let in"));
-    assert_found(&added([authenticate("x", "m1", false, false, 22)]), mentions("was turned away"));
     assert_found(
-        &added([authenticate("ghost", "m3", true, true, 28)]),
+        &check_with_added([authenticate("x", "m1", false, true, 28)]),
+        mentions("was let in"),
+    );
+    assert_found(
+        &check_with_added([authenticate("x", "m1", false, false, 22)]),
+        mentions("was turned away"),
+    );
+    assert_found(
+        &check_with_added([authenticate("ghost", "m3", true, true, 28)]),
         mentions("was never accepted"),
     );
     assert_eq!(
-        added([authenticate("x", "m1", false, true, 24)]),
+        check_with_added([authenticate("x", "m1", false, true, 24)]),
         [],
         "beside the decision it may be either"
     );
 }
 
 #[test]
-fn an_enrolment_that_is_lost_is_found_with_its_shape() {
+fn a_lost_enrolment_is_found_and_its_pattern_is_named() {
     let check_without = |minion: &'static str, master: &'static str| {
-        doctored(move |operation| {
+        check_tampered(move |operation| {
             if let Op::FinalKeys { keys } = &mut operation.op
                 && (master == "all" || operation.process == master)
             {
@@ -336,16 +345,17 @@ fn an_enrolment_that_is_lost_is_found_with_its_shape() {
     assert_found(&check_without("e3", "m2"), mentions("a lost end, on 1 of 3"));
 
     let read = operation("reads", Op::ReadKeys { keys: keys(&["x", "e2", "e3"]) }, 52, 38, 39);
-    assert_found(&added([read]), mentions("the enrolment of e1, acknowledged before"));
+    assert_found(&check_with_added([read]), mentions("the enrolment of e1, acknowledged before"));
     assert_eq!(
-        [shape(&[0, 2], 3), shape(&[0, 1, 2], 3), shape(&[], 3)],
+        [loss_pattern(&[0, 2], 3), loss_pattern(&[0, 1, 2], 3), loss_pattern(&[], 3)],
         ["lost here and there", "everything is lost", "nothing is lost"]
     );
 }
 
 #[test]
 fn a_stream_with_a_gap_a_repetition_or_a_wrong_order_is_found() {
-    let check_with_stream = |jobs: &'static [(u64, &'static str)]| added([stream("m3", jobs)]);
+    let check_with_stream =
+        |jobs: &'static [(u64, &'static str)]| check_with_added([stream("m3", jobs)]);
     let mentions = |text: &'static str| move |found: &Violation| matches!(found, Violation::Event { cause, .. } if cause.contains(text));
     assert_found(
         &check_with_stream(&[(60, "j1"), (64, "j3")]),
@@ -366,12 +376,14 @@ fn a_stream_with_a_gap_a_repetition_or_a_wrong_order_is_found() {
         *lagged = true;
     }
 
-    assert_eq!(added([lagging]), [], "it says itself that it left some out");
+    assert_eq!(check_with_added([lagging]), [], "it says itself that it left some out");
 
     // A gap is also found if no other stream delivered the job, because a client got its
     // acknowledgement.
-    let history: Vec<Operation> =
-        good().into_iter().filter(|operation| !matches!(operation.op, Op::Stream { .. })).collect();
+    let history: Vec<Operation> = good_history()
+        .into_iter()
+        .filter(|operation| !matches!(operation.op, Op::Stream { .. }))
+        .collect();
     let gap =
         history.into_iter().chain([stream("m1", &[(60, "j1"), (64, "j3")])]).collect::<Vec<_>>();
     assert_found(&check(&gap), mentions("it was acknowledged at revision 62"));
@@ -379,7 +391,7 @@ fn a_stream_with_a_gap_a_repetition_or_a_wrong_order_is_found() {
 
 #[test]
 fn masters_that_end_with_different_registers_or_lists_are_found() {
-    let found = doctored(|operation| {
+    let found = check_tampered(|operation| {
         if operation.process != "m3" {
             return;
         }

@@ -64,11 +64,11 @@ mod starts;
 mod tests;
 
 pub use reads::FRESH_WITHIN;
-pub use run::{phases, shows_enough};
+pub use run::{has_enough_successes, phases};
 
-use jobs::Jobs;
+use jobs::JobIndex;
 use linear::{Action, Call};
-use revisions::Known;
+use revisions::KnownRevisions;
 use saltern_history::overlap::Overlap;
 use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -155,7 +155,7 @@ pub enum Violation {
         cause: String,
     },
     /// A minion has no master at the end of the run, although all faults have been healed.
-    Adrift {
+    Disconnected {
         /// The id of the minion.
         minion: String,
         /// The time at which the minion lost its master, in milliseconds since the start of the
@@ -250,7 +250,7 @@ impl fmt::Display for Violation {
             Self::Register { register, at, cause } => {
                 write!(f, "the register {register} at {at}: {cause}")
             }
-            Self::Adrift { minion, since_ms } => {
+            Self::Disconnected { minion, since_ms } => {
                 write!(
                     f,
                     "{minion} works through no master since {since_ms} ms, \
@@ -281,7 +281,7 @@ impl fmt::Display for Violation {
 impl Violation {
     /// Returns the names (of minions, jobs, registers and so on) by which the operations involved
     /// in this violation can be found in the history.
-    pub fn about(&self) -> Vec<&str> {
+    pub fn subjects(&self) -> Vec<&str> {
         match self {
             Self::SubmittedTwice { token, jids } => {
                 jids.iter().map(String::as_str).chain([token.as_str()]).collect()
@@ -294,7 +294,7 @@ impl Violation {
             Self::Outcome { jid, minion, .. } => vec![jid, minion],
             Self::Key { minion, .. }
             | Self::Mine { minion, .. }
-            | Self::Adrift { minion, .. }
+            | Self::Disconnected { minion, .. }
             | Self::Authenticated { minion, .. } => vec![minion],
             Self::Register { register, .. } => vec![register],
             Self::Event { jid, .. } => vec![jid],
@@ -347,28 +347,32 @@ impl Verdict {
 }
 
 /// A history, together with the indexes that several checkers need.
-struct Facts<'a> {
+struct IndexedHistory<'a> {
     operations: &'a [Operation],
     /// The masters whose data was read at the end of the run.
     masters: BTreeSet<&'a str>,
     /// The end times (in nanoseconds) of the faults that hit each minion or its jobs, by minion id.
-    hurt: BTreeMap<&'a str, Vec<u64>>,
+    fault_ends: BTreeMap<&'a str, Vec<u64>>,
     /// The newest revision that any client had seen at each point in time.
-    known: Known,
+    known_revisions: KnownRevisions,
 }
 
-impl<'a> Facts<'a> {
+impl<'a> IndexedHistory<'a> {
     fn of(operations: &'a [Operation]) -> Self {
-        let known = Known::of(operations);
-        let mut history =
-            Self { operations, masters: BTreeSet::new(), hurt: BTreeMap::new(), known };
+        let known = KnownRevisions::of(operations);
+        let mut history = Self {
+            operations,
+            masters: BTreeSet::new(),
+            fault_ends: BTreeMap::new(),
+            known_revisions: known,
+        };
         for operation in operations {
             if let Op::FinalKeys { .. } = &operation.op {
                 history.masters.insert(&operation.process);
             } else if let Op::Strike { victims, .. } = &operation.op {
                 for victim in victims {
                     history
-                        .hurt
+                        .fault_ends
                         .entry(victim)
                         .or_default()
                         .push(operation.ended().unwrap_or(u64::MAX));
@@ -381,25 +385,31 @@ impl<'a> Facts<'a> {
 
     /// Returns whether a fault that hit `minion` or one of its jobs ended at or after `since` (in
     /// nanoseconds).
-    fn was_hurt_after(&self, minion: &str, since: u64) -> bool {
-        self.hurt.get(minion).is_some_and(|ends| ends.iter().any(|end| *end >= since))
+    fn had_fault_after(&self, minion: &str, since: u64) -> bool {
+        self.fault_ends.get(minion).is_some_and(|ends| ends.iter().any(|end| *end >= since))
     }
 
     /// Converts `operation` into a call for the linearizability checker, with its time span and the
     /// bounds on its revision.
-    fn call<V>(&self, operation: &Operation, action: Action<V>) -> Call<V> {
+    fn to_call<V>(&self, operation: &Operation, action: Action<V>) -> Call<V> {
         let upto =
             if operation.ok && operation.revision > 0 { operation.revision } else { u64::MAX };
         let begun_ns = operation.begun_ns;
         let ended_ns = operation.ended();
-        Call { action, begun_ns, ended_ns, above: self.known.before(begun_ns), upto }
+        Call {
+            action,
+            begun_ns,
+            ended_ns,
+            revision_floor: self.known_revisions.before(begun_ns),
+            revision_max: upto,
+        }
     }
 }
 
 /// Describes a read for a violation message: the client and the time, or the master for a final
 /// read.
-pub(crate) fn place(operation: &Operation) -> String {
-    if operation.op.is_of_a_client() {
+pub(crate) fn describe_read(operation: &Operation) -> String {
+    if operation.op.is_client_request() {
         format!("a read of {} at {} ms", operation.process, operation.begun_ns / 1_000_000)
     } else {
         format!("{}, at the end", operation.process)
@@ -408,7 +418,7 @@ pub(crate) fn place(operation: &Operation) -> String {
 
 /// Adds a violation unless all masters hold the same value. `held` maps each master to its value,
 /// and `what` describes the data.
-fn agree<V: fmt::Debug + PartialEq>(
+fn check_masters_agree<V: fmt::Debug + PartialEq>(
     what: &str,
     held: &BTreeMap<&str, V>,
     violations: &mut BTreeSet<Violation>,
@@ -423,14 +433,14 @@ fn agree<V: fmt::Debug + PartialEq>(
 
 /// Runs all checkers on a history and returns the violations, sorted.
 pub fn check(operations: &[Operation]) -> Vec<Violation> {
-    let history = Facts::of(operations);
+    let history = IndexedHistory::of(operations);
     let mut violations = BTreeSet::new();
     keys::check(&history, &mut violations);
     revocation::check(&history, &mut violations);
     registers::check(&history, &mut violations);
     reads::check(&history, &mut violations);
     sets::check(&history, &mut violations);
-    let jobs = Jobs::of(&history);
+    let jobs = JobIndex::of(&history);
     jobs::check(&jobs, &mut violations);
     returns::check(&jobs, &mut violations);
     reach::check(&jobs.reach, &mut violations);

@@ -1,13 +1,13 @@
 //! Checks promise P12 on pushed files. Every acknowledged revision must be on every master at the
 //! end, and no read of a revision may show files from another push.
 
-use super::{Facts, Violation};
+use super::{IndexedHistory, Violation};
 use saltern_history::Op;
 use std::collections::BTreeSet;
 
 /// Checks that each read of a push shows only that push's files, and that every master served every
 /// acknowledged push at the end.
-pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
     // Every file of a push contains the push's number. Record who read which push.
     let mut served = BTreeSet::new();
     for operation in history.operations {
@@ -39,7 +39,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn a_lost_revision_and_half_a_tree_are_noticed() {
+    fn a_lost_revision_and_a_mixed_tree_are_found() {
         let judge = |reader: &str, files: [&str; 2]| {
             let history = [
                 ("pushes-1", Op::Push { number: 7, commit: Some("abc".into()) }),
@@ -58,7 +58,7 @@ mod tests {
             });
 
             let mut found = BTreeSet::new();
-            check(&Facts::of(&history), &mut found);
+            check(&IndexedHistory::of(&history), &mut found);
             found.iter().map(ToString::to_string).collect::<String>()
         };
 

@@ -6,13 +6,13 @@
 //! masters. A fault with an unknown effect also counts. That is the case if it names no victim, or
 //! if the history does not show the minion's master.
 
-use super::{Facts, Violation};
+use super::{IndexedHistory, Violation};
 use saltern_history::Op;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A fault from the history, with its time span and its victims.
-struct Strike<'a> {
+struct FaultSpan<'a> {
     begun_ns: u64,
     ended_ns: u64,
     victims: &'a BTreeSet<String>,
@@ -23,32 +23,32 @@ struct Strike<'a> {
 
 /// The faults of a run and the minions' changes of master. Together they show when a minion may
 /// have been unreachable.
-pub(super) struct Reach<'a> {
+pub(super) struct Reachability<'a> {
     /// The faults, sorted by start time.
-    strikes: Vec<Strike<'a>>,
+    faults: Vec<FaultSpan<'a>>,
     /// Each minion's changes of master as (time in nanoseconds, new master), sorted by time. `None`
     /// means that the minion lost its master.
-    works: BTreeMap<&'a str, Vec<(u64, Option<&'a str>)>>,
+    attachments: BTreeMap<&'a str, Vec<(u64, Option<&'a str>)>>,
 }
 
 /// Checks that every minion that was ever attached to a master has one at the end of the run.
-pub(super) fn check(reachability: &Reach<'_>, violations: &mut BTreeSet<Violation>) {
-    for (minion, changes) in &reachability.works {
+pub(super) fn check(reachability: &Reachability<'_>, violations: &mut BTreeSet<Violation>) {
+    for (minion, changes) in &reachability.attachments {
         if let Some((since_ns, None)) = changes.last() {
             let minion = (*minion).to_owned();
             let since_ms = since_ns / 1_000_000;
-            violations.insert(Violation::Adrift { minion, since_ms });
+            violations.insert(Violation::Disconnected { minion, since_ms });
         }
     }
 }
 
-impl<'a> Reach<'a> {
-    pub(super) fn of(history: &Facts<'a>) -> Self {
-        let mut reach = Self { strikes: Vec::new(), works: BTreeMap::new() };
+impl<'a> Reachability<'a> {
+    pub(super) fn of(history: &IndexedHistory<'a>) -> Self {
+        let mut reach = Self { faults: Vec::new(), attachments: BTreeMap::new() };
         for operation in history.operations {
             if let Op::Works { minion, master } = &operation.op {
                 reach
-                    .works
+                    .attachments
                     .entry(minion)
                     .or_default()
                     .push((operation.begun_ns, master.as_deref()));
@@ -57,7 +57,7 @@ impl<'a> Reach<'a> {
                     history.masters.iter().filter(|master| victims.contains(**master)).count();
                 let hits_all = victims.is_empty() || 2 * masters_hit >= history.masters.len();
                 let ended_ns = operation.ended().unwrap_or(u64::MAX);
-                reach.strikes.push(Strike {
+                reach.faults.push(FaultSpan {
                     begun_ns: operation.begun_ns,
                     ended_ns,
                     victims,
@@ -66,20 +66,25 @@ impl<'a> Reach<'a> {
             }
         }
 
-        reach.strikes.sort_by_key(|strike| strike.begun_ns);
+        reach.faults.sort_by_key(|strike| strike.begun_ns);
 
         // The sort is stable, so changes at the same time keep the order in which they were
         // recorded.
-        reach.works.values_mut().for_each(|changes| changes.sort_by_key(|(at, _)| *at));
+        reach.attachments.values_mut().for_each(|changes| changes.sort_by_key(|(at, _)| *at));
         reach
     }
 
     /// Returns the longest period between `since_ns` and `until_ns` in which no fault affected
     /// `minion`.
-    pub(super) fn calm(&self, minion: &str, since_ns: u64, until_ns: u64) -> Duration {
+    pub(super) fn longest_fault_free_period(
+        &self,
+        minion: &str,
+        since_ns: u64,
+        until_ns: u64,
+    ) -> Duration {
         let mut longest = 0;
         let mut fault_free_since_ns = since_ns;
-        for fault in self.strikes.iter().filter(|fault| self.concerns(fault, minion)) {
+        for fault in self.faults.iter().filter(|fault| self.affects(fault, minion)) {
             longest = longest.max(fault.begun_ns.min(until_ns).saturating_sub(fault_free_since_ns));
             fault_free_since_ns = fault_free_since_ns.max(fault.ended_ns);
         }
@@ -88,11 +93,11 @@ impl<'a> Reach<'a> {
 
     /// Returns whether `fault` may have kept `minion` from its master. This is assumed if the
     /// minion had no known master when the fault began.
-    fn concerns(&self, fault: &Strike<'_>, minion: &str) -> bool {
+    fn affects(&self, fault: &FaultSpan<'_>, minion: &str) -> bool {
         if fault.hits_all || fault.victims.contains(minion) {
             return true;
         }
-        let Some(changes) = self.works.get(minion) else { return true };
+        let Some(changes) = self.attachments.get(minion) else { return true };
         let last_change =
             changes[..changes.partition_point(|(at, _)| *at <= fault.begun_ns)].last();
         last_change
@@ -104,12 +109,12 @@ impl<'a> Reach<'a> {
 #[cfg(test)]
 mod tests {
     use super::super::{Verdict, Violation, check};
-    use saltern_history::{JobAsked, JobSeen, Op, Operation};
+    use saltern_history::{ExpectedJob, ObservedJob, Op, Operation};
     use std::collections::{BTreeMap, BTreeSet};
 
     const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
 
-    fn at(process: &str, op: Op, begun_s: u64, ended_s: u64) -> Operation {
+    fn operation(process: &str, op: Op, begun_s: u64, ended_s: u64) -> Operation {
         let begun_ns = begun_s * 1_000_000_000;
         let ended_ns = ended_s as i64 * 1_000_000_000;
         Operation { process: process.into(), op, ok: true, revision: begun_s, begun_ns, ended_ns }
@@ -117,11 +122,16 @@ mod tests {
 
     fn strike(victims: &[&str], begun_s: u64, ended_s: u64) -> Operation {
         let victims = victims.iter().map(|name| (*name).to_owned()).collect();
-        at("nemesis", Op::Strike { strike: "kill a host".into(), victims }, begun_s, ended_s)
+        operation("nemesis", Op::Strike { strike: "kill a host".into(), victims }, begun_s, ended_s)
     }
 
-    fn works(master: Option<&str>, at_s: u64) -> Operation {
-        at("swarm", Op::Works { minion: "a".into(), master: master.map(str::to_owned) }, at_s, at_s)
+    fn attachment(master: Option<&str>, at_s: u64) -> Operation {
+        operation(
+            "swarm",
+            Op::Works { minion: "a".into(), master: master.map(str::to_owned) },
+            at_s,
+            at_s,
+        )
     }
 
     /// Returns a history with one job for the minion `a`, which is attached to m1. The job is
@@ -129,16 +139,22 @@ mod tests {
     /// operations are added.
     fn history(expired: bool, more: impl IntoIterator<Item = Operation>) -> Vec<Operation> {
         let minions = BTreeSet::from(["a".to_owned()]);
-        let job =
-            JobAsked { pure: true, minions: minions.clone(), expect: "x".into(), ttl_ms: 60_000 };
+        let job = ExpectedJob {
+            pure: true,
+            minions: minions.clone(),
+            expect: "x".into(),
+            ttl_ms: 60_000,
+        };
         let submitted = Op::Submit { token: "t".into(), job, jid: Some("7".into()) };
-        let mut history =
-            vec![at("nemesis", Op::Phase { phase: "faults".into() }, 0, 0), works(Some("m1"), 1)];
-        history.extend([at("jobs-1", submitted, 10, 11)].into_iter().chain(more));
+        let mut history = vec![
+            operation("nemesis", Op::Phase { phase: "faults".into() }, 0, 0),
+            attachment(Some("m1"), 1),
+        ];
+        history.extend([operation("jobs-1", submitted, 10, 11)].into_iter().chain(more));
 
         // Every master ends with the same view of the job.
         for master in MASTERS {
-            history.push(at(master, Op::FinalKeys { keys: BTreeMap::new() }, 100, 100));
+            history.push(operation(master, Op::FinalKeys { keys: BTreeMap::new() }, 100, 100));
             let mut returns = BTreeMap::new();
             let mut missing = Vec::new();
             if expired {
@@ -147,14 +163,19 @@ mod tests {
                 returns.insert("a".to_owned(), ("returned".to_owned(), "x".to_owned()));
             }
 
-            let job = JobSeen {
+            let job = ObservedJob {
                 token: "t".into(),
                 minions: minions.clone(),
                 done: true,
                 returns,
                 missing,
             };
-            history.push(at(master, Op::FinalJob { jid: "7".into(), job: Some(job) }, 100, 100));
+            history.push(operation(
+                master,
+                Op::FinalJob { jid: "7".into(), job: Some(job) },
+                100,
+                100,
+            ));
         }
 
         history
@@ -162,7 +183,7 @@ mod tests {
 
     /// Returns whether the run failed because a job expired although no fault kept its minion from
     /// it.
-    fn is_expiry(found: &[Violation]) -> bool {
+    fn has_unexcused_expiry(found: &[Violation]) -> bool {
         let expiry = |found: &Violation| matches!(found, Violation::Outcome { cause, .. } if cause.contains("nothing kept it"));
         found.iter().any(expiry) && Verdict::of(found) == Verdict::Fail
     }
@@ -175,7 +196,7 @@ mod tests {
         // the job's deadline.
         for victims in [&["m1"] as &[&str], &["m2"], &["a"], &MASTERS, &[]] {
             let found = check(&history(true, [strike(victims, 12, 14)]));
-            assert!(is_expiry(&found), "{victims:?}: {found:?}");
+            assert!(has_unexcused_expiry(&found), "{victims:?}: {found:?}");
         }
 
         // A long fault or a series of faults is an excuse, if it affects the minion.
@@ -196,15 +217,21 @@ mod tests {
 
         // A long fault on an unrelated master is no excuse.
         let found = check(&history(true, [strike(&["m2"], 12, 65)]));
-        assert!(is_expiry(&found), "it worked through another master all the time: {found:?}");
+        assert!(
+            has_unexcused_expiry(&found),
+            "it worked through another master all the time: {found:?}"
+        );
     }
 
     #[test]
-    fn a_minion_that_works_through_no_master_at_the_end_is_found() {
+    fn a_minion_without_a_master_at_the_end_is_found() {
         let struck = || strike(&["m1"], 12, 14);
-        assert_eq!(check(&history(false, [struck(), works(None, 12), works(Some("m2"), 13)])), []);
-        let found = check(&history(false, [struck(), works(None, 12)]));
-        assert_eq!(found, [Violation::Adrift { minion: "a".into(), since_ms: 12_000 }]);
+        assert_eq!(
+            check(&history(false, [struck(), attachment(None, 12), attachment(Some("m2"), 13)])),
+            []
+        );
+        let found = check(&history(false, [struck(), attachment(None, 12)]));
+        assert_eq!(found, [Violation::Disconnected { minion: "a".into(), since_ms: 12_000 }]);
         assert_eq!(Verdict::of(&found), Verdict::Fail);
     }
 }

@@ -11,7 +11,7 @@
 //!
 //! Every register has one writer whose values increase, so a larger value is always a newer one.
 
-use super::{Facts, Violation};
+use super::{IndexedHistory, Violation};
 use saltern_history::{Op, Operation, ReadMode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +24,7 @@ use std::time::Duration;
 pub const FRESH_WITHIN: Duration = Duration::from_secs(6);
 
 /// A successful read of all registers, with the fields of its `Op::ReadRegisters`.
-struct Read<'a> {
+struct RegisterRead<'a> {
     operation: &'a Operation,
     mode: ReadMode,
     at_least: u64,
@@ -34,17 +34,17 @@ struct Read<'a> {
 
 /// Checks that no read of a register is older than its consistency level allows, or newer than is
 /// possible.
-pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
     let writes = writes_of(history);
     let reads = reads_of(history);
     for (register, writes) in &writes {
-        let by_revision = Shown::of(register, writes, &reads);
-        let acknowledged = Acknowledged::of(writes);
+        let by_revision = ValuesByRevision::of(register, writes, &reads);
+        let acknowledged = ValuesByAckTime::of(writes);
         for read in &reads {
             let value = read.values.get(*register).copied().unwrap_or_default();
             let mut report = |cause: String| {
                 let cause = format!("{value}, {cause}");
-                let at = super::place(read.operation);
+                let at = super::describe_read(read.operation);
                 violations.insert(Violation::Register {
                     register: (*register).to_owned(),
                     at,
@@ -53,7 +53,7 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
             };
 
             // The read must be as new as the revision that the client requested.
-            let value_at_requested = by_revision.upto(read.at_least);
+            let value_at_requested = by_revision.value_at(read.at_least);
             if value < value_at_requested {
                 report(format!(
                     "and revision {}, which it handed in, has {value_at_requested}",
@@ -63,7 +63,7 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
 
             // The read must match the revision that it reports, and show a value that was written.
             let revision = read.operation.revision;
-            let value_at_revision = by_revision.upto(read.operation.revision);
+            let value_at_revision = by_revision.value_at(read.operation.revision);
             if value < value_at_revision {
                 report(format!("and revision {revision}, which it names, has {value_at_revision}"));
             }
@@ -72,7 +72,9 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
             }
 
             // Unless it is marked as stale, the read must include all writes that are old enough.
-            if let Some(required) = acknowledged.missed(read).filter(|required| value < *required) {
+            if let Some(required) =
+                acknowledged.required_value(read).filter(|required| value < *required)
+            {
                 let seconds = FRESH_WITHIN.as_secs();
                 report(format!(
                     "and {required} was acknowledged {seconds} s before it; it is not called old"
@@ -80,7 +82,7 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
             }
 
             // The read must not show a value from the future.
-            if let Some(reason) = early(history, writes, read, value) {
+            if let Some(reason) = why_too_new(history, writes, read, value) {
                 report(reason);
             }
         }
@@ -93,7 +95,7 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
 type Writes<'a> = BTreeMap<u64, &'a Operation>;
 
 /// Returns all writes of registers, whatever their outcome, by register name.
-fn writes_of<'a>(history: &Facts<'a>) -> BTreeMap<&'a str, Writes<'a>> {
+fn writes_of<'a>(history: &IndexedHistory<'a>) -> BTreeMap<&'a str, Writes<'a>> {
     let mut writes: BTreeMap<&str, Writes<'_>> = BTreeMap::new();
     for operation in history.operations {
         if let Op::SetRegister { register, value } = &operation.op {
@@ -103,19 +105,19 @@ fn writes_of<'a>(history: &Facts<'a>) -> BTreeMap<&'a str, Writes<'a>> {
     writes
 }
 
-fn reads_of<'a>(history: &Facts<'a>) -> Vec<Read<'a>> {
+fn reads_of<'a>(history: &IndexedHistory<'a>) -> Vec<RegisterRead<'a>> {
     let read = |operation: &'a Operation| {
         let Op::ReadRegisters { mode, at_least, stale, values } = &operation.op else {
             return None;
         };
-        Some(Read { operation, mode: *mode, at_least: *at_least, stale: *stale, values })
+        Some(RegisterRead { operation, mode: *mode, at_least: *at_least, stale: *stale, values })
     };
     history.operations.iter().filter(|operation| operation.ok).filter_map(read).collect()
 }
 
 /// Sorts `(key, value)` pairs by key and replaces each value with the maximum of all values up to
 /// that pair.
-fn rising(mut pairs: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
+fn running_max(mut pairs: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
     pairs.sort_unstable();
     let mut largest = 0;
     for (_, value) in &mut pairs {
@@ -127,7 +129,7 @@ fn rising(mut pairs: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
 
 /// Returns the largest value among the pairs whose key satisfies `is_in_range`, or `None` if no key
 /// does. `pairs` must come from [`running_max`], and the matching keys must form a prefix.
-fn newest(pairs: &[(u64, u64)], is_in_range: impl Fn(u64) -> bool) -> Option<u64> {
+fn max_in_range(pairs: &[(u64, u64)], is_in_range: impl Fn(u64) -> bool) -> Option<u64> {
     let count = pairs.partition_point(|(key, _)| is_in_range(*key));
     count.checked_sub(1).map(|last| pairs[last].1)
 }
@@ -135,10 +137,10 @@ fn newest(pairs: &[(u64, u64)], is_in_range: impl Fn(u64) -> bool) -> Option<u64
 /// The newest value that a register is known to have had at each revision, as sorted
 /// `(revision, value)` pairs. A response proves that its value was written at or before its
 /// revision.
-struct Shown(Vec<(u64, u64)>);
+struct ValuesByRevision(Vec<(u64, u64)>);
 
-impl Shown {
-    fn of(register: &str, writes: &Writes<'_>, reads: &[Read<'_>]) -> Self {
+impl ValuesByRevision {
+    fn of(register: &str, writes: &Writes<'_>, reads: &[RegisterRead<'_>]) -> Self {
         let written = writes
             .iter()
             .filter(|(_, write)| write.ok)
@@ -146,40 +148,45 @@ impl Shown {
         let read = reads
             .iter()
             .filter_map(|read| Some((read.operation.revision, *read.values.get(register)?)));
-        Self(rising(written.chain(read).filter(|(revision, _)| *revision > 0).collect()))
+        Self(running_max(written.chain(read).filter(|(revision, _)| *revision > 0).collect()))
     }
 
     /// Returns the newest value that is known to have been written at or before `revision`, or 0 if
     /// there is none.
-    fn upto(&self, revision: u64) -> u64 {
-        newest(&self.0, |shown| shown <= revision).unwrap_or_default()
+    fn value_at(&self, revision: u64) -> u64 {
+        max_in_range(&self.0, |shown| shown <= revision).unwrap_or_default()
     }
 }
 
 /// The newest acknowledged value of a register at each point in time, as sorted
 /// `(nanoseconds, value)` pairs.
-struct Acknowledged(Vec<(u64, u64)>);
+struct ValuesByAckTime(Vec<(u64, u64)>);
 
-impl Acknowledged {
+impl ValuesByAckTime {
     fn of(writes: &Writes<'_>) -> Self {
         let acknowledged = writes.iter().filter(|(_, write)| write.ok);
-        Self(rising(
+        Self(running_max(
             acknowledged.filter_map(|(value, write)| Some((write.ended()?, *value))).collect(),
         ))
     }
 
     /// Returns the minimum value that `read` must show, given the writes that were acknowledged
     /// long enough before it. Returns `None` if there were none or the read is marked as stale.
-    fn missed(&self, read: &Read<'_>) -> Option<u64> {
+    fn required_value(&self, read: &RegisterRead<'_>) -> Option<u64> {
         let allowed_lag =
             if read.mode == ReadMode::Consistent { Duration::ZERO } else { FRESH_WITHIN };
         let cutoff = read.operation.begun_ns.checked_sub(saltern_history::nanos(allowed_lag))?;
-        newest(&self.0, |end| end < cutoff).filter(|_| !read.stale)
+        max_in_range(&self.0, |end| end < cutoff).filter(|_| !read.stale)
     }
 }
 
 /// Returns the reason why `read` cannot have seen `value` yet, or `None` if it can have.
-fn early(history: &Facts<'_>, writes: &Writes<'_>, read: &Read<'_>, value: u64) -> Option<String> {
+fn why_too_new(
+    history: &IndexedHistory<'_>,
+    writes: &Writes<'_>,
+    read: &RegisterRead<'_>,
+    value: u64,
+) -> Option<String> {
     let write = writes.get(&value)?;
     if write.is_refused() {
         return Some("whose write was refused".into());
@@ -189,7 +196,7 @@ fn early(history: &Facts<'_>, writes: &Writes<'_>, read: &Read<'_>, value: u64) 
     }
 
     // The write's log entry is newer than every revision that was known when the write began.
-    let known_before_write = history.known.before(write.begun_ns);
+    let known_before_write = history.known_revisions.before(write.begun_ns);
     let revision = read.operation.revision;
     (revision > 0 && revision <= known_before_write).then(|| {
         format!("at revision {revision}, and its write began when {known_before_write} was known")
@@ -198,12 +205,12 @@ fn early(history: &Facts<'_>, writes: &Writes<'_>, read: &Read<'_>, value: u64) 
 
 /// Checks that session reads respect the requested revision, and that a client's session never sees
 /// a register go back, whichever masters it reads from.
-fn check_sessions(reads: &[Read<'_>], violations: &mut BTreeSet<Violation>) {
+fn check_sessions(reads: &[RegisterRead<'_>], violations: &mut BTreeSet<Violation>) {
     // Group the values that were read by client and register.
     let mut sessions: BTreeMap<(&str, &str), Vec<(&Operation, u64)>> = BTreeMap::new();
     for read in reads.iter().filter(|read| read.mode == ReadMode::Session) {
         if read.operation.revision < read.at_least {
-            let at = super::place(read.operation);
+            let at = super::describe_read(read.operation);
             let revision = read.operation.revision;
             let cause = format!("revision {revision}, and {} was handed in", read.at_least);
             violations.insert(Violation::Register { register: "all".into(), at, cause });
@@ -227,7 +234,7 @@ fn check_sessions(reads: &[Read<'_>], violations: &mut BTreeSet<Violation>) {
                 let cause = format!("{after}, and its session had read {before}");
                 violations.insert(Violation::Register {
                     register: register.to_owned(),
-                    at: super::place(later),
+                    at: super::describe_read(later),
                     cause,
                 });
             }

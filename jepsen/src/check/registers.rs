@@ -5,13 +5,13 @@
 //! Relaxed reads are checked in [`super::reads`].
 
 use super::linear::{Action, Call, judge};
-use super::{Facts, Violation};
+use super::{IndexedHistory, Violation};
 use saltern_history::{Op, Operation, ReadMode};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks that the writes and consistent reads of each register are linearizable, and that all
 /// masters hold the same values at the end.
-pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
     // Collect the writes that may have taken effect, by register.
     let mut registers: BTreeMap<&str, Vec<Call<u64>>> = BTreeMap::new();
     for operation in history.operations.iter().filter(|operation| !operation.is_refused()) {
@@ -19,7 +19,7 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
             registers
                 .entry(register)
                 .or_default()
-                .push(history.call(operation, Action::Write(*value)));
+                .push(history.to_call(operation, Action::Write(*value)));
         }
     }
 
@@ -33,7 +33,7 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
                 let cause = "a consistent read was called old".to_owned();
                 violations.insert(Violation::Register {
                     register: "all".into(),
-                    at: super::place(operation),
+                    at: super::describe_read(operation),
                     cause,
                 });
             }
@@ -47,12 +47,12 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
         check_register(history, register, calls, &reads, violations);
     }
 
-    super::agree("the registers", &final_values, violations);
+    super::check_masters_agree("the registers", &final_values, violations);
 }
 
 /// Infers a register's value before the first write. This is the first value that was read but that
 /// no client wrote, or 0 if there is none.
-fn initial(
+fn initial_value(
     register: &str,
     calls: &[Call<u64>],
     reads: &[(&Operation, &BTreeMap<String, u64>)],
@@ -65,17 +65,17 @@ fn initial(
 /// Checks that one register is linearizable. `calls` holds its writes, and `reads` holds the reads
 /// of all registers.
 fn check_register(
-    history: &Facts<'_>,
+    history: &IndexedHistory<'_>,
     register: &str,
     mut calls: Vec<Call<u64>>,
     reads: &[(&Operation, &BTreeMap<String, u64>)],
     violations: &mut BTreeSet<Violation>,
 ) {
     let write_count = calls.len();
-    let first_value = initial(register, &calls, reads);
+    let first_value = initial_value(register, &calls, reads);
     for (operation, values) in reads {
         let value = values.get(register).copied().unwrap_or_default();
-        calls.push(history.call(operation, Action::Read(vec![value])));
+        calls.push(history.to_call(operation, Action::Read(vec![value])));
     }
 
     let result = judge(&calls, first_value);
@@ -85,17 +85,18 @@ fn check_register(
     }
 
     // The reads follow the writes in `calls`. Map each bad call back to its read.
-    for misfit in result.misfits {
+    for misfit in result.bad_reads {
         let Some((operation, values)) =
             misfit.call.checked_sub(write_count).and_then(|read| reads.get(read))
         else {
             continue;
         };
 
-        let cause = format!("{:?}, which may be {:?} only", values.get(register), misfit.may_be);
+        let cause =
+            format!("{:?}, which may be {:?} only", values.get(register), misfit.possible_values);
         violations.insert(Violation::Register {
             register: register.to_owned(),
-            at: super::place(operation),
+            at: super::describe_read(operation),
             cause,
         });
     }

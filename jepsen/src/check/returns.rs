@@ -5,8 +5,8 @@
 //! expected value. Once a read has shown a return, it must still be there unchanged at the end.
 
 use super::Violation;
-use super::jobs::{Asked, Jobs};
-use saltern_history::JobSeen;
+use super::jobs::{JobIndex, Submission};
+use saltern_history::ObservedJob;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -16,28 +16,28 @@ const OFFERED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Checks the returns and statuses of all jobs, both in the masters' final data and in the reads
 /// during the run.
-pub(super) fn check(jobs: &Jobs<'_>, violations: &mut BTreeSet<Violation>) {
-    for (jid, masters) in &jobs.held {
+pub(super) fn check(jobs: &JobIndex<'_>, violations: &mut BTreeSet<Violation>) {
+    for (jid, masters) in &jobs.final_jobs {
         for (master, job) in masters {
             if let Some(job) = job {
                 jobs.check_settled(jid, master, job, violations);
             }
         }
     }
-    jobs.check_shown(violations);
+    jobs.check_returns_are_stable(violations);
 }
 
-impl Jobs<'_> {
+impl JobIndex<'_> {
     /// Checks one job as `master` holds it at the end of the run. The job must be done, and every
     /// targeted minion must have one final status that fits what happened.
     fn check_settled(
         &self,
         jid: &str,
         master: &str,
-        job: &JobSeen,
+        job: &ObservedJob,
         violations: &mut BTreeSet<Violation>,
     ) {
-        let Some(submission) = self.asked.get(job.token.as_str()) else {
+        let Some(submission) = self.submissions.get(job.token.as_str()) else {
             violations.insert(Violation::StartedUnasked {
                 token: job.token.clone(),
                 minion: format!("job {jid}"),
@@ -45,9 +45,15 @@ impl Jobs<'_> {
             return;
         };
 
-        self.check_states(jid, master, job, submission, violations);
+        self.check_statuses(jid, master, job, submission, violations);
         if !job.done {
-            wrong(violations, jid, "all minions", master, "the job is open at the end");
+            add_outcome_violation(
+                violations,
+                jid,
+                "all minions",
+                master,
+                "the job is open at the end",
+            );
         }
 
         // A minion without a return must have expired. That is only right if it never started the
@@ -61,7 +67,7 @@ impl Jobs<'_> {
 
             match state.as_str() {
                 "expired" if start_count > 0 => {
-                    wrong(
+                    add_outcome_violation(
                         violations,
                         jid,
                         minion,
@@ -70,7 +76,7 @@ impl Jobs<'_> {
                     );
                 }
                 "expired" => self.check_expired(jid, minion, master, submission, violations),
-                other => wrong(
+                other => add_outcome_violation(
                     violations,
                     jid,
                     minion,
@@ -88,32 +94,32 @@ impl Jobs<'_> {
         jid: &str,
         minion: &str,
         at: &str,
-        submission: &Asked<'_>,
+        submission: &Submission<'_>,
         violations: &mut BTreeSet<Violation>,
     ) {
         let begun_ns = submission.operation.begun_ns;
         let since_ns = submission.operation.ended().unwrap_or(begun_ns);
         let until_ns = begun_ns.saturating_add(submission.job.ttl_ms.saturating_mul(1_000_000));
-        let fault_free = self.reach.calm(minion, since_ns, until_ns);
+        let fault_free = self.reach.longest_fault_free_period(minion, since_ns, until_ns);
         if fault_free >= OFFERED_WITHIN {
             let cause =
                 format!("expired, and nothing kept it from the job for {} s", fault_free.as_secs());
-            wrong(violations, jid, minion, at, &cause);
+            add_outcome_violation(violations, jid, minion, at, &cause);
         }
     }
 
     /// Checks that an observed `job` has the submitted targets, that each target has exactly one
     /// status, and that each return is correct. `at` describes the read.
-    fn check_states(
+    fn check_statuses(
         &self,
         jid: &str,
         at: &str,
-        job: &JobSeen,
-        submission: &Asked<'_>,
+        job: &ObservedJob,
+        submission: &Submission<'_>,
         violations: &mut BTreeSet<Violation>,
     ) {
         if job.minions != submission.job.minions {
-            wrong(
+            add_outcome_violation(
                 violations,
                 jid,
                 "all minions",
@@ -131,7 +137,13 @@ impl Jobs<'_> {
 
         for (minion, count) in status_counts {
             if count != 1 || !submission.job.minions.contains(minion) {
-                wrong(violations, jid, minion, at, &format!("it is in {count} states"));
+                add_outcome_violation(
+                    violations,
+                    jid,
+                    minion,
+                    at,
+                    &format!("it is in {count} states"),
+                );
             }
         }
 
@@ -150,43 +162,57 @@ impl Jobs<'_> {
         at: &str,
         minion: &str,
         (state, digest): (&str, &str),
-        job: &JobSeen,
-        submission: &Asked<'_>,
+        job: &ObservedJob,
+        submission: &Submission<'_>,
         violations: &mut BTreeSet<Violation>,
     ) {
         let start_count =
             self.started.get(&(job.token.as_str(), minion)).copied().unwrap_or_default();
-        let had_fault = self.facts.was_hurt_after(minion, submission.operation.begun_ns);
+        let had_fault = self.history.had_fault_after(minion, submission.operation.begun_ns);
         match state {
             "returned" if *digest != submission.job.expect => {
-                wrong(violations, jid, minion, at, "it returned something else")
+                add_outcome_violation(violations, jid, minion, at, "it returned something else")
             }
             "returned" if !submission.job.pure && start_count == 0 => {
-                wrong(violations, jid, minion, at, "it returned and its disk shows no start");
+                add_outcome_violation(
+                    violations,
+                    jid,
+                    minion,
+                    at,
+                    "it returned and its disk shows no start",
+                );
             }
             "returned" => {}
             "interrupted" | "failed" if had_fault => {}
-            other => wrong(violations, jid, minion, at, &format!("{other}, and nothing struck it")),
+            other => add_outcome_violation(
+                violations,
+                jid,
+                minion,
+                at,
+                &format!("{other}, and nothing struck it"),
+            ),
         }
     }
 
     /// Checks each consistent read of a job. Its statuses must be valid, and each return that it
     /// shows must still be there unchanged at the end of the run.
-    fn check_shown(&self, violations: &mut BTreeSet<Violation>) {
+    fn check_returns_are_stable(&self, violations: &mut BTreeSet<Violation>) {
         for (operation, jid, job, submission) in self.reads() {
-            let at = super::place(operation);
+            let at = super::describe_read(operation);
             let Some(job) = job else { continue };
-            self.check_states(jid, &at, job, submission, violations);
+            self.check_statuses(jid, &at, job, submission, violations);
 
-            let final_job =
-                self.held.get(jid).and_then(|masters| masters.values().copied().flatten().next());
+            let final_job = self
+                .final_jobs
+                .get(jid)
+                .and_then(|masters| masters.values().copied().flatten().next());
             for (minion, shown) in &job.returns {
                 let final_return = final_job.and_then(|final_job| final_job.returns.get(minion));
                 if final_return != Some(shown) {
                     let cause = format!(
                         "the return was {shown:?} at {at}, and is {final_return:?} at the end"
                     );
-                    wrong(violations, jid, minion, "the end", &cause);
+                    add_outcome_violation(violations, jid, minion, "the end", &cause);
                 }
             }
         }
@@ -194,7 +220,13 @@ impl Jobs<'_> {
 }
 
 /// Adds a violation about the outcome of the job `jid` on `minion`.
-fn wrong(violations: &mut BTreeSet<Violation>, jid: &str, minion: &str, at: &str, cause: &str) {
+fn add_outcome_violation(
+    violations: &mut BTreeSet<Violation>,
+    jid: &str,
+    minion: &str,
+    at: &str,
+    cause: &str,
+) {
     let jid = jid.to_owned();
     let minion = minion.to_owned();
     let at = at.to_owned();

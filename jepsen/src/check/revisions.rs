@@ -1,20 +1,20 @@
 //! Checks promise P8: revisions increase with real time. An operation that begins after another one
 //! was acknowledged must come later in the log.
 
-use super::{Facts, Violation};
+use super::{IndexedHistory, Violation};
 use saltern_history::{Op, Operation, ReadMode};
 use std::collections::BTreeSet;
 
 /// The newest revision that any client had seen, at each point in time. The revision in a response
 /// is always committed, so the log entry of any later write must be newer.
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct KnownRevisions {
     /// The end times of operations in ascending order, each with the newest revision seen up to
     /// then.
     ends: Vec<(u64, u64)>,
 }
 
-impl Known {
+impl KnownRevisions {
     pub(super) fn of(operations: &[Operation]) -> Self {
         let answered = operations.iter().filter(|operation| operation.ok && operation.revision > 0);
         let mut ends: Vec<(u64, u64)> =
@@ -38,7 +38,7 @@ impl Known {
 
 /// Checks that no write or consistent read reports a revision older than that of an operation that
 /// ended before it began.
-pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
     let describe = |operation: &Operation| {
         let what = serde_json::to_string(&operation.op).unwrap_or_default();
         let what: String = what.chars().take(120).collect();
@@ -46,7 +46,7 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
     };
 
     let mut begun: Vec<&Operation> =
-        history.operations.iter().filter(|operation| counts(operation)).collect();
+        history.operations.iter().filter(|operation| must_be_current(operation)).collect();
     let mut ended = begun.clone();
     begun.sort_by_key(|operation| operation.begun_ns);
     ended.sort_by_key(|operation| operation.ended_ns);
@@ -77,12 +77,12 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
 /// reads, which may show an older state, as well as sends to the mine and operations that are not
 /// client requests.
 #[expect(clippy::wildcard_enum_match_arm, reason = "`Op` itself classifies all other operations")]
-fn counts(operation: &Operation) -> bool {
+fn must_be_current(operation: &Operation) -> bool {
     let relaxed = match &operation.op {
         Op::ReadMine { consistent, .. } => !consistent,
         Op::ReadRegisters { mode, .. } => *mode != ReadMode::Consistent,
         Op::MineSend { .. } => true,
-        op => !op.is_of_a_client(),
+        op => !op.is_client_request(),
     };
     operation.ok && operation.revision > 0 && !relaxed
 }

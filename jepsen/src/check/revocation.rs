@@ -8,14 +8,14 @@
 //! that it is cut off. Its answers are not compared with the decisions. Even so, no master may
 //! admit a minion whose key no client ever tried to accept.
 
-use super::keys::{Stand, decisions_of};
+use super::keys::{KeyValue, decisions_of};
 use super::linear::{Action, Call, judge};
-use super::{Facts, Violation};
+use super::{IndexedHistory, Violation};
 use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks that masters admitted and refused minions in accordance with the decisions on their keys.
-pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
     // Discard the violations about unresolved decisions, because the `keys` checker reports them.
     let decisions = decisions_of(history, &mut BTreeSet::new());
 
@@ -28,9 +28,9 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
     }
 
     for (minion, attempts) in attempts {
-        let mut calls: Vec<Call<Stand>> = decisions.get(minion).cloned().unwrap_or_default();
+        let mut calls: Vec<Call<KeyValue>> = decisions.get(minion).cloned().unwrap_or_default();
         let was_ever_accepted =
-            calls.iter().any(|call| call.action == Action::Write(Stand::Accepted));
+            calls.iter().any(|call| call.action == Action::Write(KeyValue::Accepted));
         let write_count = calls.len();
 
         // No master, even a cut-off one, may admit a minion that was never accepted.
@@ -44,18 +44,21 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
         // Treat each authentication at a master with a quorum as a read of the key's state.
         let with_quorum: Vec<_> = attempts.into_iter().filter(|(_, cut_off, _)| !cut_off).collect();
         for (operation, _, accepted) in &with_quorum {
-            let possible_states =
-                if *accepted { vec![Stand::Accepted] } else { vec![Stand::Open, Stand::Rejected] };
+            let possible_states = if *accepted {
+                vec![KeyValue::Accepted]
+            } else {
+                vec![KeyValue::Open, KeyValue::Rejected]
+            };
 
             // An authentication reports no revision, so use the widest bounds.
             calls.push(Call {
-                above: 0,
-                upto: u64::MAX,
-                ..history.call(operation, Action::Read(possible_states))
+                revision_floor: 0,
+                revision_max: u64::MAX,
+                ..history.to_call(operation, Action::Read(possible_states))
             });
         }
 
-        let result = judge(&calls, Stand::Open);
+        let result = judge(&calls, KeyValue::Open);
         if let Some(cause) = result.unknown {
             violations.insert(Violation::Unresolved(format!(
                 "the order of authentications of {minion}: {cause}"
@@ -63,7 +66,7 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
         }
 
         // The reads follow the writes in `calls`. Map each bad call back to its authentication.
-        for misfit in result.misfits {
+        for misfit in result.bad_reads {
             let Some((operation, _, accepted)) =
                 misfit.call.checked_sub(write_count).and_then(|read| with_quorum.get(read))
             else {
@@ -74,12 +77,16 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
             violations.insert(violation(
                 minion,
                 operation,
-                format!("{action_text}, and its key may be {:?} only", misfit.may_be),
+                format!("{action_text}, and its key may be {:?} only", misfit.possible_values),
             ));
         }
     }
 }
 
 fn violation(minion: &str, operation: &Operation, cause: String) -> Violation {
-    Violation::Authenticated { minion: minion.to_owned(), at: super::place(operation), cause }
+    Violation::Authenticated {
+        minion: minion.to_owned(),
+        at: super::describe_read(operation),
+        cause,
+    }
 }

@@ -1,27 +1,27 @@
 //! Checks the run itself. It must have exercised enough to be meaningful, and every process must
 //! have come up again after its faults.
 
-use super::{Facts, Violation};
+use super::{IndexedHistory, Violation};
 use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The minimum percentage of successful operations in each phase and of each kind. Below it a run
 /// proves too little.
-const CARRIED_OUT_PERCENT_MIN: usize = 30;
+const SUCCESS_PERCENT_MIN: usize = 30;
 
 /// The percentage of successful operations that a run waits for before it ends a phase. It is
 /// slightly above the minimum, because operations in flight may still fail.
-const CARRIED_OUT_PERCENT_AIM: usize = CARRIED_OUT_PERCENT_MIN + 3;
+const SUCCESS_PERCENT_TARGET: usize = SUCCESS_PERCENT_MIN + 3;
 
 /// The minimum number of operations of one kind for their success rate to be checked. With fewer, a
 /// single fault may have hit most of them.
-const KIND_MIN: usize = 20;
+const SAMPLE_SIZE_MIN: usize = 20;
 
 /// Checks that enough operations succeeded, that faults were injected and took effect, that every
 /// restarted process came up, and that at least two masters were read at the end.
-pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
-    check_phases(history.operations, CARRIED_OUT_PERCENT_MIN, violations);
-    check_kinds(history.operations, CARRIED_OUT_PERCENT_MIN, violations);
+pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
+    check_phases(history.operations, SUCCESS_PERCENT_MIN, violations);
+    check_kinds(history.operations, SUCCESS_PERCENT_MIN, violations);
 
     let mut fault_count = 0;
     for operation in history.operations {
@@ -60,7 +60,7 @@ pub fn phases(operations: &[Operation]) -> Vec<(String, usize, usize)> {
     }
 
     // A request belongs to the last phase that began before it.
-    for operation in operations.iter().filter(|operation| operation.op.is_of_a_client()) {
+    for operation in operations.iter().filter(|operation| operation.op.is_client_request()) {
         if let Some((_, _, succeeded, total)) =
             phases.iter_mut().rev().find(|(begun, ..)| *begun <= operation.begun_ns)
         {
@@ -74,10 +74,10 @@ pub fn phases(operations: &[Operation]) -> Vec<(String, usize, usize)> {
 
 /// Returns whether enough of the client requests so far have succeeded, in each phase and of each
 /// kind.
-pub fn shows_enough(operations: &[Operation]) -> bool {
+pub fn has_enough_successes(operations: &[Operation]) -> bool {
     let mut violations = BTreeSet::new();
-    check_phases(operations, CARRIED_OUT_PERCENT_AIM, &mut violations);
-    check_kinds(operations, CARRIED_OUT_PERCENT_AIM, &mut violations);
+    check_phases(operations, SUCCESS_PERCENT_TARGET, &mut violations);
+    check_kinds(operations, SUCCESS_PERCENT_TARGET, &mut violations);
     violations.is_empty()
 }
 
@@ -106,14 +106,14 @@ fn check_phases(
 /// the busiest clients would hide a kind that never succeeds.
 fn check_kinds(operations: &[Operation], percent_min: usize, violations: &mut BTreeSet<Violation>) {
     let mut kinds: BTreeMap<String, (usize, usize)> = BTreeMap::new();
-    for operation in operations.iter().filter(|operation| operation.op.is_of_a_client()) {
+    for operation in operations.iter().filter(|operation| operation.op.is_client_request()) {
         let (succeeded, total) = kinds.entry(operation.op.name()).or_default();
         *succeeded += usize::from(operation.ok);
         *total += 1;
     }
 
     for (kind, (succeeded, total)) in kinds {
-        if total >= KIND_MIN && succeeded * 100 < total * percent_min {
+        if total >= SAMPLE_SIZE_MIN && succeeded * 100 < total * percent_min {
             violations.insert(Violation::Empty(format!(
                 "{succeeded} of {total} operations of the kind {kind} were carried out"
             )));
@@ -127,7 +127,7 @@ mod tests {
     use saltern_history::{Op, Operation};
     use std::collections::{BTreeMap, BTreeSet};
 
-    fn at(process: &str, op: Op, ok: bool, begun_ns: u64) -> Operation {
+    fn operation(process: &str, op: Op, ok: bool, begun_ns: u64) -> Operation {
         Operation {
             process: process.into(),
             op,
@@ -143,24 +143,29 @@ mod tests {
     fn history(answered: u64) -> Vec<Operation> {
         let strike =
             Op::Strike { strike: "kill m1".into(), victims: BTreeSet::from(["m1".into()]) };
-        let mut history = vec![at("nemesis", Op::Phase { phase: "faults".into() }, true, 0)];
-        history.push(at("nemesis", strike, true, 1));
-        let set =
-            |value| at("writer", Op::SetRegister { register: "r".into(), value }, true, 10 * value);
+        let mut history = vec![operation("nemesis", Op::Phase { phase: "faults".into() }, true, 0)];
+        history.push(operation("nemesis", strike, true, 1));
+        let set = |value| {
+            operation("writer", Op::SetRegister { register: "r".into(), value }, true, 10 * value)
+        };
         history.extend((1..=1_000).map(set));
         let read = |number| {
-            at("reads", Op::ReadKeys { keys: BTreeMap::new() }, number < answered, 10 * number)
+            operation(
+                "reads",
+                Op::ReadKeys { keys: BTreeMap::new() },
+                number < answered,
+                10 * number,
+            )
         };
         history.extend((0..30).map(read));
-        history.extend(
-            ["m1", "m2"]
-                .map(|master| at(master, Op::FinalKeys { keys: BTreeMap::new() }, true, 20_000)),
-        );
+        history.extend(["m1", "m2"].map(|master| {
+            operation(master, Op::FinalKeys { keys: BTreeMap::new() }, true, 20_000)
+        }));
         history
     }
 
     #[test]
-    fn a_kind_of_operation_that_was_hardly_ever_carried_out_is_no_pass() {
+    fn a_run_does_not_pass_if_one_kind_of_operation_rarely_succeeded() {
         assert_eq!(check(&history(20)), []);
         let found = check(&history(3));
         assert_eq!(

@@ -7,7 +7,7 @@
 //! different causes: a lost prefix (an old copy came back), a lost middle, a lost end, or a loss on
 //! only one master.
 
-use super::{Facts, Violation};
+use super::{IndexedHistory, Violation};
 use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ const NAMED_MAX: usize = 5;
 
 /// The time span of an operation that added one element to a set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Added {
+pub struct SetAddition {
     /// The start time, in nanoseconds.
     pub begun_ns: u64,
     /// The end time in nanoseconds, or `None` if the outcome is unknown.
@@ -25,7 +25,7 @@ pub struct Added {
 
 /// One read of a grow-only set, with its time span and its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct SetRead {
     /// The start time, in nanoseconds.
     pub begun_ns: u64,
     /// The end time, in nanoseconds.
@@ -37,7 +37,7 @@ pub struct Found {
 /// A way in which a read of a grow-only set violates linearizability. The fields are indexes of
 /// elements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Flaw {
+pub enum SetAnomaly {
     /// The read lacks an element that was acknowledged before the read began.
     Lost(usize),
     /// The read contains an element that no client had begun to add.
@@ -52,7 +52,7 @@ pub enum Flaw {
     Crossed(usize),
 }
 
-impl Flaw {
+impl SetAnomaly {
     /// Returns the index of the element that is wrongly missing or present.
     fn element(self) -> usize {
         match self {
@@ -65,7 +65,7 @@ impl Flaw {
     }
 
     /// Returns the phrase that describes this anomaly in a violation message.
-    fn words(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
             Self::Lost(_) => "acknowledged before",
             Self::Early(_) => "shown before any client began it:",
@@ -78,7 +78,7 @@ impl Flaw {
 
 /// Checks the reads of a grow-only set that starts empty, and returns each anomaly with the index
 /// of its read. The result is empty if and only if the additions and reads are linearizable.
-pub fn judge(added: &[Added], reads: &[Found]) -> BTreeSet<(usize, Flaw)> {
+pub fn judge(added: &[SetAddition], reads: &[SetRead]) -> BTreeSet<(usize, SetAnomaly)> {
     let mut anomalies = BTreeSet::new();
     for (number, read) in reads.iter().enumerate() {
         let has = |element: &usize| read.has[*element];
@@ -86,10 +86,10 @@ pub fn judge(added: &[Added], reads: &[Found]) -> BTreeSet<(usize, Flaw)> {
         // Compare the read with the time span of each addition.
         for (element, added) in added.iter().enumerate() {
             if !read.has[element] && added.ended_ns.is_some_and(|end| end < read.begun_ns) {
-                anomalies.insert((number, Flaw::Lost(element)));
+                anomalies.insert((number, SetAnomaly::Lost(element)));
             }
             if read.has[element] && added.begun_ns > read.ended_ns {
-                anomalies.insert((number, Flaw::Early(element)));
+                anomalies.insert((number, SetAnomaly::Early(element)));
             }
         }
 
@@ -101,18 +101,18 @@ pub fn judge(added: &[Added], reads: &[Found]) -> BTreeSet<(usize, Flaw)> {
         if let (Some(missing), Some(newest)) = (missing, newest)
             && end(&missing) < added[newest].begun_ns
         {
-            anomalies.insert((number, Flaw::Skipped(missing, newest)));
+            anomalies.insert((number, SetAnomaly::Skipped(missing, newest)));
         }
     }
 
-    check_chain(reads, &mut anomalies);
-    check_time(reads, &mut anomalies);
+    check_reads_are_nested(reads, &mut anomalies);
+    check_reads_never_shrink(reads, &mut anomalies);
     anomalies
 }
 
 /// Checks that of any two reads, one contains all elements of the other. Comparing neighbours in
 /// order of size is enough.
-fn check_chain(reads: &[Found], anomalies: &mut BTreeSet<(usize, Flaw)>) {
+fn check_reads_are_nested(reads: &[SetRead], anomalies: &mut BTreeSet<(usize, SetAnomaly)>) {
     let mut by_size: Vec<usize> = (0..reads.len()).collect();
     by_size.sort_by_key(|read| reads[*read].has.iter().filter(|has| **has).count());
 
@@ -122,13 +122,13 @@ fn check_chain(reads: &[Found], anomalies: &mut BTreeSet<(usize, Flaw)>) {
         if let Some(element) =
             (0..small.has.len()).find(|element| small.has[*element] && !large.has[*element])
         {
-            anomalies.insert((pair[1], Flaw::Crossed(element)));
+            anomalies.insert((pair[1], SetAnomaly::Crossed(element)));
         }
     }
 }
 
 /// Checks that a read contains every element of the reads that ended before it began.
-fn check_time(reads: &[Found], anomalies: &mut BTreeSet<(usize, Flaw)>) {
+fn check_reads_never_shrink(reads: &[SetRead], anomalies: &mut BTreeSet<(usize, SetAnomaly)>) {
     let mut begun: Vec<usize> = (0..reads.len()).collect();
     let mut ended: Vec<usize> = (0..reads.len()).collect();
     begun.sort_by_key(|read| reads[*read].begun_ns);
@@ -145,14 +145,14 @@ fn check_time(reads: &[Found], anomalies: &mut BTreeSet<(usize, Flaw)>) {
         }
 
         if let Some(gone) = shown.iter().find(|element| !read.has[**element]) {
-            anomalies.insert((number, Flaw::Gone(*gone)));
+            anomalies.insert((number, SetAnomaly::Gone(*gone)));
         }
     }
 }
 
 /// Checks that no enrolled minion is missing from a consistent read of the keys, or from a master
 /// at the end of the run.
-pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
     let members = members_of(history);
     if members.is_empty() {
         return;
@@ -160,17 +160,17 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
 
     // Turn each client's read into a read of the set. For each master's final read, list the
     // acknowledged enrolments that it lacks.
-    let added: Vec<Added> = members.iter().map(|(_, added)| *added).collect();
+    let added: Vec<SetAddition> = members.iter().map(|(_, added)| *added).collect();
     let mut read_operations: Vec<&Operation> = Vec::new();
-    let mut reads: Vec<Found> = Vec::new();
+    let mut reads: Vec<SetRead> = Vec::new();
     let mut missing_by_master: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for operation in history.operations.iter().filter(|operation| operation.ok) {
         let (Op::ReadKeys { keys } | Op::FinalKeys { keys }) = &operation.op else { continue };
         let has: Vec<bool> = members.iter().map(|(name, _)| keys.contains_key(*name)).collect();
-        if operation.op.is_of_a_client() {
+        if operation.op.is_client_request() {
             let begun_ns = operation.begun_ns;
             let ended_ns = operation.ended().unwrap_or(u64::MAX);
-            reads.push(Found { begun_ns, ended_ns, has });
+            reads.push(SetRead { begun_ns, ended_ns, has });
             read_operations.push(operation);
         } else {
             let is_lost = |index: &usize| added[*index].ended_ns.is_some() && !has[*index];
@@ -182,22 +182,26 @@ pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
     // Report one violation for each read and kind of anomaly, naming the minions involved.
     let mut by_read: BTreeMap<(usize, &str), Vec<&str>> = BTreeMap::new();
     for (number, anomaly) in judge(&added, &reads) {
-        by_read.entry((number, anomaly.words())).or_default().push(members[anomaly.element()].0);
+        by_read
+            .entry((number, anomaly.description()))
+            .or_default()
+            .push(members[anomaly.element()].0);
     }
 
     for ((number, description), names) in by_read {
-        let what = format!("the enrolment of {}, {description} the read,", named(&names));
-        violations.insert(Violation::Lost { what, at: super::place(read_operations[number]) });
+        let what = format!("the enrolment of {}, {description} the read,", list_names(&names));
+        violations
+            .insert(Violation::Lost { what, at: super::describe_read(read_operations[number]) });
     }
 
-    check_last(&members, &missing_by_master, violations);
+    check_final_keys(&members, &missing_by_master, violations);
 }
 
 /// Returns the minions that enrolled and whose keys no client tried to delete, with the time span
 /// of each enrolment. They are sorted by the time of acknowledgement.
-fn members_of<'a>(history: &Facts<'a>) -> Vec<(&'a str, Added)> {
+fn members_of<'a>(history: &IndexedHistory<'a>) -> Vec<(&'a str, SetAddition)> {
     let mut deleted: BTreeSet<&str> = BTreeSet::new();
-    let mut enrolled: BTreeMap<&str, Added> = BTreeMap::new();
+    let mut enrolled: BTreeMap<&str, SetAddition> = BTreeMap::new();
     for operation in history.operations {
         if let Op::Decide { minion, decision, .. } = &operation.op
             && !matches!(decision.as_str(), "accept" | "reject")
@@ -208,13 +212,13 @@ fn members_of<'a>(history: &Facts<'a>) -> Vec<(&'a str, Added)> {
             // earliest start and the earliest acknowledgement.
             let ended_ns = operation.ended().filter(|_| operation.ok);
             let begun_ns = operation.begun_ns;
-            let added = enrolled.entry(minion).or_insert(Added { begun_ns, ended_ns });
+            let added = enrolled.entry(minion).or_insert(SetAddition { begun_ns, ended_ns });
             added.begun_ns = added.begun_ns.min(begun_ns);
             added.ended_ns = added.ended_ns.into_iter().chain(ended_ns).min();
         }
     }
 
-    let mut members: Vec<(&str, Added)> =
+    let mut members: Vec<(&str, SetAddition)> =
         enrolled.into_iter().filter(|(name, _)| !deleted.contains(name)).collect();
     members.sort_by_key(|(_, added)| added.ended_ns.unwrap_or(u64::MAX));
     members
@@ -222,8 +226,8 @@ fn members_of<'a>(history: &Facts<'a>) -> Vec<(&'a str, Added)> {
 
 /// Adds a violation for each master that lacks acknowledged enrolments at the end of the run.
 /// `missing_by_master` holds indexes into `members`.
-fn check_last(
-    members: &[(&str, Added)],
+fn check_final_keys(
+    members: &[(&str, SetAddition)],
     missing_by_master: &BTreeMap<&str, Vec<usize>>,
     violations: &mut BTreeSet<Violation>,
 ) {
@@ -231,8 +235,8 @@ fn check_last(
     for (master, missing) in missing_by_master.iter().filter(|(_, missing)| !missing.is_empty()) {
         let affected_masters = missing_by_master.values().filter(|other| *other == missing).count();
         let names: Vec<&str> = missing.iter().map(|index| members[*index].0).collect();
-        let shape = shape(missing, acknowledged);
-        let names = named(&names);
+        let shape = loss_pattern(missing, acknowledged);
+        let names = list_names(&names);
         let master_count = missing_by_master.len();
         let what = format!(
             "the enrolment of {names} ({shape}, on {affected_masters} of {master_count} masters)"
@@ -243,7 +247,7 @@ fn check_last(
 
 /// Describes the pattern of lost elements, such as "a lost prefix". `missing` holds their ascending
 /// indexes among the `total` acknowledged elements, which are numbered in order of acknowledgement.
-pub fn shape(missing: &[usize], total: usize) -> &'static str {
+pub fn loss_pattern(missing: &[usize], total: usize) -> &'static str {
     let (Some(first), Some(last)) = (missing.first(), missing.last()) else {
         return "nothing is lost";
     };
@@ -261,7 +265,7 @@ pub fn shape(missing: &[usize], total: usize) -> &'static str {
 }
 
 /// Joins the first few `names` with commas and appends the number of remaining ones.
-fn named(names: &[&str]) -> String {
+fn list_names(names: &[&str]) -> String {
     let first = names.iter().take(NAMED_MAX).copied().collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(NAMED_MAX) {
         0 => first,

@@ -3,7 +3,7 @@
 
 use super::{Verdict, Violation, check};
 use saltern_history::overlap::Execution;
-use saltern_history::{JobAsked, JobSeen, NEVER, Op, Operation, read, to_bytes};
+use saltern_history::{ExpectedJob, NEVER, ObservedJob, Op, Operation, read, to_bytes};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MASTERS: [&str; 3] = ["master-1", "master-2", "master-3"];
@@ -14,8 +14,12 @@ fn operation(process: &str, op: Op, begun_ns: u64, ended_ns: i64) -> Operation {
 
 fn submit(token: &str, jid: &str, at: u64) -> Operation {
     let minions = BTreeSet::from(["minion-1".to_owned(), "minion-2".to_owned()]);
-    let job =
-        JobAsked { pure: false, minions, expect: format!("what {token} returns"), ttl_ms: 60_000 };
+    let job = ExpectedJob {
+        pure: false,
+        minions,
+        expect: format!("what {token} returns"),
+        ttl_ms: 60_000,
+    };
     operation(
         "jobs-1",
         Op::Submit { token: token.into(), job, jid: Some(jid.into()) },
@@ -25,10 +29,10 @@ fn submit(token: &str, jid: &str, at: u64) -> Operation {
 }
 
 /// Returns the job of the submission `token` as it looks when both minions have returned correctly.
-fn seen(token: &str) -> JobSeen {
+fn completed_job(token: &str) -> ObservedJob {
     let returned = ("returned".to_owned(), format!("what {token} returns"));
     let minions = ["minion-1".to_owned(), "minion-2".to_owned()];
-    JobSeen {
+    ObservedJob {
         token: token.into(),
         minions: minions.iter().cloned().collect(),
         done: true,
@@ -52,7 +56,7 @@ fn read_mine(process: &str, consistent: bool, counter: u64, at: u64) -> Operatio
 }
 
 /// Returns a history without violations. The tests tamper with it or add to it.
-fn good() -> Vec<Operation> {
+fn good_history() -> Vec<Operation> {
     let strike = Op::Strike {
         strike: "log.sync.after=abort@1 Running".into(),
         victims: BTreeSet::from(["master-2".to_owned()]),
@@ -65,7 +69,12 @@ fn good() -> Vec<Operation> {
         operation("nemesis", strike, 12, 14),
         operation("nemesis", Op::Restart { member: "master-2".into(), cause: None }, 15, 16),
         submit("jobs-1-2", "20", 20),
-        operation("reads", Op::ReadJob { jid: "10".into(), job: Some(seen("jobs-1-1")) }, 25, 26),
+        operation(
+            "reads",
+            Op::ReadJob { jid: "10".into(), job: Some(completed_job("jobs-1-1")) },
+            25,
+            26,
+        ),
         decide("accept", 30),
         operation("reads", Op::ReadKeys { keys: keys("accepted") }, 33, 34),
         decide("reject", 36),
@@ -90,7 +99,7 @@ fn good() -> Vec<Operation> {
         let counters = BTreeMap::from([("minion-1".to_owned(), 2)]);
         history.push(operation(master, Op::FinalMine { counters }, 100, 100));
         for (jid, token) in [("10", "jobs-1-1"), ("20", "jobs-1-2")] {
-            let op = Op::FinalJob { jid: jid.into(), job: Some(seen(token)) };
+            let op = Op::FinalJob { jid: jid.into(), job: Some(completed_job(token)) };
             history.push(operation(master, op, 100, 100));
         }
     }
@@ -99,10 +108,10 @@ fn good() -> Vec<Operation> {
 }
 
 /// Returns the violations of the good history after applying `tamper` to every operation.
-fn doctored(tamper: impl Fn(&mut Operation)) -> Vec<Violation> {
-    let mut history = good();
+fn check_tampered(tamper: impl Fn(&mut Operation)) -> Vec<Violation> {
+    let mut history = good_history();
     history.iter_mut().for_each(tamper);
-    assert_ne!(history, good(), "the doctor did something");
+    assert_ne!(history, good_history(), "the doctor did something");
     check(&history)
 }
 
@@ -113,16 +122,16 @@ fn assert_found(violations: &[Violation], predicate: impl Fn(&Violation) -> bool
 }
 
 /// Returns the job in `operation`, if this is master-3's final read of the job `wanted_jid`.
-fn last_view<'a>(
+fn final_job_on_master_3<'a>(
     operation: &'a mut Operation,
     wanted_jid: &str,
-) -> Option<&'a mut Option<JobSeen>> {
+) -> Option<&'a mut Option<ObservedJob>> {
     let Op::FinalJob { jid, job } = &mut operation.op else { return None };
     (jid == wanted_jid && operation.process == "master-3").then_some(job)
 }
 
 /// Returns the job in `operation`, if this is any master's final read of the job `wanted_jid`.
-fn views<'a>(operation: &'a mut Operation, wanted_jid: &str) -> Option<&'a mut JobSeen> {
+fn final_job<'a>(operation: &'a mut Operation, wanted_jid: &str) -> Option<&'a mut ObservedJob> {
     let Op::FinalJob { jid, job } = &mut operation.op else { return None };
     if jid == wanted_jid { job.as_mut() } else { None }
 }
@@ -138,17 +147,17 @@ fn outcome_is(text: &str) -> impl Fn(&Violation) -> bool {
 }
 
 #[test]
-fn a_good_history_passes_also_after_a_journey_through_a_file() {
-    assert_eq!(check(&good()), []);
-    let text = String::from_utf8(to_bytes(&good())).expect("text");
-    assert_eq!(read::<Op>(&text).expect("read"), good());
+fn a_good_history_passes_and_survives_serialization() {
+    assert_eq!(check(&good_history()), []);
+    let text = String::from_utf8(to_bytes(&good_history())).expect("text");
+    assert_eq!(read::<Op>(&text).expect("read"), good_history());
     assert_eq!(Verdict::of(&[]), Verdict::Pass);
 }
 
 #[test]
 fn a_job_lost_on_one_master_is_found() {
-    let found = doctored(|operation| {
-        if let Some(view) = last_view(operation, "20") {
+    let found = check_tampered(|operation| {
+        if let Some(view) = final_job_on_master_3(operation, "20") {
             *view = None;
         }
     });
@@ -161,7 +170,7 @@ fn a_job_lost_on_one_master_is_found() {
 
 #[test]
 fn a_job_missing_at_a_consistent_read_is_found() {
-    let found = doctored(|operation| {
+    let found = check_tampered(|operation| {
         if let Op::ReadJob { job, .. } = &mut operation.op {
             *job = None;
         }
@@ -179,7 +188,7 @@ fn a_batch_of_one_that_ran_on_two_minions_at_once_is_found() {
         let second = Execution { minion: "minion-2".into(), start, end: 4 };
         let op =
             Op::BatchRan { token: "jobs-1-1".into(), size: 1, executions: vec![first, second] };
-        check(&[good(), vec![operation("disk", op, 100, 100)]].concat())
+        check(&[good_history(), vec![operation("disk", op, 100, 100)]].concat())
     };
 
     assert_eq!(with_second_start(3), []);
@@ -188,7 +197,7 @@ fn a_batch_of_one_that_ran_on_two_minions_at_once_is_found() {
 
 #[test]
 fn a_doubled_start_and_a_start_that_no_client_asked_for_are_found() {
-    let found = doctored(|operation| {
+    let found = check_tampered(|operation| {
         if let Op::Started { token, minion, times } = &mut operation.op
             && (token.as_str(), minion.as_str()) == ("jobs-1-2", "minion-1")
         {
@@ -198,7 +207,7 @@ fn a_doubled_start_and_a_start_that_no_client_asked_for_are_found() {
 
     assert_found(&found, |violation| matches!(violation, Violation::StartedTwice { times: 2, .. }));
 
-    let found = doctored(|operation| {
+    let found = check_tampered(|operation| {
         if let Op::Started { token, .. } = &mut operation.op {
             *token = "jobs-9-9".into();
         }
@@ -208,9 +217,9 @@ fn a_doubled_start_and_a_start_that_no_client_asked_for_are_found() {
 
 #[test]
 fn one_submission_with_two_jobs_is_found() {
-    let mut history = good();
+    let mut history = good_history();
     for master in MASTERS {
-        let op = Op::FinalJob { jid: "21".into(), job: Some(seen("jobs-1-2")) };
+        let op = Op::FinalJob { jid: "21".into(), job: Some(completed_job("jobs-1-2")) };
         history.push(operation(master, op, 100, 100));
     }
 
@@ -222,7 +231,7 @@ fn one_submission_with_two_jobs_is_found() {
 
 #[test]
 fn a_refused_submission_that_ran_is_found() {
-    let found = doctored(|operation| {
+    let found = check_tampered(|operation| {
         if let Op::Submit { token, jid, .. } = &mut operation.op
             && token == "jobs-1-2"
         {
@@ -242,8 +251,8 @@ fn a_refused_submission_that_ran_is_found() {
 }
 
 #[test]
-fn an_outcome_that_stayed_unknown_is_no_pass() {
-    let found = doctored(|operation| {
+fn a_run_with_an_unknown_outcome_does_not_pass() {
+    let found = check_tampered(|operation| {
         if let Op::Submit { token, jid, .. } = &mut operation.op
             && token == "jobs-1-2"
         {
@@ -259,7 +268,7 @@ fn an_outcome_that_stayed_unknown_is_no_pass() {
 
 #[test]
 fn a_flipped_key_is_found_at_a_read_and_at_the_end() {
-    let found = doctored(|operation| {
+    let found = check_tampered(|operation| {
         if let Op::ReadKeys { keys: read } = &mut operation.op {
             *read = keys("pending");
         }
@@ -269,7 +278,7 @@ fn a_flipped_key_is_found_at_a_read_and_at_the_end() {
         |violation| matches!(violation, Violation::Key { at, .. } if at.contains("reads")),
     );
 
-    let found = doctored(|operation| {
+    let found = check_tampered(|operation| {
         if let Op::FinalKeys { keys: read } = &mut operation.op {
             *read = keys("accepted");
         }
@@ -281,14 +290,14 @@ fn a_flipped_key_is_found_at_a_read_and_at_the_end() {
 }
 
 #[test]
-fn a_read_beside_a_decision_may_show_either_side_of_it() {
+fn a_read_concurrent_with_a_decision_may_show_either_state() {
     for state in ["accepted", "rejected"] {
-        let mut history = good();
+        let mut history = good_history();
         history.push(operation("reads", Op::ReadKeys { keys: keys(state) }, 37, 39));
         assert_eq!(check(&history), [], "{state}");
     }
 
-    let mut history = good();
+    let mut history = good_history();
     history.push(operation("reads", Op::ReadKeys { keys: keys("accepted") }, 39, 40));
     assert_found(&check(&history), |violation| matches!(violation, Violation::Key { .. }));
 }
@@ -296,8 +305,8 @@ fn a_read_beside_a_decision_may_show_either_side_of_it() {
 #[test]
 fn a_lost_a_changed_and_a_wrong_return_are_found() {
     // A read showed the return, but at the end the job has expired for that minion.
-    let found = doctored(|operation| {
-        if let Some(view) = views(operation, "10") {
+    let found = check_tampered(|operation| {
+        if let Some(view) = final_job(operation, "10") {
             view.returns.remove("minion-2");
             view.missing.push(("minion-2".into(), "expired".into()));
         }
@@ -307,8 +316,8 @@ fn a_lost_a_changed_and_a_wrong_return_are_found() {
     assert_found(&found, outcome_mentions("expired"));
 
     // A return has a different value than the job prints.
-    let found = doctored(|operation| {
-        if let Some(view) = views(operation, "20") {
+    let found = check_tampered(|operation| {
+        if let Some(view) = final_job(operation, "20") {
             view.returns.insert("minion-1".into(), ("returned".into(), "something else".into()));
         }
     });
@@ -318,16 +327,16 @@ fn a_lost_a_changed_and_a_wrong_return_are_found() {
 #[test]
 fn two_states_at_once_no_state_and_an_open_job_are_found() {
     // A minion has both returned and not returned.
-    let found = doctored(|operation| {
-        if let Some(view) = views(operation, "20") {
+    let found = check_tampered(|operation| {
+        if let Some(view) = final_job(operation, "20") {
             view.missing.push(("minion-1".into(), "accepted".into()));
         }
     });
     assert_found(&found, outcome_is("it is in 2 states"));
 
     // A minion has no status at all, and the job is still open.
-    let found = doctored(|operation| {
-        if let Some(view) = views(operation, "20") {
+    let found = check_tampered(|operation| {
+        if let Some(view) = final_job(operation, "20") {
             view.returns.remove("minion-1");
             view.done = false;
         }
@@ -338,15 +347,15 @@ fn two_states_at_once_no_state_and_an_open_job_are_found() {
 }
 
 #[test]
-fn an_interruption_is_right_only_where_something_was_struck() {
+fn an_interrupted_job_is_only_valid_after_a_fault_on_its_minion() {
     let interrupt = |operation: &mut Operation| {
-        if let Some(view) = views(operation, "20") {
+        if let Some(view) = final_job(operation, "20") {
             view.returns.insert("minion-1".into(), ("interrupted".into(), String::new()));
         }
     };
-    assert_found(&doctored(interrupt), outcome_mentions("nothing struck it"));
+    assert_found(&check_tampered(interrupt), outcome_mentions("nothing struck it"));
 
-    let mut history = good();
+    let mut history = good_history();
     history.iter_mut().for_each(interrupt);
     let victims = BTreeSet::from(["minion-1".to_owned()]);
     let strike = Op::Strike { strike: "machine of minion-1".into(), victims };
@@ -361,12 +370,12 @@ fn a_mine_that_goes_back_is_found() {
         read_mine("reads", true, 1, 50),
         read_mine("reads", true, 3, 50),
     ] {
-        let mut history = good();
+        let mut history = good_history();
         history.push(bad_read);
         assert_found(&check(&history), |violation| matches!(violation, Violation::Mine { .. }));
     }
 
-    let found = doctored(|operation| {
+    let found = check_tampered(|operation| {
         if let Op::FinalMine { counters } = &mut operation.op {
             counters.clear();
         }
@@ -379,7 +388,7 @@ fn a_mine_that_goes_back_is_found() {
 
 #[test]
 fn a_log_out_of_order_is_found() {
-    let found = doctored(|operation| {
+    let found = check_tampered(|operation| {
         if let Op::Submit { token, .. } = &operation.op
             && token == "jobs-1-2"
         {
@@ -390,8 +399,8 @@ fn a_log_out_of_order_is_found() {
 }
 
 #[test]
-fn who_does_not_come_up_is_found() {
-    let found = doctored(|operation| {
+fn a_process_that_does_not_come_up_is_found() {
+    let found = check_tampered(|operation| {
         if let Op::Restart { cause, .. } = &mut operation.op {
             *cause = Some("exit status: 78: the log is torn".into());
         }
@@ -404,7 +413,7 @@ fn who_does_not_come_up_is_found() {
 
 #[test]
 fn a_master_that_runs_on_corrupt_data_is_found() {
-    let mut history = good();
+    let mut history = good_history();
     let master = "master-2".to_owned();
     let cause = "the durable mark is gone".to_owned();
     history.push(operation(
@@ -419,7 +428,7 @@ fn a_master_that_runs_on_corrupt_data_is_found() {
 }
 
 #[test]
-fn a_run_that_shows_too_little_is_no_pass() {
+fn a_run_that_exercises_too_little_does_not_pass() {
     for tamper in [
         // A fault was requested but never took effect.
         (|operation: &mut Operation| {
@@ -441,7 +450,7 @@ fn a_run_that_shows_too_little_is_no_pass() {
             }
         },
     ] {
-        let mut history = good();
+        let mut history = good_history();
         history.iter_mut().for_each(tamper);
 
         // Add refused reads to lower the success rate.

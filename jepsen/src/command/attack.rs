@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 #[derive(Args)]
-pub(super) struct AttackList {
+pub(super) struct AttackArgs {
     /// Seed for the attackers' random payloads and source addresses
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -19,7 +19,7 @@ pub(super) struct AttackList {
     minions: usize,
 }
 
-impl AttackList {
+impl AttackArgs {
     /// Runs both attacks and prints their reports. Returns a failure code if either found a
     /// violation.
     pub(super) fn run(&self) -> anyhow::Result<ExitCode> {
@@ -29,7 +29,7 @@ impl AttackList {
         println!("{report}");
         let cost = super::runtime()?.block_on(attack::cost::run(attack::cost::ATTACKED))?;
         println!("{cost}");
-        Ok(if report.faults().is_empty() && cost.faults().is_empty() {
+        Ok(if report.violations().is_empty() && cost.violations().is_empty() {
             ExitCode::SUCCESS
         } else {
             ExitCode::FAILURE

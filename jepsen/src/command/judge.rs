@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 #[derive(Args)]
-pub(super) struct Judge {
+pub(super) struct JudgeArgs {
     /// History file to check: JSON lines, or EDN if the name ends in `.edn`
     history: PathBuf,
     /// File with the output of the original run. It supplies details for the report and the
@@ -30,14 +30,14 @@ pub(super) struct Judge {
     summary: Option<PathBuf>,
 }
 
-impl Judge {
+impl JudgeArgs {
     /// Checks the history, writes the requested files, and prints the violations. Returns the exit
     /// code for the verdict.
     pub(super) fn run(&self) -> anyhow::Result<ExitCode> {
         let operations = self.read()?;
         let violations = check(&operations);
 
-        let run_output = self.run.as_deref().map(said).transpose()?.unwrap_or_default();
+        let run_output = self.run.as_deref().map(read_run_summary).transpose()?.unwrap_or_default();
         if let Some(path) = &self.edn {
             write(path, &edn::write(&operations)?)?;
         }
@@ -66,7 +66,7 @@ impl Judge {
 
         let verdict = Verdict::of(&violations);
         println!("{} operations: {verdict:?}", operations.len());
-        Ok(super::code_of(verdict))
+        Ok(super::exit_code_for(verdict))
     }
 
     fn read(&self) -> anyhow::Result<Vec<Operation>> {
@@ -81,7 +81,7 @@ impl Judge {
 
 /// Reads the saved output of a run and returns its summary, which is the last line that is a JSON
 /// object.
-fn said(path: &Path) -> anyhow::Result<serde_json::Value> {
+fn read_run_summary(path: &Path) -> anyhow::Result<serde_json::Value> {
     let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
     let line = text.lines().rev().find_map(|line| {
         serde_json::from_str::<serde_json::Value>(line).ok().filter(serde_json::Value::is_object)
@@ -98,7 +98,7 @@ fn write(path: &Path, text: &str) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::results::Tables;
+    use crate::command::results::ResultsArgs;
     use saltern_history::Op;
     use std::collections::{BTreeMap, BTreeSet};
 
@@ -130,7 +130,7 @@ mod tests {
     /// the JSON summary and whether the history passed.
     ///
     /// Fails if the EDN export gets a different verdict, or if the other outputs are wrong.
-    fn judged(dir: &Path, lines: &[u8]) -> anyhow::Result<(String, bool)> {
+    fn run_judge(dir: &Path, lines: &[u8]) -> anyhow::Result<(String, bool)> {
         let path = |name: &str| dir.join(name);
         std::fs::write(path("h.jsonl"), lines)?;
         std::fs::write(
@@ -138,7 +138,7 @@ mod tests {
             "some words\n{\"mix\": \"kills\", \"verdict\": \"pass\", \"seed\": 3}\n",
         )?;
 
-        let judge_json = Judge {
+        let judge_json = JudgeArgs {
             history: path("h.jsonl"),
             run: Some(path("said")),
             report: Some(path("h.html")),
@@ -150,13 +150,13 @@ mod tests {
 
         // The exported EDN must get the same verdict, and the other outputs must be usable.
         let judge_edn =
-            Judge { history: path("h.edn"), run: None, report: None, edn: None, summary: None };
+            JudgeArgs { history: path("h.edn"), run: None, report: None, edn: None, summary: None };
         anyhow::ensure!(
             judge_edn.run()? == code,
             "the same history in Jepsen's form is judged otherwise"
         );
         anyhow::ensure!(
-            Tables { dir: dir.into() }.run()? == ExitCode::FAILURE,
+            ResultsArgs { dir: dir.into() }.run()? == ExitCode::FAILURE,
             "one run is no campaign"
         );
         anyhow::ensure!(
@@ -167,9 +167,9 @@ mod tests {
     }
 
     #[test]
-    fn a_history_is_judged_shown_and_added_up() -> anyhow::Result<()> {
+    fn a_history_gets_a_verdict_a_report_and_a_summary() -> anyhow::Result<()> {
         let dir = tempfile::tempdir()?;
-        let (summary, passed) = judged(dir.path(), &saltern_history::to_bytes(&history()))?;
+        let (summary, passed) = run_judge(dir.path(), &saltern_history::to_bytes(&history()))?;
         assert!(
             passed
                 && summary.contains("\"mix\":\"kills\"")
@@ -180,15 +180,15 @@ mod tests {
         let mut diverged = history();
         diverged[3].op =
             Op::FinalKeys { keys: BTreeMap::from([("a".to_owned(), "pending".to_owned())]) };
-        let (summary, passed) = judged(dir.path(), &saltern_history::to_bytes(&diverged))?;
+        let (summary, passed) = run_judge(dir.path(), &saltern_history::to_bytes(&diverged))?;
         assert!(!passed && summary.contains("\"verdict\":\"fail\""), "{summary}");
         Ok(())
     }
 
     #[test]
-    fn what_is_no_history_is_refused_by_its_name() {
+    fn an_invalid_history_is_rejected_with_its_file_name() {
         let dir = tempfile::tempdir().expect("a directory");
-        let refused = judged(dir.path(), b"{\"f\": \"nonsense\"}").expect_err("no history");
+        let refused = run_judge(dir.path(), b"{\"f\": \"nonsense\"}").expect_err("no history");
         assert!(format!("{refused:#}").contains("h.jsonl"), "{refused:#}");
     }
 }

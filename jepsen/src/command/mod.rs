@@ -31,14 +31,14 @@ pub struct Arguments {
 enum Command {
     /// Run workloads and inject faults on real masters, minions and a swarm, each on its own
     /// virtual host, then check the history
-    Real(real::Real),
+    Real(real::RealArgs),
     /// Attack three real masters on every port while their minions run jobs
-    Attack(attack::AttackList),
+    Attack(attack::AttackArgs),
     /// Check a saved history again, and optionally convert it to an HTML report or to Jepsen's EDN
     /// format
-    Judge(judge::Judge),
+    Judge(judge::JudgeArgs),
     /// Print the tables of RESULTS.md from the directory of a test campaign
-    Results(results::Tables),
+    Results(results::ResultsArgs),
 }
 
 impl Arguments {
@@ -57,7 +57,7 @@ impl Arguments {
 }
 
 /// Returns the exit code for a verdict. An unknown verdict counts as a failure.
-fn code_of(verdict: Verdict) -> ExitCode {
+fn exit_code_for(verdict: Verdict) -> ExitCode {
     match verdict {
         Verdict::Pass => ExitCode::SUCCESS,
         Verdict::Fail | Verdict::Unknown => ExitCode::FAILURE,

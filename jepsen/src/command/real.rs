@@ -7,7 +7,7 @@
 
 use crate::check::Verdict;
 use crate::real::disks::Disks;
-use crate::real::inside::{self, Absent};
+use crate::real::inside::{self, MissingPrerequisite};
 use crate::real::mix;
 use crate::real::run::{self, Options};
 use crate::real::testbed::Member;
@@ -20,7 +20,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 #[derive(Args)]
-pub(super) struct Real {
+pub(super) struct RealArgs {
     /// Name of the mix (set of workloads and faults) to run; --list shows all mixes
     #[arg(long, required_unless_present_any = ["list", "probe"])]
     mix: Option<String>,
@@ -61,7 +61,7 @@ pub(super) struct Real {
     report: Option<PathBuf>,
 }
 
-impl Real {
+impl RealArgs {
     /// Runs the selected mix, writes the requested files, and prints the report. Returns the exit
     /// code for the verdict, or 69 if this machine cannot run the mix.
     pub(super) fn run(&self) -> anyhow::Result<ExitCode> {
@@ -108,7 +108,7 @@ impl Real {
         // Run the mix. A missing feature of the machine means a skipped run, not an error.
         let finished = match super::runtime()?.block_on(run::run(&mix, &options)) {
             Ok(finished) => finished,
-            Err(error) => match run::absent(&error) {
+            Err(error) => match run::missing_feature(&error) {
                 Some(unsupported) => return Ok(skipped(&unsupported)),
                 None => return Err(error),
             },
@@ -148,14 +148,14 @@ impl Real {
 /// caller is already inside the namespaces, which proves that hosts can be created.
 fn probe() -> anyhow::Result<ExitCode> {
     let dir = tempfile::tempdir()?;
-    match Disks::make(dir.path(), [Member::Master(0)]) {
+    match Disks::create(dir.path(), [Member::Master(0)]) {
         Ok(_) => Ok(ExitCode::SUCCESS),
-        Err(error) => Ok(skipped(&Absent(error.to_string()))),
+        Err(error) => Ok(skipped(&MissingPrerequisite(error.to_string()))),
     }
 }
 
 /// Prints why this machine cannot run the test, and returns exit code 69.
-fn skipped(absent: &Absent) -> ExitCode {
+fn skipped(absent: &MissingPrerequisite) -> ExitCode {
     println!("skipped: {absent}");
     ExitCode::from(super::EXIT_UNAVAILABLE)
 }

@@ -2,25 +2,25 @@
 //! exits with 0 only if no run had a violation and every limit in [`crate::report::limits`] was
 //! measured and met.
 
-use crate::report::results::Results;
+use crate::report::results::CampaignResults;
 use anyhow::Context;
 use clap::Args;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 #[derive(Args)]
-pub(crate) struct Tables {
+pub(crate) struct ResultsArgs {
     /// Directory of a test campaign, with one `.json` file for each run on real processes and the
     /// simulation's logs (`sim*.log`, `planted*.log`)
     pub(crate) dir: PathBuf,
 }
 
-impl Tables {
+impl ResultsArgs {
     /// Reads all result files of the campaign and prints the tables. Returns a failure code unless
     /// all runs passed and all limits were met.
     pub(crate) fn run(&self) -> anyhow::Result<ExitCode> {
         let name = || self.dir.display().to_string();
-        let mut results = Results::default();
+        let mut results = CampaignResults::default();
         let mut paths: Vec<PathBuf> = Vec::new();
         for entry in std::fs::read_dir(&self.dir).with_context(name)? {
             paths.push(entry.with_context(name)?.path());
@@ -46,6 +46,6 @@ impl Tables {
         }
 
         println!("{results}");
-        Ok(if results.holds() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(if results.passes() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 }

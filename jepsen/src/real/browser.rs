@@ -24,13 +24,13 @@ use std::time::Duration;
 
 /// The maximum time that one DevTools command may take. The first command includes the browser's
 /// start-up.
-const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The maximum time to wait for a condition in the page.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pause between two checks of a condition in the page.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The maximum number of Tab presses to reach an element. No page has this many focusable elements.
 const TABS_MAX: usize = 80;
@@ -44,14 +44,14 @@ pub struct Browser {
     /// The pipe to which DevTools commands are written.
     commands: ChildStdin,
     /// The responses and events that the reader thread has received.
-    answers: Receiver<Value>,
+    messages: Receiver<Value>,
     clock: SystemClock,
     /// The id of the DevTools session that is attached to the page.
     session: Option<String>,
     /// The id of the most recent command.
-    next: u64,
+    last_command_id: u64,
     /// The page errors that the test has not taken yet.
-    complaints: Vec<String>,
+    page_errors: Vec<String>,
     /// The browser's profile directory, which is removed on drop.
     _home: tempfile::TempDir,
 }
@@ -137,8 +137,16 @@ impl Browser {
         let clock = SystemClock::new();
         let session = None;
         let complaints = Vec::new();
-        let mut browser =
-            Self { child, commands, answers, clock, session, next: 0, complaints, _home: home };
+        let mut browser = Self {
+            child,
+            commands,
+            messages: answers,
+            clock,
+            session,
+            last_command_id: 0,
+            page_errors: complaints,
+            _home: home,
+        };
         let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }))?;
         let attach = json!({ "targetId": target["targetId"], "flatten": true });
         let session = browser.call("Target.attachToTarget", attach)?;
@@ -154,8 +162,9 @@ impl Browser {
     ///
     /// Fails if the browser reports an error, does not respond in time, or has exited.
     pub fn call(&mut self, method: &str, parameters: Value) -> anyhow::Result<Value> {
-        self.next += 1;
-        let mut command = json!({ "id": self.next, "method": method, "params": parameters });
+        self.last_command_id += 1;
+        let mut command =
+            json!({ "id": self.last_command_id, "method": method, "params": parameters });
         if let Some(session) = &self.session {
             command["sessionId"] = json!(session);
         }
@@ -170,16 +179,16 @@ impl Browser {
         // Wait for the response with this command's id, and inspect the events that arrive before
         // it.
         loop {
-            let message = match self.answers.recv_timeout(ANSWER_WITHIN) {
+            let message = match self.messages.recv_timeout(COMMAND_TIMEOUT) {
                 Ok(message) => message,
                 Err(RecvTimeoutError::Timeout) => {
-                    bail!("{method}: no answer within {ANSWER_WITHIN:?}")
+                    bail!("{method}: no answer within {COMMAND_TIMEOUT:?}")
                 }
                 Err(RecvTimeoutError::Disconnected) => bail!("{method}: the browser has ended"),
             };
 
-            if message["id"] != json!(self.next) {
-                self.note(&message);
+            if message["id"] != json!(self.last_command_id) {
+                self.record_page_error(&message);
                 continue;
             }
 
@@ -190,12 +199,12 @@ impl Browser {
 
     /// Records `event` if it reports an error in the page itself. Network errors are ignored,
     /// because tests kill masters on purpose.
-    fn note(&mut self, event: &Value) {
+    fn record_page_error(&mut self, event: &Value) {
         let entry = &event["params"]["entry"];
         match event["method"].as_str() {
-            Some("Runtime.exceptionThrown") => self.complaints.push(event["params"].to_string()),
+            Some("Runtime.exceptionThrown") => self.page_errors.push(event["params"].to_string()),
             Some("Log.entryAdded") if entry["source"] != "network" && entry["level"] == "error" => {
-                self.complaints.push(entry.to_string());
+                self.page_errors.push(entry.to_string());
             }
             _ => {}
         }
@@ -203,8 +212,8 @@ impl Browser {
 
     /// Returns and clears the script errors and policy violations that the browser has reported
     /// since the last call.
-    pub fn complaints(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.complaints)
+    pub fn take_page_errors(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.page_errors)
     }
 
     /// Navigates to `address` and waits until the page has loaded.
@@ -219,7 +228,7 @@ impl Browser {
     /// Evaluates a JavaScript expression in the page and returns its value.
     ///
     /// Fails if the expression throws or the browser does not respond.
-    pub fn value(&mut self, expression: &str) -> anyhow::Result<Value> {
+    pub fn evaluate(&mut self, expression: &str) -> anyhow::Result<Value> {
         let parameters = json!({ "expression": expression, "returnByValue": true });
         let response = self.call("Runtime.evaluate", parameters)?;
         ensure!(
@@ -235,7 +244,7 @@ impl Browser {
     /// Fails if the browser does not respond.
     pub fn text(&mut self) -> anyhow::Result<String> {
         Ok(self
-            .value("document.body ? document.body.innerText : ''")?
+            .evaluate("document.body ? document.body.innerText : ''")?
             .as_str()
             .unwrap_or_default()
             .to_owned())
@@ -247,18 +256,18 @@ impl Browser {
     /// Fails after a minute, with `description` and the page's text in the message.
     pub fn wait(&mut self, description: &str, expression: &str) -> anyhow::Result<()> {
         let begun = self.clock.monotonic();
-        while self.clock.monotonic().saturating_sub(begun) < PATIENCE {
-            if matches!(self.value(expression), Ok(Value::Bool(true))) {
+        while self.clock.monotonic().saturating_sub(begun) < WAIT_TIMEOUT {
+            if matches!(self.evaluate(expression), Ok(Value::Bool(true))) {
                 return Ok(());
             }
             // Use the pause before the next check to receive the browser's events.
-            if let Ok(event) = self.answers.recv_timeout(LOOK) {
-                self.note(&event);
+            if let Ok(event) = self.messages.recv_timeout(POLL_INTERVAL) {
+                self.record_page_error(&event);
             }
         }
 
         bail!(
-            "waited {PATIENCE:?} for {description} in vain; the page says:\n{}",
+            "waited {WAIT_TIMEOUT:?} for {description} in vain; the page says:\n{}",
             self.text().unwrap_or_default()
         )
     }
@@ -308,10 +317,10 @@ impl Browser {
         );
 
         for _ in 0..TABS_MAX {
-            if self.value(&has_focus)? == json!(true) {
+            if self.evaluate(&has_focus)? == json!(true) {
                 let ring = "getComputedStyle(document.activeElement).outlineStyle";
                 ensure!(
-                    self.value(ring)? != json!("none"),
+                    self.evaluate(ring)? != json!("none"),
                     "{selector} has the focus but no focus ring"
                 );
                 return Ok(());
@@ -332,7 +341,7 @@ impl Browser {
     /// Emulates a screen that is `width` pixels wide, with the dark or the light colour scheme.
     ///
     /// Fails if the browser does not respond.
-    pub fn look(&mut self, is_dark: bool, width: u32) -> anyhow::Result<()> {
+    pub fn emulate_screen(&mut self, is_dark: bool, width: u32) -> anyhow::Result<()> {
         let scheme = if is_dark { "dark" } else { "light" };
         let features = json!({ "features": [{ "name": "prefers-color-scheme", "value": scheme }] });
         self.call("Emulation.setEmulatedMedia", features)?;
@@ -344,7 +353,7 @@ impl Browser {
     /// Saves a PNG screenshot of the whole page to `file`.
     ///
     /// Fails if the browser returns no image or the file cannot be written.
-    pub fn photograph(&mut self, file: &Path) -> anyhow::Result<()> {
+    pub fn screenshot(&mut self, file: &Path) -> anyhow::Result<()> {
         let shot = self.call("Page.captureScreenshot", json!({ "captureBeyondViewport": true }))?;
         let text = shot["data"].as_str().context("a picture")?;
         std::fs::write(file, base64::engine::general_purpose::STANDARD.decode(text)?)?;

@@ -34,11 +34,11 @@ pub fn environment() -> Environment {
 
 /// A client for the socket that controls the fault points of one master or minion.
 #[derive(Debug, Clone)]
-pub struct Control {
+pub struct FaultControl {
     socket: PathBuf,
 }
 
-impl Control {
+impl FaultControl {
     /// Returns the client for the master or minion whose directory is `dir`.
     pub fn of(dir: &Path) -> Self {
         Self { socket: dir.join("faults.sock") }
@@ -52,7 +52,7 @@ impl Control {
     ///
     /// Fails if the process cannot be reached or rejects `spec`.
     pub fn arm(&self, spec: &str) -> anyhow::Result<()> {
-        let reply = self.ask(&format!("arm {spec}"))?;
+        let reply = self.request(&format!("arm {spec}"))?;
         ensure!(reply == "ok", "{}: {reply}", self.socket.display());
         Ok(())
     }
@@ -61,7 +61,7 @@ impl Control {
     ///
     /// Fails if the process cannot be reached or does not acknowledge.
     pub fn clear(&self) -> anyhow::Result<()> {
-        let reply = self.ask("clear")?;
+        let reply = self.request("clear")?;
         ensure!(reply == "ok", "{}: {reply}", self.socket.display());
         Ok(())
     }
@@ -71,7 +71,7 @@ impl Control {
     ///
     /// Fails if the process cannot be reached or its reply is malformed.
     pub fn hits(&self) -> anyhow::Result<BTreeMap<String, u64>> {
-        let reply = self.ask("list")?;
+        let reply = self.request("list")?;
         let parse_count = |pair: &str| {
             let (name, count) = pair.split_once('=')?;
             Some((name.to_owned(), count.parse().ok()?))
@@ -83,7 +83,7 @@ impl Control {
     }
 
     /// Sends one command line to the control socket and returns the reply line.
-    fn ask(&self, line: &str) -> anyhow::Result<String> {
+    fn request(&self, line: &str) -> anyhow::Result<String> {
         let context = || format!("{}: {line}", self.socket.display());
         let mut stream = UnixStream::connect(&self.socket).with_context(context)?;
         stream.set_read_timeout(Some(ANSWER_TIMEOUT)).with_context(context)?;
@@ -96,7 +96,7 @@ impl Control {
 }
 
 /// Returns how often the fault at the point `name` has fired, according to the process's `log`.
-pub fn seen(log: &str, name: &str) -> usize {
+pub fn count_fired(log: &str, name: &str) -> usize {
     let line = format!("fault point {name}: ");
     log.lines().filter(|found| found.contains(&line)).count()
 }
@@ -111,7 +111,11 @@ mod tests {
                    fault point log.sync.after: Abort at hit 3\n\
                    fault point log.sync.before: Panic at hit 1";
         assert_eq!(
-            (seen(log, "log.sync.after"), seen(log, "log.sync.before"), seen(log, "publish.after")),
+            (
+                count_fired(log, "log.sync.after"),
+                count_fired(log, "log.sync.before"),
+                count_fired(log, "publish.after")
+            ),
             (1, 1, 0)
         );
     }

@@ -1,25 +1,25 @@
 //! Reads the metrics of a running master in a test cluster.
 
-use super::{SETTLE, World};
+use super::{RealCluster, SETTLE_TIMEOUT};
 use anyhow::Context;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 /// The maximum time that a master may take to serve its metrics.
-const READ_WITHIN: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pause between two reads of a metric.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-impl World {
+impl RealCluster {
     /// Returns the value of a Prometheus metric from the master with index `master`. `name` is the
     /// full name, including any labels.
     ///
     /// Fails if the master does not respond or has no such metric.
-    pub fn figure(&self, master: usize, name: &str) -> anyhow::Result<f64> {
+    pub fn metric(&self, master: usize, name: &str) -> anyhow::Result<f64> {
         let mut stream = UnixStream::connect(self.cluster.fleet.masters[master].socket())?;
-        stream.set_read_timeout(Some(READ_WITHIN))?;
+        stream.set_read_timeout(Some(READ_TIMEOUT))?;
         stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: master\r\nConnection: close\r\n\r\n")?;
         let mut text = String::new();
         stream.read_to_string(&mut text)?;
@@ -37,22 +37,22 @@ impl World {
     /// least `minions` minions.
     ///
     /// Fails if any master is not running, or if the sessions do not appear within a minute.
-    pub async fn wait_for_second_sessions(&self, minions: usize) -> anyhow::Result<()> {
+    pub async fn wait_for_standby_sessions(&self, minions: usize) -> anyhow::Result<()> {
         let mut standby_count = 0.0;
         let poll = async {
             loop {
                 let masters = 0..self.cluster.fleet.masters.len();
                 let counts: anyhow::Result<Vec<f64>> =
-                    masters.map(|master| self.figure(master, "saltern_sessions_standby")).collect();
+                    masters.map(|master| self.metric(master, "saltern_sessions_standby")).collect();
                 standby_count = counts?.into_iter().sum();
                 if standby_count >= minions as f64 {
                     return Ok(());
                 }
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
 
-        let waited = tokio::time::timeout(SETTLE, poll).await;
+        let waited = tokio::time::timeout(SETTLE_TIMEOUT, poll).await;
         waited.unwrap_or_else(|_| {
             Err(anyhow::anyhow!("only {standby_count} of {minions} have a second session"))
         })

@@ -3,24 +3,24 @@
 
 use super::nemesis::Nemesis;
 use super::nemesis::choreography::{Etcd, Nats};
-use super::nemesis::clock::Clock;
+use super::nemesis::clock::ClockSkew;
 use super::nemesis::corrupt::Corrupt;
 use super::nemesis::crash::Crash;
-use super::nemesis::disk::{Full, Slow};
-use super::nemesis::kill::{Kill, KillMinion, Who};
-use super::nemesis::lead::Lead;
+use super::nemesis::disk::{FullDisk, SlowDisk};
+use super::nemesis::kill::{Kill, KillMinion, VictimGroup};
+use super::nemesis::lead::LeaderTransfer;
 use super::nemesis::member::Membership;
 use super::nemesis::partition::Partition;
 use super::nemesis::pause::Pause;
 use super::nemesis::power::Power;
-use super::nemesis::quorum::Quorum;
-use super::nemesis::roll::Roll;
-use super::nemesis::snapshot::Behind;
+use super::nemesis::quorum::QuorumLoss;
+use super::nemesis::roll::RollingRestart;
+use super::nemesis::snapshot::LaggingFollower;
 use super::nemesis::storm::Storm;
 use super::nemesis::usurp::Usurp;
-use super::net::Wires;
-use super::net::grudge::Shape;
-use super::net::impairments::Weather;
+use super::net::LinkKind;
+use super::net::grudge::PartitionShape;
+use super::net::impairments::LinkConditions;
 use super::workload::Workload::{
     self, Append, Events, Jobs, Keys, Mine, Pushes, Reads, Registers, Revoke, Set, Starts, Storms,
 };
@@ -46,7 +46,7 @@ pub struct Mix {
     /// A function that creates the mix's nemeses (fault injectors).
     pub nemeses: fn() -> Vec<Box<dyn Nemesis>>,
     /// The kind of network that connects the hosts.
-    pub wires: Wires,
+    pub wires: LinkKind,
     /// The number of log entries between two snapshots. A quarter as many are retained before each
     /// snapshot.
     pub snapshot_entries: u64,
@@ -59,12 +59,12 @@ pub struct Mix {
 }
 
 /// The default values for the fields of a mix.
-const PLAIN: Mix = Mix {
+const DEFAULT_MIX: Mix = Mix {
     name: "",
     about: "",
     workloads: &[],
     nemeses: Vec::new,
-    wires: Wires::Bridge,
+    wires: LinkKind::Bridge,
     snapshot_entries: SNAPSHOT_ENTRIES,
     disks: false,
     clocks: false,
@@ -78,16 +78,16 @@ pub fn all() -> Vec<Mix> {
             name: "failover",
             about: "the leader is killed, again and again",
             workloads: &[Registers, Reads],
-            nemeses: || vec![Box::new(Kill::new(&[Who::Leader], 150..500))],
+            nemeses: || vec![Box::new(Kill::new(&[VictimGroup::Leader], 150..500))],
             calm_ms: 50..300,
-            ..PLAIN
+            ..DEFAULT_MIX
         },
         Mix {
             name: "partitions",
             about: "halves, one way, bridge, ring, flaky, the leader alone or refused",
             workloads: &[Registers, Reads, Jobs, Revoke, Events],
             nemeses: || vec![Box::new(Partition::every())],
-            ..PLAIN
+            ..DEFAULT_MIX
         },
         Mix {
             name: "kills",
@@ -95,10 +95,16 @@ pub fn all() -> Vec<Mix> {
                     under jobs that are counted on disk",
             workloads: &[Registers, Jobs, Starts, Mine],
             nemeses: || {
-                let victims = [Who::Leader, Who::Follower, Who::Minority, Who::Majority, Who::All];
+                let victims = [
+                    VictimGroup::Leader,
+                    VictimGroup::Follower,
+                    VictimGroup::Minority,
+                    VictimGroup::Majority,
+                    VictimGroup::All,
+                ];
                 vec![Box::new(Kill::new(&victims, 200..1_500))]
             },
-            ..PLAIN
+            ..DEFAULT_MIX
         },
         Mix {
             name: "crashes",
@@ -106,15 +112,18 @@ pub fn all() -> Vec<Mix> {
                     and at random",
             workloads: &[Registers, Reads, Starts, Mine, Keys],
             nemeses: || {
-                let mut nemeses: Vec<_> = Crash::everywhere(4 * SNAPSHOT_ENTRIES_LOW).collect();
+                let mut nemeses: Vec<_> = Crash::for_all_points(4 * SNAPSHOT_ENTRIES_LOW).collect();
                 nemeses.push(Box::new(KillMinion::new(false)));
                 nemeses.push(Box::new(KillMinion::new(true)));
-                nemeses.push(Box::new(Kill::new(&[Who::All, Who::Leader, Who::Majority], 0..500)));
+                nemeses.push(Box::new(Kill::new(
+                    &[VictimGroup::All, VictimGroup::Leader, VictimGroup::Majority],
+                    0..500,
+                )));
                 nemeses
             },
             snapshot_entries: SNAPSHOT_ENTRIES_LOW,
             calm_ms: 50..350,
-            ..PLAIN
+            ..DEFAULT_MIX
         },
         Mix {
             name: "blackouts",
@@ -123,15 +132,15 @@ pub fn all() -> Vec<Mix> {
             nemeses: || {
                 let power_loss = |who| Box::new(Power::of(&[who]));
                 vec![
-                    power_loss(Who::Leader),
-                    power_loss(Who::Majority),
-                    power_loss(Who::All),
+                    power_loss(VictimGroup::Leader),
+                    power_loss(VictimGroup::Majority),
+                    power_loss(VictimGroup::All),
                     Box::new(Power::of_a_minion()),
                 ]
             },
             snapshot_entries: SNAPSHOT_ENTRIES_LOW,
             disks: true,
-            ..PLAIN
+            ..DEFAULT_MIX
         },
         Mix {
             name: "pauses",
@@ -139,43 +148,52 @@ pub fn all() -> Vec<Mix> {
             workloads: &[Registers, Reads, Revoke, Jobs],
             nemeses: || {
                 vec![Box::new(Pause::new(
-                    &[Who::Leader, Who::Follower, Who::Minority, Who::Majority],
+                    &[
+                        VictimGroup::Leader,
+                        VictimGroup::Follower,
+                        VictimGroup::Minority,
+                        VictimGroup::Majority,
+                    ],
                     800..4_000,
                 ))]
             },
-            ..PLAIN
+            ..DEFAULT_MIX
         },
         Mix {
             name: "keys",
             about: "the life of keys, and a set of them, under partitions and kills",
             workloads: &[Keys, Set, Revoke, Reads, Registers],
             nemeses: || {
-                let shapes = [Shape::Alone, Shape::Halves, Shape::OneWay];
+                let shapes =
+                    [PartitionShape::Alone, PartitionShape::Halves, PartitionShape::OneWay];
                 vec![
                     Box::new(Partition::new(&shapes, 1_500..4_000)),
-                    Box::new(Kill::new(&[Who::Leader, Who::Minority], 200..1_000)),
-                    Box::new(Pause::new(&[Who::Follower], 1_000..3_000)),
+                    Box::new(Kill::new(&[VictimGroup::Leader, VictimGroup::Minority], 200..1_000)),
+                    Box::new(Pause::new(&[VictimGroup::Follower], 1_000..3_000)),
                 ]
             },
-            ..PLAIN
+            ..DEFAULT_MIX
         },
         Mix {
             name: "clocks",
             about: "wall clocks step and run at other rates, and the leader dies",
             workloads: &[Registers, Mine, Jobs, Reads],
             nemeses: || {
-                vec![Box::new(Clock::default()), Box::new(Kill::new(&[Who::Leader], 200..800))]
+                vec![
+                    Box::new(ClockSkew::default()),
+                    Box::new(Kill::new(&[VictimGroup::Leader], 200..800)),
+                ]
             },
             clocks: true,
-            ..PLAIN
+            ..DEFAULT_MIX
         },
         Mix {
             name: "disks",
             about: "full and slow disks",
             workloads: &[Registers, Reads, Starts],
-            nemeses: || vec![Box::new(Full::default()), Box::new(Slow::default())],
+            nemeses: || vec![Box::new(FullDisk::default()), Box::new(SlowDisk::default())],
             disks: true,
-            ..PLAIN
+            ..DEFAULT_MIX
         },
         Mix {
             name: "corruption",
@@ -184,7 +202,7 @@ pub fn all() -> Vec<Mix> {
             workloads: &[Registers, Reads, Jobs, Set],
             nemeses: || vec![Box::new(Corrupt::every())],
             snapshot_entries: SNAPSHOT_ENTRIES_LOW,
-            ..PLAIN
+            ..DEFAULT_MIX
         },
         Mix {
             name: "members",
@@ -192,14 +210,16 @@ pub fn all() -> Vec<Mix> {
                     also while the leader dies",
             workloads: &[Registers, Append, Reads],
             nemeses: || vec![Box::new(Membership::default()), Box::new(Etcd::default())],
-            ..PLAIN
+            ..DEFAULT_MIX
         },
         Mix {
             name: "rolling",
             about: "rolling restarts with drain, and leadership handed over",
             workloads: &[Registers, Jobs, Starts, Events],
-            nemeses: || vec![Box::new(Roll::default()), Box::new(Lead::default())],
-            ..PLAIN
+            nemeses: || {
+                vec![Box::new(RollingRestart::default()), Box::new(LeaderTransfer::default())]
+            },
+            ..DEFAULT_MIX
         },
         Mix {
             name: "snapshots",
@@ -207,27 +227,27 @@ pub fn all() -> Vec<Mix> {
             workloads: &[Registers, Append, Reads, Events],
             nemeses: || {
                 vec![
-                    Box::new(Behind::new(5 * SNAPSHOT_ENTRIES_LOW)),
-                    Box::new(Kill::new(&[Who::Leader, Who::Minority], 100..600)),
+                    Box::new(LaggingFollower::new(5 * SNAPSHOT_ENTRIES_LOW)),
+                    Box::new(Kill::new(&[VictimGroup::Leader, VictimGroup::Minority], 100..600)),
                 ]
             },
             snapshot_entries: SNAPSHOT_ENTRIES_LOW,
-            ..PLAIN
+            ..DEFAULT_MIX
         },
         Mix {
             name: "quorum",
             about: "a majority of the disks is gone for good, and a survivor recovers",
             workloads: &[Registers, Reads, Keys],
-            nemeses: || vec![Box::new(Quorum::default())],
+            nemeses: || vec![Box::new(QuorumLoss::default())],
             calm_ms: 3_000..6_000,
-            ..PLAIN
+            ..DEFAULT_MIX
         },
         Mix {
             name: "nats",
             about: "one cut off, one paused, and the leader loses its power or dies",
             workloads: &[Registers, Append, Reads],
             nemeses: || vec![Box::new(Nats::default())],
-            ..PLAIN
+            ..DEFAULT_MIX
         },
         Mix {
             name: "storms",
@@ -236,10 +256,10 @@ pub fn all() -> Vec<Mix> {
             nemeses: || {
                 vec![
                     Box::new(Storm::default()),
-                    Box::new(Kill::new(&[Who::Leader, Who::Follower], 500..1_500)),
+                    Box::new(Kill::new(&[VictimGroup::Leader, VictimGroup::Follower], 500..1_500)),
                 ]
             },
-            ..PLAIN
+            ..DEFAULT_MIX
         },
         Mix {
             name: "usurpers",
@@ -248,7 +268,7 @@ pub fn all() -> Vec<Mix> {
             workloads: &[Registers, Reads, Append],
             nemeses: || vec![Box::new(Usurp::default())],
             calm_ms: 1_000..2_000,
-            ..PLAIN
+            ..DEFAULT_MIX
         },
         Mix {
             name: "outages",
@@ -257,10 +277,15 @@ pub fn all() -> Vec<Mix> {
             workloads: &[Registers, Starts, Jobs],
             nemeses: || {
                 let outage = || Box::new(Power::of_a_minion());
-                vec![outage(), outage(), outage(), Box::new(Kill::new(&[Who::Leader], 200..800))]
+                vec![
+                    outage(),
+                    outage(),
+                    outage(),
+                    Box::new(Kill::new(&[VictimGroup::Leader], 200..800)),
+                ]
             },
             disks: true,
-            ..PLAIN
+            ..DEFAULT_MIX
         },
         Mix {
             name: "files",
@@ -269,31 +294,39 @@ pub fn all() -> Vec<Mix> {
             workloads: &[Registers, Pushes],
             nemeses: || {
                 vec![
-                    Box::new(Power::of(&[Who::All])),
-                    Box::new(Kill::new(&[Who::Leader, Who::Majority], 200..1_000)),
-                    Box::new(Pause::new(&[Who::Leader, Who::Follower], 800..3_000)),
-                    Box::new(Power::of(&[Who::Majority, Who::All])),
-                    Box::new(Partition::new(&[Shape::Alone, Shape::OneWay], 1_500..3_000)),
+                    Box::new(Power::of(&[VictimGroup::All])),
+                    Box::new(Kill::new(&[VictimGroup::Leader, VictimGroup::Majority], 200..1_000)),
+                    Box::new(Pause::new(&[VictimGroup::Leader, VictimGroup::Follower], 800..3_000)),
+                    Box::new(Power::of(&[VictimGroup::Majority, VictimGroup::All])),
+                    Box::new(Partition::new(
+                        &[PartitionShape::Alone, PartitionShape::OneWay],
+                        1_500..3_000,
+                    )),
                     Box::new(Membership::default()),
                 ]
             },
             disks: true,
             calm_ms: 1_000..2_000,
-            ..PLAIN
+            ..DEFAULT_MIX
         },
         Mix {
             name: "weather",
             about: "delay, loss, copies and packets out of order, with partitions and kills on top",
             workloads: &[Registers, Append, Reads, Revoke],
             nemeses: || {
-                let shapes = [Shape::Alone, Shape::Halves, Shape::OneWay, Shape::Flaky];
+                let shapes = [
+                    PartitionShape::Alone,
+                    PartitionShape::Halves,
+                    PartitionShape::OneWay,
+                    PartitionShape::Flaky,
+                ];
                 vec![
                     Box::new(Partition::new(&shapes, 1_500..4_000)),
-                    Box::new(Kill::new(&[Who::Leader], 300..1_000)),
+                    Box::new(Kill::new(&[VictimGroup::Leader], 300..1_000)),
                 ]
             },
-            wires: Wires::Switch(Weather::BAD),
-            ..PLAIN
+            wires: LinkKind::Switch(LinkConditions::BAD),
+            ..DEFAULT_MIX
         },
     ]
 }
@@ -328,7 +361,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn there_are_twelve_mixes_and_more_under_names_of_their_own_and_each_strikes() {
+    fn every_mix_has_a_unique_name_a_nemesis_and_the_register_workload() {
         let mixes = all();
         let names: BTreeSet<&str> = mixes.iter().map(|mix| mix.name).collect();
         assert!(names.len() == mixes.len() && mixes.len() >= 12, "{names:?}");

@@ -23,8 +23,8 @@ pub mod workload;
 pub use saltern_lab::{inside, net};
 
 use anyhow::Context;
-use faults::Control;
-use saltern_lab::fleet::Plan;
+use faults::FaultControl;
+use saltern_lab::fleet::FleetPlan;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::burst::{Burst, Tally};
 use saltern_lab::relay::Distances;
@@ -36,15 +36,16 @@ use std::time::Duration;
 /// The time that tests allow a cluster to settle after the last fault, for example until all
 /// returns of a burst of jobs have arrived. It is many times what an election and a minion's
 /// failover take on a busy machine.
-pub const SETTLE: Duration = Duration::from_secs(60);
+pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Configuration lines for masters in tests that an unplanned election would break. With these slow
 /// Raft timeouts, a busy machine causes no election.
-pub const CALM: &str = "heartbeat_ms: 200\nelection_ms_min: 1000\nelection_ms_max: 1500\n";
+pub const SLOW_ELECTIONS: &str =
+    "heartbeat_ms: 200\nelection_ms_min: 1000\nelection_ms_max: 1500\n";
 
 /// A test cluster of real master and minion processes in a temporary directory. Dropping it kills
 /// the processes and removes the directory.
-pub struct World {
+pub struct RealCluster {
     /// The running processes. This field is declared first, so that the processes are killed before
     /// the directory is removed.
     pub cluster: Cluster,
@@ -54,7 +55,7 @@ pub struct World {
 
 /// The options for starting a test cluster of real processes.
 #[derive(Debug, Clone, Default)]
-pub struct Wish {
+pub struct RealClusterOptions {
     /// The number of masters.
     pub masters: usize,
     /// The number of minions. They are accepted and connected once the cluster has started.
@@ -71,27 +72,34 @@ pub struct Wish {
     pub minion_extra: String,
 }
 
-impl World {
+impl RealCluster {
     /// Starts a cluster with the given numbers of masters and minions, and waits until the minions
     /// are connected.
     ///
     /// Fails if the cluster does not come up.
-    pub async fn up(masters: usize, minions: usize) -> anyhow::Result<Self> {
-        Self::of(Wish { masters, minions, ..Wish::default() }).await
+    pub async fn start(masters: usize, minions: usize) -> anyhow::Result<Self> {
+        Self::start_with(RealClusterOptions { masters, minions, ..RealClusterOptions::default() })
+            .await
     }
 
     /// Starts a cluster whose masters have slow Raft timeouts ([`SLOW_ELECTIONS`]), so that a busy
     /// machine causes no election.
     ///
     /// Fails if the cluster does not come up.
-    pub async fn calm(masters: usize, minions: usize) -> anyhow::Result<Self> {
-        Self::of(Wish { masters, minions, master_extra: CALM.into(), ..Wish::default() }).await
+    pub async fn start_with_slow_elections(masters: usize, minions: usize) -> anyhow::Result<Self> {
+        Self::start_with(RealClusterOptions {
+            masters,
+            minions,
+            master_extra: SLOW_ELECTIONS.into(),
+            ..RealClusterOptions::default()
+        })
+        .await
     }
 
     /// Starts a cluster with the given options, and waits until its minions are connected.
     ///
     /// Fails if the temporary directory cannot be created or the cluster does not come up.
-    pub async fn of(options: Wish) -> anyhow::Result<Self> {
+    pub async fn start_with(options: RealClusterOptions) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
         let plan = plan(&options, dir.path());
         let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
@@ -102,7 +110,7 @@ impl World {
     /// itself.
     ///
     /// Fails if the temporary directory cannot be created or the masters do not come up.
-    pub async fn masters_of(options: Wish) -> anyhow::Result<Self> {
+    pub async fn start_masters_only(options: RealClusterOptions) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
         let plan = plan(&options, dir.path());
         let cluster = Cluster::bring_up_masters(plan, &mut |_| {}).await?;
@@ -162,8 +170,8 @@ impl World {
 
     /// Returns the handle for injecting faults into the running minion with index `number`, and
     /// into the job supervisors that it starts.
-    pub fn faults_of_minion(&self, number: usize) -> Control {
-        Control::of(&self.cluster.fleet.minions[number].dir)
+    pub fn faults_of_minion(&self, number: usize) -> FaultControl {
+        FaultControl::of(&self.cluster.fleet.minions[number].dir)
     }
 
     /// Prepares a burst, which is a series of jobs that each run for `seconds` and leave a mark on
@@ -183,7 +191,7 @@ impl World {
         let mut first: Option<Tally> = None;
         for number in masters {
             let mut client = self.cluster.client(*number);
-            burst.settle(&mut client, SETTLE).await?;
+            burst.settle(&mut client, SETTLE_TIMEOUT).await?;
 
             let tally = burst.tally(&mut client).await?;
             match &first {
@@ -216,8 +224,8 @@ impl World {
 
 /// Converts the test's options into the lab's plan for a cluster in `dir`, with fault injection
 /// enabled.
-fn plan(options: &Wish, dir: &Path) -> Plan {
-    Plan {
+fn plan(options: &RealClusterOptions, dir: &Path) -> FleetPlan {
+    FleetPlan {
         masters: options.masters,
         minions: options.minions,
         regions: options.regions.clone(),
@@ -227,7 +235,7 @@ fn plan(options: &Wish, dir: &Path) -> Plan {
         master_data_bytes_max: options.master_data_bytes_max,
         minion_extra: options.minion_extra.clone(),
         environment: faults::environment(),
-        ..Plan::default()
+        ..FleetPlan::default()
     }
 }
 
@@ -235,7 +243,7 @@ fn plan(options: &Wish, dir: &Path) -> Plan {
 ///
 /// Fails with the last error of `check` after [`SETTLE_TIMEOUT`].
 pub async fn eventually<T>(mut check: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let mut deadline = std::pin::pin!(tokio::time::sleep(SETTLE));
+    let mut deadline = std::pin::pin!(tokio::time::sleep(SETTLE_TIMEOUT));
     loop {
         let error = match check().await {
             Ok(found) => return Ok(found),
@@ -249,7 +257,7 @@ pub async fn eventually<T>(mut check: impl AsyncFnMut() -> anyhow::Result<T>) ->
 }
 
 /// Formats a command's exit code, stdout and stderr for use in an assertion message.
-pub fn said(output: &Output) -> String {
+pub fn describe_output(output: &Output) -> String {
     let out = String::from_utf8_lossy(&output.stdout);
     let err = String::from_utf8_lossy(&output.stderr);
     format!("exit {:?}\nstdout: {out}\nstderr: {err}", output.status.code())

@@ -2,7 +2,7 @@
 //! `saltern-jepsen results`.
 
 use super::mix::Mix;
-use super::net::impairments::Felt;
+use super::net::impairments::PacketCounts;
 use super::run::{Options, judge, replay};
 use crate::check::availability::{Availability, measure};
 use crate::check::{self, Verdict, Violation};
@@ -18,13 +18,13 @@ use std::time::Duration;
 const SHOWN_MAX: usize = 20;
 
 /// The maximum length of a violation in the JSON summary, in characters.
-const LETTERS_MAX: usize = 400;
+const VIOLATION_CHARS_MAX: usize = 400;
 
 /// The number of faults that one nemesis (fault injector) injected during a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Struck {
+pub struct FaultCounts {
     /// The number of faults that were injected.
-    pub made: u32,
+    pub injected: u32,
     /// The number of injected faults whose effect was observed.
     pub observed: u32,
 }
@@ -37,7 +37,7 @@ pub struct Report {
     /// The options of the run.
     pub options: Options,
     /// The numbers of injected and observed faults, by the name of the nemesis.
-    pub struck: BTreeMap<String, Struck>,
+    pub fault_counts: BTreeMap<String, FaultCounts>,
     /// A reason for each nemesis that could not run on this machine.
     pub skipped: Vec<String>,
     /// The number of successful client requests, and the total number.
@@ -52,7 +52,7 @@ pub struct Report {
     pub power_cycles: u32,
     /// The counts of packets that the simulated bad network lost, duplicated or reordered, or
     /// `None` if the mix has a normal network.
-    pub weather: Option<Felt>,
+    pub weather: Option<PacketCounts>,
     /// The measured times in which writes failed or minions had no master.
     pub availability: Availability,
     /// The violations that the checkers found.
@@ -72,15 +72,15 @@ impl Report {
         mix: &Mix,
         options: &Options,
         history: &[Operation],
-        fault_counts: BTreeMap<String, Struck>,
+        fault_counts: BTreeMap<String, FaultCounts>,
         skipped: Vec<String>,
         power_cycles: u32,
-        weather: Option<Felt>,
+        weather: Option<PacketCounts>,
         took: Duration,
     ) -> Self {
         // Count the client requests of each kind as (successful, total).
         let mut kinds: BTreeMap<String, (usize, usize)> = BTreeMap::new();
-        for operation in history.iter().filter(|operation| operation.op.is_of_a_client()) {
+        for operation in history.iter().filter(|operation| operation.op.is_client_request()) {
             let counts = kinds.entry(kind_of(&operation.op)).or_default();
             counts.0 += usize::from(operation.ok);
             counts.1 += 1;
@@ -96,7 +96,7 @@ impl Report {
             mix: mix.name,
             options: options.clone(),
             violations: judge(mix, history, &fault_counts, &skipped),
-            struck: fault_counts,
+            fault_counts,
             skipped,
             operations,
             kinds,
@@ -119,10 +119,10 @@ impl Report {
     /// Returns a summary of the run as a JSON object, which `saltern-jepsen results` reads.
     pub fn summary(&self) -> Value {
         let truncate = |violation: &Violation| {
-            violation.to_string().chars().take(LETTERS_MAX).collect::<String>()
+            violation.to_string().chars().take(VIOLATION_CHARS_MAX).collect::<String>()
         };
-        let fault_counts = self.struck.iter().map(|(name, counts)| {
-            (name, json!({ "made": counts.made, "observed": counts.observed }))
+        let fault_counts = self.fault_counts.iter().map(|(name, counts)| {
+            (name, json!({ "made": counts.injected, "observed": counts.observed }))
         });
 
         let kinds =
@@ -133,7 +133,7 @@ impl Report {
             json!({
                 "carried": felt.carried,
                 "lost": felt.lost,
-                "doubled": felt.doubled,
+                "doubled": felt.duplicated,
                 "overtaken": felt.overtaken,
             })
         });
@@ -147,7 +147,7 @@ impl Report {
             "masters": self.options.masters,
             "power": self.options.power,
             "planted": self.options.planted,
-            "verdict": word(self.verdict()),
+            "verdict": verdict_name(self.verdict()),
             "operations": self.operations.1,
             "carried_out": self.operations.0,
             "kinds": kinds.collect::<BTreeMap<_, _>>(),
@@ -167,7 +167,7 @@ impl Report {
 }
 
 /// Returns the lowercase name of a verdict.
-fn word(verdict: Verdict) -> &'static str {
+fn verdict_name(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Pass => "pass",
         Verdict::Fail => "fail",
@@ -183,7 +183,7 @@ fn kind_of(op: &Op) -> String {
 
 /// Writes one line with the percentiles of `gaps` (in milliseconds), labelled with `name` and
 /// `cause`. Writes nothing if `gaps` is empty.
-fn gap(f: &mut fmt::Formatter<'_>, name: &str, cause: &str, gaps: &[u64]) -> fmt::Result {
+fn write_gaps(f: &mut fmt::Formatter<'_>, name: &str, cause: &str, gaps: &[u64]) -> fmt::Result {
     let Some(Spread { count, p50, p99, max, .. }) = Spread::of(gaps) else { return Ok(()) };
     writeln!(f, "{name}, {cause}: p50 {p50} ms, p99 {p99} ms, max {max} ms of {count}")
 }
@@ -205,15 +205,21 @@ impl fmt::Display for Report {
         }
 
         // List the faults that were injected or skipped.
-        for (name, counts) in &self.struck {
-            writeln!(f, "nemesis {name}: {} faults, {} observed", counts.made, counts.observed)?;
+        for (name, counts) in &self.fault_counts {
+            writeln!(
+                f,
+                "nemesis {name}: {} faults, {} observed",
+                counts.injected, counts.observed
+            )?;
         }
 
         for reason in &self.skipped {
             writeln!(f, "skipped: {reason}")?;
         }
 
-        if let Some(Felt { carried, lost, doubled, overtaken, dropped }) = self.weather {
+        if let Some(PacketCounts { carried, lost, duplicated: doubled, overtaken, dropped }) =
+            self.weather
+        {
             writeln!(
                 f,
                 "weather: {carried} packets carried, {lost} lost, {doubled} twice, \
@@ -223,16 +229,16 @@ impl fmt::Display for Report {
 
         // Show how long writes failed and how long minions had no master.
         let gaps = &self.availability;
-        gap(f, "write gap", "forced changes of leader", &gaps.failover_gaps_ms)?;
-        gap(f, "write gap", "the leader killed alone", &gaps.leader_killed_write_gaps_ms)?;
-        gap(f, "first write", "after the last master was started", &gaps.whole_cluster_ms)?;
-        gap(f, "minion gap", "one master killed", &gaps.master_killed_minion_gaps_ms)?;
+        write_gaps(f, "write gap", "forced changes of leader", &gaps.failover_gaps_ms)?;
+        write_gaps(f, "write gap", "the leader killed alone", &gaps.leader_killed_write_gaps_ms)?;
+        write_gaps(f, "first write", "after the last master was started", &gaps.whole_cluster_ms)?;
+        write_gaps(f, "minion gap", "one master killed", &gaps.master_killed_minion_gaps_ms)?;
         for (kind, gaps) in &gaps.write_gaps_ms {
-            gap(f, "write gap", kind, gaps)?;
+            write_gaps(f, "write gap", kind, gaps)?;
         }
 
         for (kind, gaps) in &gaps.minion_gaps_ms {
-            gap(f, "minion gap", kind, gaps)?;
+            write_gaps(f, "minion gap", kind, gaps)?;
         }
 
         for violation in self.violations.iter().take(SHOWN_MAX) {
@@ -258,7 +264,7 @@ impl fmt::Display for Report {
         write!(
             f,
             "{mix}, seed {seed}: {} ({took:.1} s){replay_hint}",
-            word(self.verdict()).to_uppercase()
+            verdict_name(self.verdict()).to_uppercase()
         )
     }
 }

@@ -11,16 +11,16 @@
 //! The seed only fixes the plan. Processes, disks and networks have their own timing, so two runs
 //! with the same seed can have different histories.
 
-use super::inside::Absent;
+use super::inside::MissingPrerequisite;
 use super::mix::Mix;
-use super::nemesis::{Made, Nemesis};
-use super::report::{Report, Struck};
+use super::nemesis::{InjectedFault, Nemesis};
+use super::report::{FaultCounts, Report};
 use super::settle;
-use super::testbed::{Down, Layout, Testbed};
-use super::workload::{Load, failover, reads, shown};
+use super::testbed::{Layout, MasterDown, Testbed};
+use super::workload::{WorkloadContext, failover, reads, shown};
 use crate::check::{self, Verdict, Violation};
 use crate::real::disks::PowerError;
-use crate::real::site::Outcome;
+use crate::real::site::OpOutcome;
 use rand::RngExt;
 use saltern_history::{Op, Operation};
 use std::collections::BTreeMap;
@@ -52,14 +52,14 @@ const QUIET_MIN: Duration = Duration::from_secs(2);
 const OVERTIME_SECONDS_MAX: u32 = 30;
 
 /// The maximum time to wait for evidence that a fault took effect.
-const OBSERVE: Duration = Duration::from_secs(30);
+const OBSERVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause between two checks of whether a fault took effect.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The maximum time that clients may take to stop. It lets each finish its current operation with
 /// all retries.
-const CLIENTS_END: Duration = Duration::from_secs(90);
+const CLIENTS_STOP_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The maximum time that minions may take to attach to a master once everything has healed. It is
 /// three times what a minion needs to leave a frozen master.
@@ -84,7 +84,7 @@ pub struct Options {
 }
 
 /// A finished run, with its history and its report.
-pub struct Done {
+pub struct FinishedRun {
     /// All operations of the run.
     pub history: Vec<Operation>,
     /// The violations and statistics derived from the history.
@@ -93,12 +93,12 @@ pub struct Done {
 
 /// Returns the feature that this machine lacks (such as namespaces or disk mounts), if that is the
 /// cause of `error`. Returns `None` for any other error.
-pub fn absent(error: &anyhow::Error) -> Option<Absent> {
-    if let Some(absent) = error.downcast_ref::<Absent>() {
+pub fn missing_feature(error: &anyhow::Error) -> Option<MissingPrerequisite> {
+    if let Some(absent) = error.downcast_ref::<MissingPrerequisite>() {
         return Some(absent.clone());
     }
     match error.downcast_ref::<PowerError>() {
-        Some(PowerError::Absent(cause)) => Some(Absent(cause.clone())),
+        Some(PowerError::Unsupported(cause)) => Some(MissingPrerequisite(cause.clone())),
         Some(PowerError::Disk { .. }) | None => None,
     }
 }
@@ -109,7 +109,7 @@ pub fn absent(error: &anyhow::Error) -> Option<Absent> {
 ///
 /// Fails if the run cannot be carried out. [`missing_feature`] tells whether the cause is a feature
 /// that this machine lacks.
-pub async fn run(mix: &Mix, options: &Options) -> anyhow::Result<Done> {
+pub async fn run(mix: &Mix, options: &Options) -> anyhow::Result<FinishedRun> {
     let dir = tempfile::Builder::new().prefix("saltern-real-").tempdir()?;
     match run_in(mix, options, dir.path()).await {
         Ok(mut finished) => {
@@ -118,7 +118,7 @@ pub async fn run(mix: &Mix, options: &Options) -> anyhow::Result<Done> {
             }
             Ok(finished)
         }
-        Err(error) if absent(&error).is_some() => Err(error),
+        Err(error) if missing_feature(&error).is_some() => Err(error),
         Err(error) => {
             let replay_command = replay(mix, options);
             Err(error.context(format!(
@@ -152,7 +152,7 @@ pub fn replay(mix: &Mix, options: &Options) -> String {
 
 /// Starts the cluster in `dir`, runs the mix's phases, makes the final reads and checks the
 /// history.
-async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Done> {
+async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<FinishedRun> {
     let layout = Layout {
         masters: options.masters,
         workers: WORKERS,
@@ -166,8 +166,8 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Done
         seed: options.seed,
     };
 
-    let mut testbed = Testbed::lay(layout, dir).await?;
-    let load = Load::new(&testbed)?;
+    let mut testbed = Testbed::start_all(layout, dir).await?;
+    let load = WorkloadContext::new(&testbed)?;
     for minion in &load.guests[..] {
         // Start-up accepted the guests' keys. Record that, so that the checkers see the decisions.
         let op = Op::Decide { minion: minion.clone(), decision: "accept".into(), changed: true };
@@ -177,9 +177,11 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Done
     // Run the workloads and the faults.
     let came_up = load.site.now();
     tracing::info!(ms = came_up.as_millis(), "everything is up");
-    let (fault_counts, skipped) = match under_load(mix, options, &mut testbed, &load).await {
+    let (fault_counts, skipped) = match run_phases(mix, options, &mut testbed, &load).await {
         // A process no longer starts. Check the history so far, which names that process.
-        Err(error) if error.is::<Down>() => return Ok(ended_early(mix, options, &testbed, &load)),
+        Err(error) if error.is::<MasterDown>() => {
+            return Ok(ended_early(mix, options, &testbed, &load));
+        }
         result => result?,
     };
 
@@ -199,7 +201,7 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Done
     settle::read_all(&load).await?;
 
     let history = load.site.history.operations();
-    let weather = testbed.net.weather();
+    let weather = testbed.net.packet_counts();
     let report = Report::new(
         mix,
         options,
@@ -212,14 +214,19 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Done
     );
 
     drop(testbed);
-    Ok(Done { history, report })
+    Ok(FinishedRun { history, report })
 }
 
 /// Builds the result of a run that was cut short because a process no longer starts. Such a run has
 /// no final reads.
-fn ended_early(mix: &Mix, options: &Options, testbed: &Testbed, load: &Load) -> Done {
+fn ended_early(
+    mix: &Mix,
+    options: &Options,
+    testbed: &Testbed,
+    load: &WorkloadContext,
+) -> FinishedRun {
     let history = load.site.history.operations();
-    let weather = testbed.net.weather();
+    let weather = testbed.net.packet_counts();
     let now = load.site.now();
     let fault_counts = BTreeMap::new();
     let report = Report::new(
@@ -232,29 +239,29 @@ fn ended_early(mix: &Mix, options: &Options, testbed: &Testbed, load: &Load) -> 
         weather,
         now,
     );
-    Done { history, report }
+    FinishedRun { history, report }
 }
 
 /// Runs the workloads through the quiet, fault and healed phases, and then stops them. Returns the
 /// fault counts by nemesis, and the reasons why any nemeses cannot run on this machine.
-async fn under_load(
+async fn run_phases(
     mix: &Mix,
     options: &Options,
     testbed: &mut Testbed,
-    load: &Load,
-) -> anyhow::Result<(BTreeMap<String, Struck>, Vec<String>)> {
+    load: &WorkloadContext,
+) -> anyhow::Result<(BTreeMap<String, FaultCounts>, Vec<String>)> {
     // Leave out the nemeses that this machine does not support.
     let mut nemeses = Vec::new();
     let mut skipped = Vec::new();
     for nemesis in mix.nemeses(options.power) {
-        match nemesis.possible(testbed) {
+        match nemesis.check_supported(testbed) {
             Ok(()) => nemeses.push(nemesis),
             Err(absent) => skipped.push(absent.0),
         }
     }
 
     if nemeses.is_empty() {
-        return Err(Absent(skipped.join("; ")).into());
+        return Err(MissingPrerequisite(skipped.join("; ")).into());
     }
 
     // Start the clients and let them work undisturbed at first.
@@ -262,12 +269,12 @@ async fn under_load(
     let begun = load.site.now();
     let mut clients = JoinSet::new();
     load.start(mix.workloads, options.readers, &mut clients);
-    phase(load, "quiet");
+    begin_phase(load, "quiet");
     tokio::time::sleep(quiet).await;
-    overtime(load).await;
-    phase(load, "faults");
+    extend_phase_if_needed(load).await;
+    begin_phase(load, "faults");
 
-    let mut fault_counts: BTreeMap<String, Struck> = BTreeMap::new();
+    let mut fault_counts: BTreeMap<String, FaultCounts> = BTreeMap::new();
     let mut next = 0;
     while next < nemeses.len() || load.site.now() < begun + options.time.saturating_sub(quiet) {
         // Use the nemeses round-robin. The loop condition gives each at least one turn, even in the
@@ -275,22 +282,22 @@ async fn under_load(
         let count = nemeses.len();
         let nemesis = &mut nemeses[next % count];
         next += 1;
-        let observed = strike(nemesis.as_mut(), testbed, load).await?;
+        let observed = run_fault(nemesis.as_mut(), testbed, load).await?;
         let counts = fault_counts.entry(nemesis.name().to_owned()).or_default();
-        counts.made += 1;
+        counts.injected += 1;
         counts.observed += u32::from(observed);
         if let Some(swarm) = &mut testbed.swarm {
-            failover::write_down(load, swarm);
+            failover::record_swarm_events(load, swarm);
         }
         pause(testbed, &mix.calm_ms).await;
     }
 
     // Heal everything and let the clients work undisturbed again.
-    overtime(load).await;
-    phase(load, "healed");
-    testbed.make_whole().await?;
+    extend_phase_if_needed(load).await;
+    begin_phase(load, "healed");
+    testbed.recover_all().await?;
     tokio::time::sleep(quiet).await;
-    overtime(load).await;
+    extend_phase_if_needed(load).await;
 
     // Stop the clients and wait for their last operations.
     load.site.stop.cancel();
@@ -301,64 +308,66 @@ async fn under_load(
         anyhow::Ok(())
     };
 
-    match tokio::time::timeout(CLIENTS_END, join_clients).await {
+    match tokio::time::timeout(CLIENTS_STOP_TIMEOUT, join_clients).await {
         Ok(joined) => joined?,
-        Err(_) => anyhow::bail!("clients go on {} s after their end", CLIENTS_END.as_secs()),
+        Err(_) => {
+            anyhow::bail!("clients go on {} s after their end", CLIENTS_STOP_TIMEOUT.as_secs())
+        }
     }
 
-    testbed.make_whole().await?;
+    testbed.recover_all().await?;
     Ok((fault_counts, skipped))
 }
 
 /// Injects one fault, waits for evidence of its effect, heals it and records it in the history.
 /// Returns whether the effect was observed.
-async fn strike(
+async fn run_fault(
     nemesis: &mut dyn Nemesis,
     testbed: &mut Testbed,
-    load: &Load,
+    load: &WorkloadContext,
 ) -> anyhow::Result<bool> {
     let context = &load.site;
     let requested_at = context.now();
-    testbed.harmed = None;
-    let made = nemesis.make(testbed).await;
-    let Made { words: description, victims } = match made {
+    testbed.fault_started_at = None;
+    let made = nemesis.inject(testbed).await;
+    let InjectedFault { description: description, victims } = match made {
         Ok(made) => made,
         Err(error) => return Err(error.context(format!("making the fault {:?}", nemesis.name()))),
     };
 
     // Date the fault from the moment that it took effect, since the nemesis may first have searched
     // for the leader for a long time.
-    let begun = testbed.harmed.take().unwrap_or(requested_at);
+    let begun = testbed.fault_started_at.take().unwrap_or(requested_at);
     tracing::info!(at_ms = begun.as_millis(), "{description}");
 
     // Hold the fault for a while, then wait for evidence of its effect.
     pause(testbed, &nemesis.hold_ms()).await;
-    let deadline = context.now() + OBSERVE;
-    let mut evidence = nemesis.observed(testbed).await?;
+    let deadline = context.now() + OBSERVE_TIMEOUT;
+    let mut evidence = nemesis.evidence(testbed).await?;
     while evidence.is_none() && context.now() < deadline {
-        tokio::time::sleep(LOOK).await;
-        evidence = nemesis.observed(testbed).await?;
+        tokio::time::sleep(POLL_INTERVAL).await;
+        evidence = nemesis.evidence(testbed).await?;
     }
 
     if let Err(error) = nemesis.heal(testbed).await {
         // A fault that does not heal is itself a violation. Continue the run, since it may reveal
         // more.
-        testbed.not_up(nemesis.name(), format!("{description}: {error:#}"));
+        testbed.record_process_failure(nemesis.name(), format!("{description}: {error:#}"));
     }
 
     tracing::info!(at_ms = context.now().as_millis(), seen = evidence, "healed");
-    testbed.make_whole().await?;
+    testbed.recover_all().await?;
     let observed = evidence.is_some();
-    let outcome = if observed { Outcome::Done(0) } else { Outcome::Refused };
+    let outcome = if observed { OpOutcome::Done(0) } else { OpOutcome::Refused };
     context.record("nemesis", Op::Strike { strike: description, victims }, outcome, begun);
     Ok(observed)
 }
 
 /// Extends the current phase until enough client operations have succeeded, by at most 30 seconds.
 /// On a busy machine faults take longer, while the pauses between them do not.
-async fn overtime(load: &Load) {
+async fn extend_phase_if_needed(load: &WorkloadContext) {
     for _ in 0..OVERTIME_SECONDS_MAX {
-        if check::shows_enough(&load.site.history.operations()) {
+        if check::has_enough_successes(&load.site.history.operations()) {
             return;
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -372,12 +381,12 @@ async fn pause(testbed: &mut Testbed, ms: &Range<u64>) {
 }
 
 /// Records in the history that the named phase begins now.
-fn phase(load: &Load, phase: &str) {
+fn begin_phase(load: &WorkloadContext, phase: &str) {
     tracing::info!(at_ms = load.site.now().as_millis(), "phase {phase}");
     load.site.record(
         "nemesis",
         Op::Phase { phase: phase.to_owned() },
-        Outcome::Done(0),
+        OpOutcome::Done(0),
         load.site.now(),
     );
 }
@@ -387,7 +396,7 @@ fn phase(load: &Load, phase: &str) {
 pub fn judge(
     mix: &Mix,
     history: &[Operation],
-    fault_counts: &BTreeMap<String, Struck>,
+    fault_counts: &BTreeMap<String, FaultCounts>,
     skipped: &[String],
 ) -> Vec<Violation> {
     let mut violations = check::check(history);
@@ -396,17 +405,17 @@ pub fn judge(
             .push(Violation::Empty(format!("a fault of this mix cannot be made here: {cause}")));
     }
 
-    for workload in shown::missing(mix.workloads, history) {
+    for workload in shown::without_evidence(mix.workloads, history) {
         violations
             .push(Violation::Empty(format!("nothing came of the workload {:?}", workload.name())));
     }
 
     for (name, counts) in fault_counts {
-        if counts.observed < counts.made {
+        if counts.observed < counts.injected {
             let cause = format!(
                 "{} of {} faults of the kind {name:?} were not observed",
-                counts.made - counts.observed,
-                counts.made
+                counts.injected - counts.observed,
+                counts.injected
             );
             violations.push(Violation::Empty(cause));
         }
@@ -421,7 +430,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn a_fault_that_cannot_be_made_here_and_a_workload_of_which_nothing_came_are_no_pass() {
+    fn a_run_does_not_pass_with_a_skipped_fault_an_unobserved_fault_or_an_idle_workload() {
         let mix = super::super::mix::named("failover").expect("it is there");
         let operation = |process: &str, op: Op, begun_ns: u64| {
             let ended_ns = begun_ns as i64 + 1;
@@ -453,7 +462,7 @@ mod tests {
         }
 
         let fault_counts =
-            |observed| BTreeMap::from([("kill".to_owned(), Struck { made: 1, observed })]);
+            |observed| BTreeMap::from([("kill".to_owned(), FaultCounts { injected: 1, observed })]);
         assert_eq!(judge(&mix, &history, &fault_counts(1), &[]), []);
 
         // Remove the only read. Then add a skipped or an unobserved fault.

@@ -1,9 +1,9 @@
 //! The end of a run. This module waits until no job is open, and then records in the history what
 //! every master and every minion's disk holds. These are the final reads.
 
-use super::workload::{Load, append, keys, mine, registers, starts};
+use super::workload::{WorkloadContext, append, keys, mine, registers, starts};
 use crate::real::execution_log;
-use crate::real::site::Site;
+use crate::real::site::ClientContext;
 use crate::real::workload::jobs;
 use crate::real::workload::mine::FUNCTION;
 use anyhow::{Context, ensure};
@@ -28,11 +28,11 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const READERS: usize = 6;
 
 /// The number of jobs to request per page of the job list.
-const PAGE: usize = 500;
+const PAGE_SIZE: usize = 500;
 
 /// Waits until every master reports that no job is open. On timeout this only logs an error,
 /// because the final reads then show the open jobs and the checker reports them.
-pub async fn wait_until_settled(context: &Site) {
+pub async fn wait_until_settled(context: &ClientContext) {
     let settled = async {
         for number in 0..context.masters() {
             loop {
@@ -56,7 +56,7 @@ pub async fn wait_until_settled(context: &Site) {
 /// minion started.
 ///
 /// Fails if a master does not answer in time, or if a record on disk is unreadable.
-pub async fn read_all(load: &Load) -> anyhow::Result<()> {
+pub async fn read_all(load: &WorkloadContext) -> anyhow::Result<()> {
     let context = &load.site;
 
     // Collect the jobs to read, starting with those that were acknowledged to a client.
@@ -70,18 +70,19 @@ pub async fn read_all(load: &Load) -> anyhow::Result<()> {
     // Add the jobs that any master lists. The same listings give the contents of the append
     // workload's lists.
     let mut lists_by_master = Vec::new();
-    for (number, port) in load.ports.iter().enumerate() {
-        let jobs =
-            list(context, number).await.with_context(|| format!("the jobs of {}", port.master))?;
-        let ours = |job: &&JobSummary| is_ours(job);
+    for (number, port) in load.endpoints.iter().enumerate() {
+        let jobs = list_jobs(context, number)
+            .await
+            .with_context(|| format!("the jobs of {}", port.master))?;
+        let ours = |job: &&JobSummary| is_workload_job(job);
         jids.extend(jobs.iter().filter(ours).map(|job| job.jid));
-        lists_by_master.push(append::of(&jobs));
+        lists_by_master.push(append::lists_by_round(&jobs));
     }
 
     // Record each master's lists for every round, and then its other data.
     let rounds: BTreeSet<u64> =
         lists_by_master.iter().flat_map(|lists| lists.keys().copied()).collect();
-    for (number, port) in load.ports.iter().enumerate() {
+    for (number, port) in load.endpoints.iter().enumerate() {
         let at = context.now();
         for round in &rounds {
             let lists = lists_by_master[number].get(round).cloned().unwrap_or_default();
@@ -95,24 +96,24 @@ pub async fn read_all(load: &Load) -> anyhow::Result<()> {
 
     // Record the pushed files and the minions' own records on disk.
     super::workload::pushes::read_all(load).await;
-    read_marks(context)?;
-    read_batches(context)
+    record_start_counts(context)?;
+    record_batch_executions(context)
 }
 
 /// Returns whether `job` was submitted by a job workload, so that its arguments name a submission.
 /// Jobs of the append workload are excluded.
-fn is_ours(job: &JobSummary) -> bool {
+fn is_workload_job(job: &JobSummary) -> bool {
     let token = jobs::token_of(&job.function, &job.arguments);
     token.is_some_and(|token| !token.starts_with("append "))
 }
 
 /// Returns all jobs that the master with index `number` lists, using consistent reads.
-async fn list(context: &Site, number: usize) -> anyhow::Result<Vec<JobSummary>> {
+async fn list_jobs(context: &ClientContext, number: usize) -> anyhow::Result<Vec<JobSummary>> {
     let mut jobs = Vec::new();
     let mut before = String::new();
     loop {
-        let path = format!("/v1/jobs?limit={PAGE}{before}");
-        let page = again(|| async {
+        let path = format!("/v1/jobs?limit={PAGE_SIZE}{before}");
+        let page = retry(|| async {
             context.client_of(number).get::<JobPage>(&path, "consistent=true").await
         })
         .await?
@@ -127,18 +128,22 @@ async fn list(context: &Site, number: usize) -> anyhow::Result<Vec<JobSummary>> 
 
 /// Records the keys, the registers, the mine and the jobs `jids` of the master with index `number`
 /// as final reads in the history.
-async fn read_master(load: &Load, number: usize, jids: &BTreeSet<JobId>) -> anyhow::Result<()> {
+async fn read_master(
+    load: &WorkloadContext,
+    number: usize,
+    jids: &BTreeSet<JobId>,
+) -> anyhow::Result<()> {
     let context = &load.site;
-    let master = &load.ports[number].master;
+    let master = &load.endpoints[number].master;
     let client = || -> Client { context.client_of(number) };
     let keys =
-        again(|| async { client().get::<Vec<KeyView>>("/v1/keys", "consistent=true").await })
+        retry(|| async { client().get::<Vec<KeyView>>("/v1/keys", "consistent=true").await })
             .await?
             .value;
     let at = context.now();
     context.history.note(master, Op::FinalKeys { keys: keys::states(&keys) }, 0, at);
 
-    let settings = again(|| async { client().get::<Value>("/v1/config", "consistent=true").await })
+    let settings = retry(|| async { client().get::<Value>("/v1/config", "consistent=true").await })
         .await?
         .value;
     context.history.note(
@@ -151,7 +156,7 @@ async fn read_master(load: &Load, number: usize, jids: &BTreeSet<JobId>) -> anyh
     // Only the workers take part in the mine workload, so ignore other minions' values.
     let path = format!("/v1/mine?kind=glob&target=*&function={FUNCTION}");
     let entries =
-        again(|| async { client().get::<Vec<MineEntry>>(&path, "consistent=true").await })
+        retry(|| async { client().get::<Vec<MineEntry>>(&path, "consistent=true").await })
             .await?
             .value;
     let mut counters: BTreeMap<String, u64> = mine::numbers(&entries);
@@ -164,7 +169,7 @@ async fn read_master(load: &Load, number: usize, jids: &BTreeSet<JobId>) -> anyh
     let mut reads = reads.buffer_unordered(READERS);
     while let Some(read) = reads.next().await {
         let (jid, view) = read?;
-        let seen = view.as_ref().map(jobs::seen);
+        let seen = view.as_ref().map(jobs::to_history_job);
         ensure!(seen != Some(None), "{master} shows another job as {jid}: {view:?}");
 
         context.history.note(
@@ -181,7 +186,7 @@ async fn read_master(load: &Load, number: usize, jids: &BTreeSet<JobId>) -> anyh
 /// Reads the job `jid` from the master with index `number`, retrying on errors. Returns the jid and
 /// the job, or `None` for a job that the master does not have.
 async fn read_job(
-    context: &Site,
+    context: &ClientContext,
     number: usize,
     jid: JobId,
 ) -> anyhow::Result<(JobId, Option<JobView>)> {
@@ -201,7 +206,7 @@ async fn read_job(
 
 /// Retries `request` until it succeeds, because a master may be busy. Fails with the last error
 /// after `READ_TIMEOUT`.
-async fn again<T, F>(mut request: impl FnMut() -> F) -> anyhow::Result<T>
+async fn retry<T, F>(mut request: impl FnMut() -> F) -> anyhow::Result<T>
 where
     F: Future<Output = Result<T, ClientError>>,
 {
@@ -227,7 +232,7 @@ where
 
 /// Records how often each minion started each job. Every start appends a line to the file
 /// `marks/TOKEN.MINION`.
-fn read_marks(context: &Site) -> anyhow::Result<()> {
+fn record_start_counts(context: &ClientContext) -> anyhow::Result<()> {
     let at = context.now();
     for entry in std::fs::read_dir(context.dir.join("marks"))? {
         let entry = entry?;
@@ -244,7 +249,7 @@ fn read_marks(context: &Site) -> anyhow::Result<()> {
 
 /// Records in the history when the minions ran each batched job, according to the jobs' execution
 /// logs.
-fn read_batches(context: &Site) -> anyhow::Result<()> {
+fn record_batch_executions(context: &ClientContext) -> anyhow::Result<()> {
     let at = context.now();
     for entry in std::fs::read_dir(context.dir.join(starts::BATCH_LOGS))? {
         let entry = entry?;

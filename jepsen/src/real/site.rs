@@ -33,7 +33,7 @@ const RESOLVE_PAUSE: Duration = Duration::from_millis(150);
 /// The context that all workload clients of a run share. It sends requests to the masters and
 /// records operations in the history. Clones share all state.
 #[derive(Clone)]
-pub struct Site {
+pub struct ClientContext {
     /// The Unix socket of each master's API.
     sockets: Vec<PathBuf>,
     /// The directory in which jobs record their starts and minions find their grains.
@@ -46,18 +46,18 @@ pub struct Site {
     seed: u64,
     /// The lock for pausing all clients. Each operation holds it for reading, and a pause holds it
     /// for writing.
-    gate: Arc<RwLock<()>>,
+    pause_lock: Arc<RwLock<()>>,
 }
 
 /// The HTTP method of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verb {
+enum WriteMethod {
     Post,
     Put,
 }
 
 /// The outcome of a write that was retried under one request id.
-pub enum Written<T> {
+pub enum WriteOutcome<T> {
     /// The write succeeded with this response.
     Done(Answer<T>),
     /// The write did not happen and never will, because no master took it on.
@@ -69,7 +69,7 @@ pub enum Written<T> {
     Unknown,
 }
 
-impl Site {
+impl ClientContext {
     /// Creates the context for a cluster whose masters listen at `sockets`, and starts the run's
     /// clock. `dir` is the run's directory, and `seed` determines the clients' random numbers.
     pub fn new(sockets: Vec<PathBuf>, dir: &Path, seed: u64) -> Self {
@@ -80,21 +80,21 @@ impl Site {
             stop: CancellationToken::new(),
             clock: SystemClock::new(),
             seed,
-            gate: Arc::new(RwLock::new(())),
+            pause_lock: Arc::new(RwLock::new(())),
         }
     }
 
     /// Waits while clients are paused, and returns a permit for one operation. A client that must
     /// be pausable holds such a permit during each operation.
-    pub async fn turn(&self) -> OwnedRwLockReadGuard<()> {
-        Arc::clone(&self.gate).read_owned().await
+    pub async fn operation_permit(&self) -> OwnedRwLockReadGuard<()> {
+        Arc::clone(&self.pause_lock).read_owned().await
     }
 
     /// Waits until no client holds an [`operation_permit`](Self::operation_permit), and keeps those
     /// clients paused until the returned guard is dropped. Returns `None` if that takes longer than
     /// `within`.
-    pub async fn rest_all(&self, within: Duration) -> Option<OwnedRwLockWriteGuard<()>> {
-        tokio::time::timeout(within, Arc::clone(&self.gate).write_owned()).await.ok()
+    pub async fn pause_clients(&self, within: Duration) -> Option<OwnedRwLockWriteGuard<()>> {
+        tokio::time::timeout(within, Arc::clone(&self.pause_lock).write_owned()).await.ok()
     }
 
     /// Returns the time since the run began.
@@ -137,7 +137,7 @@ impl Site {
 
     /// Sleeps for a random number of milliseconds from the range `ms`. Returns early if the clients
     /// are told to stop.
-    pub async fn rest(&self, rng: &mut ChaCha8Rng, ms: std::ops::Range<u64>) {
+    pub async fn sleep_random(&self, rng: &mut ChaCha8Rng, ms: std::ops::Range<u64>) {
         let pause = Duration::from_millis(rng.random_range(ms));
         tokio::select! {
             () = self.stop.cancelled() => {}
@@ -147,32 +147,32 @@ impl Site {
 
     /// POSTs `body` to `path`, and retries under the same request id for up to a minute until the
     /// outcome is known. The retries continue even if the clients are told to stop.
-    pub async fn write<B, T>(&self, rng: &mut ChaCha8Rng, path: &str, body: &B) -> Written<T>
+    pub async fn write<B, T>(&self, rng: &mut ChaCha8Rng, path: &str, body: &B) -> WriteOutcome<T>
     where
         B: Serialize + Sync,
         T: DeserializeOwned + Send,
     {
-        self.until_known(Verb::Post, rng, path, body).await
+        self.write_until_known(WriteMethod::Post, rng, path, body).await
     }
 
     /// PUTs `body` to `path`, with the same retries as [`write`](Self::write).
-    pub async fn put<B, T>(&self, rng: &mut ChaCha8Rng, path: &str, body: &B) -> Written<T>
+    pub async fn put<B, T>(&self, rng: &mut ChaCha8Rng, path: &str, body: &B) -> WriteOutcome<T>
     where
         B: Serialize + Sync,
         T: DeserializeOwned + Send,
     {
-        self.until_known(Verb::Put, rng, path, body).await
+        self.write_until_known(WriteMethod::Put, rng, path, body).await
     }
 
     /// Sends a write and retries it under one request id until its outcome is known or
     /// `RESOLVE_TIMEOUT` has passed.
-    async fn until_known<B, T>(
+    async fn write_until_known<B, T>(
         &self,
-        method: Verb,
+        method: WriteMethod,
         rng: &mut ChaCha8Rng,
         path: &str,
         body: &B,
-    ) -> Written<T>
+    ) -> WriteOutcome<T>
     where
         B: Serialize + Sync,
         T: DeserializeOwned + Send,
@@ -184,16 +184,16 @@ impl Site {
             let mut client = self.client(rng, Some(request));
             let attempt = async {
                 match method {
-                    Verb::Post => client.post::<B, T>(path, body).await,
-                    Verb::Put => client.put::<B, T>(path, body).await,
+                    WriteMethod::Post => client.post::<B, T>(path, body).await,
+                    WriteMethod::Put => client.put::<B, T>(path, body).await,
                 }
             };
 
             match tokio::time::timeout(ATTEMPT_TIMEOUT, attempt).await {
-                Ok(Ok(response)) => return Written::Done(response),
-                Ok(Err(error)) if is_denied(&error) => return Written::Denied,
+                Ok(Ok(response)) => return WriteOutcome::Done(response),
+                Ok(Err(error)) if is_denied(&error) => return WriteOutcome::Denied,
                 Ok(Err(error)) if is_refused(&error) && !may_have_happened => {
-                    return Written::Refused;
+                    return WriteOutcome::Refused;
                 }
                 // A refusal such as "no quorum" is not final after an earlier attempt that may have
                 // taken effect.
@@ -201,7 +201,7 @@ impl Site {
             }
 
             if self.now() > deadline {
-                return Written::Unknown;
+                return WriteOutcome::Unknown;
             }
 
             tokio::time::sleep(RESOLVE_PAUSE).await;
@@ -219,12 +219,12 @@ impl Site {
 
     /// Records in the history that `process` performed `op`, which started at `begun` and ends now
     /// with `outcome`.
-    pub fn record(&self, process: &str, op: Op, outcome: Outcome, begun: Duration) {
+    pub fn record(&self, process: &str, op: Op, outcome: OpOutcome, begun: Duration) {
         let now = cast::saturating::<i64>(nanos(self.now()));
         let (ok, revision, ended_ns) = match outcome {
-            Outcome::Done(revision) => (true, revision, now),
-            Outcome::Refused => (false, 0, now),
-            Outcome::Unknown => (false, 0, NEVER),
+            OpOutcome::Done(revision) => (true, revision, now),
+            OpOutcome::Refused => (false, 0, now),
+            OpOutcome::Unknown => (false, 0, NEVER),
         };
 
         let process = process.to_owned();
@@ -241,7 +241,7 @@ impl Site {
 
 /// The outcome of an operation, as recorded in the history.
 #[derive(Debug, Clone, Copy)]
-pub enum Outcome {
+pub enum OpOutcome {
     /// The operation succeeded. The value is the revision in the response.
     Done(u64),
     /// The operation certainly did not take effect.

@@ -15,10 +15,10 @@
 //! - Masters that may lose their majority are marked in [`IsolatedMasters`] before they are cut
 //!   off. They stay marked until every master serves again.
 
-use super::inside::Absent;
-use super::net::{self, Net, Wires};
+use super::inside::MissingPrerequisite;
+use super::net::{self, LinkKind, Net};
 use crate::real::disks::Disks;
-use crate::real::site::{Outcome, Site};
+use crate::real::site::{ClientContext, OpOutcome};
 use anyhow::{Context, ensure};
 use futures::future::join_all;
 use rand::RngExt;
@@ -29,7 +29,7 @@ use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::process::Process;
 use saltern_lab::fleet::swarm::{Swarm, SwarmPlan};
-use saltern_lab::fleet::{DIR_PLACEHOLDER, Master, Plan};
+use saltern_lab::fleet::{DIR_PLACEHOLDER, FleetPlan, Master};
 use saltern_wire::api::{ClusterStatus, KeyChanges, KeyDecision, KeySelection};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -45,7 +45,7 @@ pub const UP_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The maximum time for all threads of a process to stop after SIGSTOP. No thread stays in the
 /// kernel for longer than one disk write.
-const FREEZE_WITHIN: Duration = Duration::from_secs(5);
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for a cluster status request to one master.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -58,11 +58,11 @@ const SWARM_PER_SECOND: usize = 40;
 
 /// The configuration line that sets the disk space that masters keep free. The reserve is low
 /// because the test disks are small, and the machine itself may have little space left.
-const RESERVE: &str = "disk_reserve_mib: 32\n";
+const DISK_RESERVE_CONFIG: &str = "disk_reserve_mib: 32\n";
 
 /// The environment variable that switches on a planted bug, a deliberate mistake that the checkers
 /// must catch.
-pub const PLANTED: &str = "SALTERN_PLANTED";
+pub const PLANTED_BUG_VARIABLE: &str = "SALTERN_PLANTED";
 
 /// A master or minion process that a nemesis can target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -95,7 +95,7 @@ pub struct Layout {
     /// The number of simulated minions in the swarm. With 0, no swarm is started.
     pub swarm: usize,
     /// The kind of network link between the hosts.
-    pub wires: Wires,
+    pub wires: LinkKind,
     /// Whether every master and the first minion get their own loop-device disk.
     pub disks: bool,
     /// Whether the masters run under libfaketime, so that their wall clocks can be skewed.
@@ -111,9 +111,9 @@ pub struct Layout {
 /// The masters that may currently be cut off from a majority, as a bit set. Nemeses mark masters,
 /// and workload clients read the marks through their clones.
 #[derive(Debug, Clone, Default)]
-pub struct Apart(Arc<AtomicU64>);
+pub struct IsolatedMasters(Arc<AtomicU64>);
 
-impl Apart {
+impl IsolatedMasters {
     /// Adds the masters with these indexes to the set.
     pub fn mark(&self, masters: impl IntoIterator<Item = usize>) {
         let bits = masters.into_iter().fold(0, |bits, number| bits | 1 << number);
@@ -126,7 +126,7 @@ impl Apart {
     }
 
     /// Returns whether the master with this index may be cut off from a majority.
-    pub fn is(&self, master: usize) -> bool {
+    pub fn contains(&self, master: usize) -> bool {
         self.0.load(Ordering::SeqCst) & (1 << master) != 0
     }
 }
@@ -135,7 +135,7 @@ impl Apart {
 /// The field is the master's name.
 #[derive(Debug, thiserror::Error)]
 #[error("{0} does not serve, and did not when it was started once more")]
-pub struct Down(pub String);
+pub struct MasterDown(pub String);
 
 /// The running cluster of one Jepsen run, with the network and disks in which nemeses cause faults.
 pub struct Testbed {
@@ -150,22 +150,22 @@ pub struct Testbed {
     pub net: Net,
     /// The state shared with workload clients: the masters' sockets, the run's clock and the
     /// history.
-    pub site: Site,
+    pub site: ClientContext,
     /// The masters that may currently be cut off from a majority.
-    pub apart: Apart,
+    pub isolated: IsolatedMasters,
     /// The seeded random number generator that nemeses use.
     pub rng: ChaCha8Rng,
     /// The layout from which this testbed was built.
-    pub wanted: Layout,
+    pub layout: Layout,
     /// The directory that holds all files of the run.
     pub dir: PathBuf,
     /// The number of times that a disk has lost power in this run.
     pub power_cycles: u32,
     /// The time since the start of the run at which the current fault first took effect, if it has.
-    pub harmed: Option<Duration>,
+    pub fault_started_at: Option<Duration>,
     /// The start times of masters whose restart is not recorded in the history yet, by master
     /// index.
-    started: BTreeMap<usize, Duration>,
+    pending_restarts: BTreeMap<usize, Duration>,
 }
 
 impl Testbed {
@@ -174,26 +174,26 @@ impl Testbed {
     ///
     /// Fails if this machine lacks something that the layout needs (network namespaces, loop
     /// devices, libfaketime, the binaries), or if a process does not come up.
-    pub async fn lay(layout: Layout, dir: &Path) -> anyhow::Result<Self> {
+    pub async fn start_all(layout: Layout, dir: &Path) -> anyhow::Result<Self> {
         let minions = layout.workers + layout.guests;
-        let net = Net::lay(layout.masters, minions, layout.wires, layout.seed)
-            .map_err(|error| Absent(error.to_string()))?;
+        let net = Net::create(layout.masters, minions, layout.wires, layout.seed)
+            .map_err(|error| MissingPrerequisite(error.to_string()))?;
         let with_disks = (0..layout.masters).map(Member::Master).chain([Member::Minion(0)]);
-        let disks = if layout.disks { Some(Disks::make(dir, with_disks)?) } else { None };
+        let disks = if layout.disks { Some(Disks::create(dir, with_disks)?) } else { None };
 
         // Run the daemons through wrapper scripts that start each on its own network host.
         let binaries = Binaries::find()?;
         let starters = dir.join("starters");
         let programs = Binaries {
             cli: binaries.cli.clone(),
-            master: net::starter(&starters, &binaries.master)?,
-            minion: net::starter(&starters, &binaries.minion)?,
-            swarm: net::starter(&starters, &binaries.swarm)?,
+            master: net::write_launcher(&starters, &binaries.master)?,
+            minion: net::write_launcher(&starters, &binaries.minion)?,
+            swarm: net::write_launcher(&starters, &binaries.swarm)?,
         };
 
         let mut environment = super::faults::environment();
         if let Some(planted) = &layout.planted {
-            environment.insert(PLANTED.into(), planted.clone());
+            environment.insert(PLANTED_BUG_VARIABLE.into(), planted.clone());
         }
 
         if layout.clocks {
@@ -201,23 +201,23 @@ impl Testbed {
             for number in 1..=layout.masters {
                 let master_dir = dir.join(format!("master-{number}"));
                 std::fs::create_dir_all(&master_dir)?;
-                super::nemesis::clock::set(&master_dir, super::nemesis::clock::TRUE)?;
+                super::nemesis::clock::set_skew(&master_dir, super::nemesis::clock::NO_SKEW)?;
             }
         }
 
-        let plan = Plan {
+        let plan = FleetPlan {
             masters: layout.masters,
             minions,
             dir: dir.to_path_buf(),
             addresses: net.masters(),
             master_extra: format!(
-                "log_level: info\nconnections_per_address_max: 2000\n{RESERVE}{}",
+                "log_level: info\nconnections_per_address_max: 2000\n{DISK_RESERVE_CONFIG}{}",
                 layout.master_extra
             ),
             minion_extra: "log_level: warn\n".into(),
             environment,
             programs: Some(programs),
-            ..Plan::default()
+            ..FleetPlan::default()
         };
 
         let mut cluster =
@@ -225,7 +225,7 @@ impl Testbed {
 
         // Only the masters' clocks are skewed, so the minions run without libfaketime.
         for minion in &mut cluster.fleet.minions {
-            super::nemesis::clock::forget(&mut minion.environment);
+            super::nemesis::clock::remove_faketime(&mut minion.environment);
         }
 
         // The jobs of the workloads record their runs in these directories.
@@ -233,7 +233,7 @@ impl Testbed {
         std::fs::create_dir_all(dir.join(super::workload::starts::BATCH_LOGS))?;
 
         let sockets = cluster.fleet.masters.iter().map(Master::socket).collect();
-        let site = Site::new(sockets, dir, layout.seed);
+        let site = ClientContext::new(sockets, dir, layout.seed);
         let rng = site.rng(1);
         let mut testbed = Self {
             cluster,
@@ -241,23 +241,23 @@ impl Testbed {
             disks,
             net,
             site,
-            apart: Apart::default(),
+            isolated: IsolatedMasters::default(),
             rng,
-            wanted: layout,
+            layout,
             dir: dir.to_path_buf(),
             power_cycles: 0,
-            harmed: None,
-            started: BTreeMap::new(),
+            fault_started_at: None,
+            pending_restarts: BTreeMap::new(),
         };
 
-        testbed.set("drain_spread_ms", 400).await?;
+        testbed.set_config("drain_spread_ms", 400).await?;
         testbed.cluster.add_minions(&mut |step| tracing::info!("{step}")).await?;
         testbed.start_swarm().await?;
         Ok(testbed)
     }
 
     /// Changes the cluster setting `name` through the first master.
-    async fn set(&self, name: &str, value: u64) -> anyhow::Result<()> {
+    async fn set_config(&self, name: &str, value: u64) -> anyhow::Result<()> {
         let mut client = self.cluster.client(0);
         client
             .put::<_, saltern_wire::Value>(&format!("/v1/config/{name}"), &value)
@@ -269,7 +269,7 @@ impl Testbed {
     /// Starts the swarm, accepts its keys and waits until all of its minions are ready. Does
     /// nothing if the layout has no swarm.
     async fn start_swarm(&mut self) -> anyhow::Result<()> {
-        if self.wanted.swarm == 0 {
+        if self.layout.swarm == 0 {
             return Ok(());
         }
 
@@ -277,7 +277,7 @@ impl Testbed {
         let port = fleet.ports().session;
         let plan = SwarmPlan {
             program: fleet.binaries().swarm.clone(),
-            count: self.wanted.swarm,
+            count: self.layout.swarm,
             workers: Some(1),
             dir: self.dir.join("swarm"),
             masters: fleet
@@ -290,7 +290,7 @@ impl Testbed {
             per_second: SWARM_PER_SECOND,
         };
 
-        let count = self.wanted.swarm;
+        let count = self.layout.swarm;
         let mut swarm = Swarm::start(&plan)?;
         swarm
             .wait("every key to be pending", UP_TIMEOUT, |figures| figures.pending == count)
@@ -303,7 +303,7 @@ impl Testbed {
 
     /// Returns the number of masters.
     pub fn masters(&self) -> usize {
-        self.wanted.masters
+        self.layout.masters
     }
 
     /// Returns the name of the master with index `number`.
@@ -334,7 +334,7 @@ impl Testbed {
     /// Waits until there is a leader and returns its index.
     ///
     /// Fails if there is none after [`UP_TIMEOUT`].
-    pub async fn leader_soon(&self) -> anyhow::Result<usize> {
+    pub async fn wait_for_leader(&self) -> anyhow::Result<usize> {
         let deadline = self.site.now() + UP_TIMEOUT;
         loop {
             if let Some(leader) = self.leader().await {
@@ -349,9 +349,9 @@ impl Testbed {
     ///
     /// With `with_leader`, the current leader comes first. Otherwise it is chosen only if there are
     /// too few followers.
-    pub async fn draw(&mut self, count: usize, with_leader: bool) -> Vec<usize> {
+    pub async fn choose_masters(&mut self, count: usize, with_leader: bool) -> Vec<usize> {
         let leader = self.leader().await;
-        self.draw_beside(leader, count, with_leader)
+        self.choose_masters_given_leader(leader, count, with_leader)
     }
 
     /// Returns the indexes of `count` different random masters, for a caller that has already
@@ -359,7 +359,7 @@ impl Testbed {
     ///
     /// With `with_leader`, the leader comes first. Otherwise it is chosen only if there are too few
     /// followers.
-    pub fn draw_beside(
+    pub fn choose_masters_given_leader(
         &mut self,
         leader: Option<usize>,
         count: usize,
@@ -381,8 +381,8 @@ impl Testbed {
     }
 
     /// Returns the index of a random master that is not the leader.
-    pub async fn follower(&mut self) -> usize {
-        self.draw(1, false).await.first().copied().unwrap_or_default()
+    pub async fn choose_follower(&mut self) -> usize {
+        self.choose_masters(1, false).await.first().copied().unwrap_or_default()
     }
 
     /// Returns a random number in `range`, from the seeded generator.
@@ -406,15 +406,15 @@ impl Testbed {
     ///
     /// Gaps in availability are measured from this moment, so they do not include the time that the
     /// nemesis spent choosing its victims.
-    pub fn harm(&mut self) {
+    pub fn mark_fault_start(&mut self) {
         let now = self.site.now();
-        self.harmed.get_or_insert(now);
+        self.fault_started_at.get_or_insert(now);
     }
 
     /// Kills a master with SIGKILL and waits for its exit. Returns `false` if it was already
     /// stopped.
     pub fn kill(&mut self, number: usize) -> bool {
-        self.harm();
+        self.mark_fault_start();
         self.cluster.fleet.masters[number].process.take().map(Process::kill).is_some()
     }
 
@@ -422,7 +422,7 @@ impl Testbed {
     ///
     /// Fails if the process cannot be spawned.
     pub fn start(&mut self, number: usize) -> anyhow::Result<()> {
-        self.started.insert(number, self.site.now());
+        self.pending_restarts.insert(number, self.site.now());
         Ok(self.cluster.fleet.start_master(number)?)
     }
 
@@ -449,11 +449,11 @@ impl Testbed {
     ///
     /// Fails if the master is not running.
     pub async fn freeze(&mut self, number: usize) -> anyhow::Result<bool> {
-        self.harm();
+        self.mark_fault_start();
         let process = self.cluster.fleet.masters[number].process.as_ref();
         Ok(process
             .with_context(|| format!("{} does not run", self.name(number)))?
-            .freeze_whole(FREEZE_WITHIN)
+            .freeze_and_wait(FREEZE_TIMEOUT)
             .await)
     }
 
@@ -468,19 +468,19 @@ impl Testbed {
     /// host, and returns the output.
     ///
     /// Fails if the command cannot be spawned. The caller checks the exit status.
-    pub fn command(&self, number: usize, args: &[&str]) -> anyhow::Result<Output> {
+    pub fn run_master_command(&self, number: usize, args: &[&str]) -> anyhow::Result<Output> {
         let mut command = Command::new(&self.cluster.fleet.binaries().master);
         command.args(args).arg("-c").arg(self.cluster.fleet.masters[number].config());
-        if let Some(planted) = &self.wanted.planted {
-            command.env(PLANTED, planted);
+        if let Some(planted) = &self.layout.planted {
+            command.env(PLANTED_BUG_VARIABLE, planted);
         }
         Ok(command.output()?)
     }
 
     /// Records in the history that a master or minion did not come up or exited unexpectedly.
-    pub fn not_up(&self, member: &str, reason: String) {
+    pub fn record_process_failure(&self, member: &str, reason: String) {
         let op = Op::Restart { member: member.to_owned(), cause: Some(reason) };
-        self.site.record("nemesis", op, Outcome::Refused, self.site.now());
+        self.site.record("nemesis", op, OpOutcome::Refused, self.site.now());
     }
 
     /// Ends a fault: starts every stopped master, waits until all masters serve, and then starts
@@ -491,14 +491,14 @@ impl Testbed {
     ///
     /// Fails with [`MasterDown`] if the master still does not serve, and fails if a process cannot
     /// be spawned.
-    pub async fn make_whole(&mut self) -> anyhow::Result<()> {
+    pub async fn recover_all(&mut self) -> anyhow::Result<()> {
         // Start the masters that were stopped or have exited.
         for number in 0..self.masters() {
             let name = self.name(number);
             if let Some(ended) =
-                self.cluster.fleet.masters[number].process.as_mut().and_then(Process::ended)
+                self.cluster.fleet.masters[number].process.as_mut().and_then(Process::exit_message)
             {
-                self.not_up(&name, format!("it ended by itself: {ended}"));
+                self.record_process_failure(&name, format!("it ended by itself: {ended}"));
                 self.cluster.fleet.masters[number].process = None;
             }
 
@@ -511,30 +511,30 @@ impl Testbed {
         for number in 0..self.masters() {
             if let Err(error) = self.cluster.wait_for_serving(number, UP_TIMEOUT).await {
                 let name = self.name(number);
-                self.not_up(&name, error.to_string());
+                self.record_process_failure(&name, error.to_string());
                 self.kill(number);
                 self.start(number)?;
                 if let Err(error) = self.cluster.wait_for_serving(number, UP_TIMEOUT).await {
-                    self.not_up(&name, format!("a second time: {error}"));
-                    return Err(Down(name).into());
+                    self.record_process_failure(&name, format!("a second time: {error}"));
+                    return Err(MasterDown(name).into());
                 }
             }
 
-            if let Some(started) = self.started.remove(&number) {
+            if let Some(started) = self.pending_restarts.remove(&number) {
                 let op = Op::Restart { member: self.name(number), cause: None };
-                self.site.record("nemesis", op, Outcome::Done(0), started);
+                self.site.record("nemesis", op, OpOutcome::Done(0), started);
             }
         }
 
-        self.apart.clear();
+        self.isolated.clear();
 
         // Start the minions that were stopped or have exited.
         for number in 0..self.cluster.fleet.minions.len() {
             let minion = &mut self.cluster.fleet.minions[number];
             let id = minion.id.clone();
-            let ended = minion.process.as_mut().and_then(Process::ended);
+            let ended = minion.process.as_mut().and_then(Process::exit_message);
             if let Some(ended) = ended {
-                self.not_up(&id, format!("it ended by itself: {ended}"));
+                self.record_process_failure(&id, format!("it ended by itself: {ended}"));
                 self.cluster.fleet.minions[number].process = None;
             }
             if self.cluster.fleet.minions[number].process.is_none() {
@@ -572,7 +572,7 @@ impl Testbed {
 
 /// Returns the cluster status as master `number` reports it, or `None` if the request fails or
 /// times out.
-pub async fn status_of(site: &Site, number: usize) -> Option<ClusterStatus> {
+pub async fn status_of(site: &ClientContext, number: usize) -> Option<ClusterStatus> {
     let mut client = site.client_of(number);
     let request = client.get::<ClusterStatus>("/v1/cluster/status", "");
     tokio::time::timeout(STATUS_TIMEOUT, request).await.ok()?.ok().map(|response| response.value)
@@ -580,7 +580,7 @@ pub async fn status_of(site: &Site, number: usize) -> Option<ClusterStatus> {
 
 /// Returns the leader's name and term, as reported by the masters with the highest term. Returns
 /// `None` if none of them knows a leader.
-pub async fn leader_of(site: &Site) -> Option<(String, u64)> {
+pub async fn leader_of(site: &ClientContext) -> Option<(String, u64)> {
     let statuses = join_all((0..site.masters()).map(|number| status_of(site, number))).await;
     let highest_term = statuses.iter().flatten().map(|status| status.term).max()?;
     let up_to_date = statuses.into_iter().flatten().filter(|status| status.term == highest_term);

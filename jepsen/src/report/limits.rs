@@ -38,7 +38,7 @@ const WHOLE_CLUSTER_MS_MAX: u64 = 10_000;
 
 /// The measurements of a test campaign that are compared with its acceptance criteria.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct CampaignFigures {
     /// The number of simulation seeds that have a result.
     pub seeds: u64,
     /// The number of client operations on real processes.
@@ -67,36 +67,31 @@ pub struct Figures {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limit {
     /// The name of the criterion.
-    what: &'static str,
+    name: &'static str,
     /// The required value, as text.
-    asked: String,
+    required: String,
     /// The measured value, as text.
     measured: String,
     /// Whether the criterion is met, or `None` if it was not measured.
-    is_kept: Option<bool>,
+    is_met: Option<bool>,
 }
 
 impl Limit {
     /// Returns whether the criterion was measured and is met.
-    pub fn is_kept(&self) -> bool {
-        self.is_kept == Some(true)
+    pub fn is_met(&self) -> bool {
+        self.is_met == Some(true)
     }
 
     /// Returns whether the campaign produced a measurement for this criterion.
     pub fn is_measured(&self) -> bool {
-        self.is_kept.is_some()
+        self.is_met.is_some()
     }
 
     /// Creates a criterion that requires a count of at least `min`. A count of zero means that it
     /// was not measured.
     fn volume(name: &'static str, min: u64, measured: u64) -> Self {
         let is_met = (measured > 0).then_some(measured >= min);
-        Self {
-            what: name,
-            asked: format!("≥ {min}"),
-            measured: measured.to_string(),
-            is_kept: is_met,
-        }
+        Self { name, required: format!("≥ {min}"), measured: measured.to_string(), is_met }
     }
 
     /// Creates a criterion for availability gaps in milliseconds, which is met if `is_met` accepts
@@ -111,23 +106,23 @@ impl Limit {
         let measured = spread.map_or("–".into(), |Spread { count, p50, p99, max, .. }| {
             format!("p50 {p50} ms, p99 {p99} ms, longest {max} ms, of {count}")
         });
-        Self { what: name, asked: required, measured, is_kept: spread.map(is_met) }
+        Self { name, required, measured, is_met: spread.map(is_met) }
     }
 }
 
 impl fmt::Display for Limit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kept = match self.is_kept {
+        let kept = match self.is_met {
             Some(true) => "yes",
             Some(false) => "**no**",
             None => "not measured",
         };
-        write!(f, "| {} | {} | {} | {kept} |", self.what, self.asked, self.measured)
+        write!(f, "| {} | {} | {} | {kept} |", self.name, self.required, self.measured)
     }
 }
 
 /// Returns every acceptance criterion of a test campaign, evaluated against the measured `figures`.
-pub fn limits(figures: &Figures) -> Vec<Limit> {
+pub fn limits(figures: &CampaignFigures) -> Vec<Limit> {
     let [p50_max, p99_max, longest_max] = WRITE_GAP_MS_MAX;
     let [caught, total_bugs] = figures.planted;
     let write_gap_required = format!(
@@ -173,8 +168,8 @@ mod tests {
     use super::*;
 
     /// Returns figures that meet every criterion exactly.
-    fn whole() -> Figures {
-        Figures {
+    fn passing() -> CampaignFigures {
+        CampaignFigures {
             seeds: 500,
             operations: 300_000,
             failovers: 200,
@@ -188,42 +183,51 @@ mod tests {
     }
 
     /// Returns the table row of each criterion that `figures` does not meet.
-    fn broken(figures: &Figures) -> Vec<String> {
-        limits(figures).iter().filter(|limit| !limit.is_kept()).map(ToString::to_string).collect()
+    fn unmet_limits(figures: &CampaignFigures) -> Vec<String> {
+        limits(figures).iter().filter(|limit| !limit.is_met()).map(ToString::to_string).collect()
     }
 
     #[test]
-    fn a_campaign_that_has_everything_keeps_every_limit() {
-        assert_eq!(broken(&whole()), Vec::<String>::new());
+    fn a_complete_campaign_meets_every_limit() {
+        assert_eq!(unmet_limits(&passing()), Vec::<String>::new());
         assert_eq!(
-            broken(&Figures { planted: [0, 12], ..Figures::default() }).len(),
+            unmet_limits(&CampaignFigures { planted: [0, 12], ..CampaignFigures::default() }).len(),
             9,
             "nothing was measured"
         );
     }
 
     #[test]
-    fn each_limit_is_broken_by_its_own_figure() {
+    fn each_limit_fails_on_its_own_figure_only() {
         let gaps = |median: u64, high: u64, longest: u64| {
             [vec![median; 150], vec![high; 49], vec![longest]].concat()
         };
 
         // Each case makes one figure just too bad, and gives text from the row that must then fail.
         for (figures, expected) in [
-            (Figures { seeds: 499, ..whole() }, "| simulated seeds | ≥ 500 | 499 | **no** |"),
-            (Figures { operations: 299_999, ..whole() }, "operations"),
-            (Figures { failovers: 199, ..whole() }, "replaced"),
-            (Figures { power_cycles: 0, ..whole() }, "| 0 | not measured |"),
-            (Figures { mixes: 11, ..whole() }, "mixes"),
-            (Figures { planted: [11, 12], ..whole() }, "| ≥ 12 | 11 |"),
-            (Figures { leader_kills_ms: gaps(701, 900, 900), ..whole() }, "p50 701 ms"),
-            (Figures { leader_kills_ms: gaps(500, 2_001, 2_001), ..whole() }, "p99 2001 ms"),
-            (Figures { leader_kills_ms: gaps(500, 900, 5_001), ..whole() }, "longest 5001 ms"),
-            (Figures { leader_kills_ms: vec![100; 199], ..whole() }, "of 199 |"),
-            (Figures { minions_ms: vec![5_001], ..whole() }, "minion gap"),
-            (Figures { whole_cluster_ms: Vec::new(), ..whole() }, "| – | not measured |"),
+            (
+                CampaignFigures { seeds: 499, ..passing() },
+                "| simulated seeds | ≥ 500 | 499 | **no** |",
+            ),
+            (CampaignFigures { operations: 299_999, ..passing() }, "operations"),
+            (CampaignFigures { failovers: 199, ..passing() }, "replaced"),
+            (CampaignFigures { power_cycles: 0, ..passing() }, "| 0 | not measured |"),
+            (CampaignFigures { mixes: 11, ..passing() }, "mixes"),
+            (CampaignFigures { planted: [11, 12], ..passing() }, "| ≥ 12 | 11 |"),
+            (CampaignFigures { leader_kills_ms: gaps(701, 900, 900), ..passing() }, "p50 701 ms"),
+            (
+                CampaignFigures { leader_kills_ms: gaps(500, 2_001, 2_001), ..passing() },
+                "p99 2001 ms",
+            ),
+            (
+                CampaignFigures { leader_kills_ms: gaps(500, 900, 5_001), ..passing() },
+                "longest 5001 ms",
+            ),
+            (CampaignFigures { leader_kills_ms: vec![100; 199], ..passing() }, "of 199 |"),
+            (CampaignFigures { minions_ms: vec![5_001], ..passing() }, "minion gap"),
+            (CampaignFigures { whole_cluster_ms: Vec::new(), ..passing() }, "| – | not measured |"),
         ] {
-            let broken = broken(&figures);
+            let broken = unmet_limits(&figures);
             assert!(broken.len() == 1 && broken[0].contains(expected), "{expected} in {broken:?}");
         }
     }

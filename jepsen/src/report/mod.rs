@@ -14,7 +14,7 @@ pub mod limits;
 pub mod results;
 pub mod series;
 
-use crate::check::{Verdict, Violation, availability, place};
+use crate::check::{Verdict, Violation, availability, describe_read};
 use maud::{Markup, html};
 use saltern_history::{Op, Operation};
 use saltern_lab::markup::html_page;
@@ -65,7 +65,7 @@ pub fn page(run: &Run<'_>) -> String {
         Verdict::Fail => ("fail", "fail"),
         Verdict::Unknown => ("open", "unknown"),
     };
-    let series = series::of(run.operations);
+    let series = series::from_history(run.operations);
 
     let content = html! {
         h1 { (run.title) " " span class=(class) { (verdict) } }
@@ -88,7 +88,8 @@ pub fn page(run: &Run<'_>) -> String {
 
 /// Renders the facts of the run, its size, and the command that repeats it.
 fn summary(run: &Run<'_>, series: &Series) -> Markup {
-    let client_operations = run.operations.iter().filter(|operation| operation.op.is_of_a_client());
+    let client_operations =
+        run.operations.iter().filter(|operation| operation.op.is_client_request());
     let total = client_operations.clone().count();
     let succeeded = client_operations.filter(|operation| operation.ok).count();
     let length = format!("{:.1} s", series.length_ms as f64 / 1_000.0);
@@ -157,7 +158,7 @@ struct HistoryLine {
 impl HistoryLine {
     fn new(operation: &Operation) -> Self {
         let json = serde_json::to_string(operation).unwrap_or_default();
-        Self { begun_ns: operation.begun_ns, reference: place(operation), json }
+        Self { begun_ns: operation.begun_ns, reference: describe_read(operation), json }
     }
 }
 
@@ -167,7 +168,7 @@ impl HistoryLine {
 /// The first line then says how many were left out.
 fn evidence(violation: &Violation, history: &[HistoryLine]) -> Vec<String> {
     let subjects: Vec<String> =
-        violation.about().iter().map(|name| format!("\"{name}\"")).collect();
+        violation.subjects().iter().map(|name| format!("\"{name}\"")).collect();
     let description = violation.to_string();
     let is_relevant = |line: &&HistoryLine| {
         description.contains(&line.reference)
@@ -195,7 +196,7 @@ fn evidence(violation: &Violation, history: &[HistoryLine]) -> Vec<String> {
 fn operations_table(operations: &[Operation]) -> Markup {
     let columns = ["kind", "carried out", "refused", "unknown", "p50", "p90", "p99", "longest"];
     let rows = html! {
-        @for (kind, [succeeded, refused, unknown], latency) in series::kinds(operations) {
+        @for (kind, [succeeded, refused, unknown], latency) in series::operation_summaries(operations) {
             tr {
                 td { (kind) }
                 td { (succeeded) }

@@ -4,18 +4,19 @@
 use crate::check::availability::kind;
 use saltern_history::{Op, Operation};
 use saltern_lab::measure::Spread;
-use saltern_lab::timeline::{Band, Ended, Series, successive};
+use saltern_lab::timeline::{Band, PlottedOutcome, Series, consecutive_bands};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Converts nanoseconds to whole milliseconds.
-fn ms(ns: u64) -> u64 {
+fn ns_to_ms(ns: u64) -> u64 {
     ns / 1_000_000
 }
 
 /// Computes the time series of a run's history: operation outcomes and latencies, phases, leaders,
 /// faults, and the number of attached minions.
-pub fn of(operations: &[Operation]) -> Series {
-    let end_ms = |operation: &Operation| ms(operation.begun_ns.max(operation.ended().unwrap_or(0)));
+pub fn from_history(operations: &[Operation]) -> Series {
+    let end_ms =
+        |operation: &Operation| ns_to_ms(operation.begun_ns.max(operation.ended().unwrap_or(0)));
     let length_ms = operations.iter().map(end_ms).max().unwrap_or_default().max(1);
     let mut outcomes = Vec::new();
 
@@ -25,7 +26,7 @@ pub fn of(operations: &[Operation]) -> Series {
 
     // Sort each record into the series to which it belongs.
     for operation in operations {
-        let from_ms = ms(operation.begun_ns);
+        let from_ms = ns_to_ms(operation.begun_ns);
         let to_ms = end_ms(operation);
         #[expect(
             clippy::wildcard_enum_match_arm,
@@ -37,30 +38,30 @@ pub fn of(operations: &[Operation]) -> Series {
             Op::Strike { strike, .. } => {
                 faults.push(Band { from_ms, to_ms, name: kind(strike), title: strike.clone() })
             }
-            op if !op.is_of_a_client() => {}
-            _ if operation.ok => outcomes.push((to_ms, Ended::Done(to_ms - from_ms))),
-            _ if operation.is_refused() => outcomes.push((to_ms, Ended::Refused)),
-            _ => outcomes.push((to_ms, Ended::Unknown)),
+            op if !op.is_client_request() => {}
+            _ if operation.ok => outcomes.push((to_ms, PlottedOutcome::Done(to_ms - from_ms))),
+            _ if operation.is_refused() => outcomes.push((to_ms, PlottedOutcome::Refused)),
+            _ => outcomes.push((to_ms, PlottedOutcome::Unknown)),
         }
     }
 
     faults.sort_by_key(|band| band.from_ms);
     Series {
-        phases: successive(phases.into_iter(), length_ms),
-        leaders: successive(leaders.into_iter(), length_ms),
+        phases: consecutive_bands(phases.into_iter(), length_ms),
+        leaders: consecutive_bands(leaders.into_iter(), length_ms),
         faults,
-        minions: minions_of(operations),
+        minions: attached_minion_counts(operations),
         ..Series::new(length_ms, outcomes.into_iter())
     }
 }
 
 /// Returns the number of attached minions over time, as (milliseconds since the start, count) after
 /// each attach or detach.
-fn minions_of(operations: &[Operation]) -> Vec<(u64, u64)> {
+fn attached_minion_counts(operations: &[Operation]) -> Vec<(u64, u64)> {
     let mut changes: Vec<(u64, &str, bool)> = Vec::new();
     for operation in operations {
         if let Op::Works { minion, master } = &operation.op {
-            changes.push((ms(operation.begun_ns), minion, master.is_some()));
+            changes.push((ns_to_ms(operation.begun_ns), minion, master.is_some()));
         }
     }
 
@@ -82,14 +83,14 @@ fn minions_of(operations: &[Operation]) -> Vec<(u64, u64)> {
 /// Summarizes each kind of client operation. Returns its name, the counts of
 /// `[succeeded, refused, unknown]` outcomes, and the latency percentiles of the successful
 /// operations in milliseconds (`None` if none succeeded).
-pub fn kinds(operations: &[Operation]) -> Vec<(String, [u64; 3], Option<Spread>)> {
+pub fn operation_summaries(operations: &[Operation]) -> Vec<(String, [u64; 3], Option<Spread>)> {
     let mut kinds: BTreeMap<String, ([u64; 3], Vec<u64>)> = BTreeMap::new();
-    for operation in operations.iter().filter(|operation| operation.op.is_of_a_client()) {
+    for operation in operations.iter().filter(|operation| operation.op.is_client_request()) {
         let (counts, latencies_ms) = kinds.entry(operation.op.name()).or_default();
         if operation.ok {
             counts[0] += 1;
             if let Some(end) = operation.ended() {
-                latencies_ms.push(ms(end.saturating_sub(operation.begun_ns)));
+                latencies_ms.push(ns_to_ms(end.saturating_sub(operation.begun_ns)));
             }
         } else if operation.is_unknown() {
             counts[2] += 1;

@@ -1,7 +1,7 @@
 //! Tests of the HTML report. The page must be self-contained, contain no scripts whatever the
 //! history holds, and show the operations that are evidence for each violation.
 
-use super::series::{self, kinds};
+use super::series::{self, operation_summaries};
 use super::{Run, page};
 use crate::check::{Violation, check};
 use saltern_history::{NEVER, Op, Operation};
@@ -9,26 +9,36 @@ use saltern_lab::timeline::Band;
 use std::collections::BTreeSet;
 
 /// Returns a successful operation of the client `process`, with times in milliseconds.
-fn at(process: &str, op: Op, begun_ms: u64, ended_ms: u64) -> Operation {
+fn successful_operation(process: &str, op: Op, begun_ms: u64, ended_ms: u64) -> Operation {
     let begun_ns = begun_ms * 1_000_000;
     let ended_ns = (ended_ms * 1_000_000) as i64;
     Operation { process: process.into(), op, ok: true, revision: begun_ms, begun_ns, ended_ns }
 }
 
 /// Returns a 10 ms write to a register whose name needs HTML escaping.
-fn set(value: u64, begun_ms: u64) -> Operation {
-    at("writer", Op::SetRegister { register: "<r&1>".into(), value }, begun_ms, begun_ms + 10)
+fn register_write(value: u64, begun_ms: u64) -> Operation {
+    successful_operation(
+        "writer",
+        Op::SetRegister { register: "<r&1>".into(), value },
+        begun_ms,
+        begun_ms + 10,
+    )
 }
 
 /// Returns a 20-second history with 400 writes, two faults, a leader change and a minion failover.
 fn history() -> Vec<Operation> {
     let fault = |description: &str, begun, ended| {
         let victims = BTreeSet::from(["m1".to_owned()]);
-        at("nemesis", Op::Strike { strike: description.into(), victims }, begun, ended)
+        successful_operation(
+            "nemesis",
+            Op::Strike { strike: description.into(), victims },
+            begun,
+            ended,
+        )
     };
 
     let attached = |name: &str, master: Option<&str>, at_ms| {
-        at(
+        successful_operation(
             "watch",
             Op::Works { minion: name.into(), master: master.map(str::to_owned) },
             at_ms,
@@ -36,14 +46,15 @@ fn history() -> Vec<Operation> {
         )
     };
 
-    let mut history: Vec<Operation> = (1..=400).map(|number| set(number, number * 50)).collect();
+    let mut history: Vec<Operation> =
+        (1..=400).map(|number| register_write(number, number * 50)).collect();
     history.extend([
-        at("nemesis", Op::Phase { phase: "quiet".into() }, 0, 0),
-        at("nemesis", Op::Phase { phase: "faults".into() }, 4_000, 4_000),
+        successful_operation("nemesis", Op::Phase { phase: "quiet".into() }, 0, 0),
+        successful_operation("nemesis", Op::Phase { phase: "faults".into() }, 4_000, 4_000),
         fault("kill m1 <now>", 5_000, 6_000),
         fault("partition halves", 9_000, 12_000),
-        at("watch", Op::Leads { master: "m1".into(), term: 1 }, 100, 100),
-        at("watch", Op::Leads { master: "m2".into(), term: 2 }, 5_400, 5_400),
+        successful_operation("watch", Op::Leads { master: "m1".into(), term: 1 }, 100, 100),
+        successful_operation("watch", Op::Leads { master: "m2".into(), term: 2 }, 5_400, 5_400),
         attached("a", Some("m1"), 200),
         attached("b", Some("m1"), 300),
         attached("a", None, 5_100),
@@ -59,7 +70,7 @@ fn history() -> Vec<Operation> {
 
 #[test]
 fn a_series_counts_what_happened_in_each_step() {
-    let series = series::of(&history());
+    let series = series::from_history(&history());
     assert_eq!((series.length_ms, series.step_ms), (20_010, 250));
     let total = series.moments.iter().fold([0, 0, 0], |sum, step| {
         [sum[0] + step.done, sum[1] + step.refused, sum[2] + step.unknown]
@@ -74,11 +85,11 @@ fn a_series_counts_what_happened_in_each_step() {
 
     let lanes: Vec<&str> = series.faults.iter().map(|band| band.name.as_str()).collect();
     assert_eq!(lanes, ["kill", "partition halves"]);
-    assert_eq!(kinds(&history())[0].1, [398, 1, 1]);
+    assert_eq!(operation_summaries(&history())[0].1, [398, 1, 1]);
 }
 
 #[test]
-fn a_page_is_whole_in_itself_and_runs_nothing() {
+fn a_page_is_self_contained_and_has_no_scripts() {
     let history = history();
     let violations = vec![
         Violation::Register {
@@ -136,7 +147,7 @@ fn a_page_is_whole_in_itself_and_runs_nothing() {
 }
 
 #[test]
-fn an_empty_history_has_a_page_that_says_so() {
+fn the_page_of_an_empty_history_has_the_verdict_unknown() {
     let violations = check(&[]);
     let run = Run {
         title: "nothing".into(),

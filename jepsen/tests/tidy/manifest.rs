@@ -10,9 +10,9 @@ pub struct Manifest {
     /// The names of the crate's normal dependencies, for any platform.
     pub dependencies: Vec<String>,
     /// The names of the crate's dev-dependencies and build-dependencies.
-    pub others: Vec<String>,
+    pub dev_and_build_dependencies: Vec<String>,
     /// The numbers of the lines that declare a dependency without inheriting it from the workspace.
-    pub unshared: Vec<usize>,
+    pub non_workspace_lines: Vec<usize>,
 }
 
 impl Manifest {
@@ -22,8 +22,8 @@ impl Manifest {
         let mut manifest = Self {
             path: file.path.clone(),
             dependencies: Vec::new(),
-            others: Vec::new(),
-            unshared: Vec::new(),
+            dev_and_build_dependencies: Vec::new(),
+            non_workspace_lines: Vec::new(),
         };
 
         let mut section = String::new();
@@ -34,7 +34,7 @@ impl Manifest {
 
                 // A header such as `[dependencies.serde]` declares a dependency by itself.
                 if let Some((table, name)) = section.clone().rsplit_once("dependencies.") {
-                    manifest.put(&format!("{table}dependencies"), name);
+                    manifest.add_dependency(&format!("{table}dependencies"), name);
                 }
                 continue;
             }
@@ -46,9 +46,9 @@ impl Manifest {
 
             let key = key.trim();
             let name = key.split('.').next().unwrap_or(key);
-            manifest.put(&section, name);
+            manifest.add_dependency(&section, name);
             if !key.ends_with(".workspace") && !value.contains("workspace = true") {
-                manifest.unshared.push(line_number);
+                manifest.non_workspace_lines.push(line_number);
             }
         }
 
@@ -57,14 +57,15 @@ impl Manifest {
 
     /// Returns the names of all dependencies, including those for tests and the build.
     pub fn all(&self) -> impl Iterator<Item = &str> {
-        self.dependencies.iter().chain(&self.others).map(String::as_str)
+        self.dependencies.iter().chain(&self.dev_and_build_dependencies).map(String::as_str)
     }
 
     /// Adds the dependency `name` to the list that matches the manifest table `section`.
-    fn put(&mut self, section: &str, name: &str) {
+    fn add_dependency(&mut self, section: &str, name: &str) {
         let linked =
             !section.ends_with("dev-dependencies") && !section.ends_with("build-dependencies");
-        let list = if linked { &mut self.dependencies } else { &mut self.others };
+        let list =
+            if linked { &mut self.dependencies } else { &mut self.dev_and_build_dependencies };
         list.push(name.trim_matches('"').to_owned());
     }
 }

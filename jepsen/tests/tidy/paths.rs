@@ -2,8 +2,8 @@
 //! path directly. `saltern_host` refuses to follow a symbolic link that another user may have
 //! planted.
 
-use super::source::{File, code, is_word, repository};
-use crate::{clean, noticed};
+use super::source::{File, is_identifier_char, repository, strip_comments_and_literals};
+use crate::{assert_clean, assert_one_complaint};
 
 /// The directories with the code that handles paths chosen by jobs.
 const CHECKED: [&str; 2] = ["minion/modules/src/", "minion/states/src/run/"];
@@ -38,8 +38,10 @@ fn opens_by_name(line: &str) -> bool {
     // Returns the rest of the line after each occurrence of `word` at the start of a name. This
     // excludes the ends of longer names, such as `Refs::` or `TemporaryFile::`.
     let after = |word: &'static str| {
-        let starts =
-            line.match_indices(word).map(|(at, _)| at).filter(|at| !line[..*at].ends_with(is_word));
+        let starts = line
+            .match_indices(word)
+            .map(|(at, _)| at)
+            .filter(|at| !line[..*at].ends_with(is_identifier_char));
         starts.map(move |at| &line[at + word.len()..])
     };
     let calls_fs_function = after("fs::").any(|rest| {
@@ -70,7 +72,7 @@ fn direct_file_access(files: &[File]) -> Vec<String> {
 
     let mut complaints = Vec::new();
     for file in files.iter().filter(is_checked) {
-        let code = code(&file.text);
+        let code = strip_comments_and_literals(&file.text);
         let product_code = code.split("#[cfg(test)]").next().unwrap_or_default();
         for (index, _) in product_code.lines().enumerate().filter(|(_, line)| opens_by_name(line)) {
             complaints.push(format!(
@@ -87,10 +89,10 @@ fn direct_file_access(files: &[File]) -> Vec<String> {
 
 #[test]
 fn functions_open_no_path_by_name() {
-    clean(direct_file_access(&repository()));
+    assert_clean(direct_file_access(&repository()));
     for offence in ["std::fs::read(path)", "tokio::fs::write(path, text)", "File::open(path)"] {
-        noticed(
-            &direct_file_access(&[File::made_up("minion/modules/src/a.rs", offence)]),
+        assert_one_complaint(
+            &direct_file_access(&[File::fake("minion/modules/src/a.rs", offence)]),
             &["a.rs:1", "by name"],
         );
     }

@@ -17,7 +17,7 @@ pub struct File {
 
 impl File {
     /// Creates an in-memory file, for testing that a check finds a violation.
-    pub fn made_up(path: &str, text: &str) -> Self {
+    pub fn fake(path: &str, text: &str) -> Self {
         Self { path: path.into(), text: text.into(), executable: false }
     }
 
@@ -34,11 +34,11 @@ impl File {
 
 /// The hidden directories that belong to the repository. Any other hidden directory belongs to a
 /// tool and is skipped.
-const DOTFOLDERS: [&str; 4] = [".cargo", ".ci", ".config", ".github"];
+const TRACKED_HIDDEN_DIRS: [&str; 4] = [".cargo", ".ci", ".config", ".github"];
 
 /// The machine-specific file that `ops/setup` generates. Version control ignores it, and so do the
 /// checks.
-const WRITTEN_HERE: &str = ".cargo/rocksdb.toml";
+const GENERATED_CONFIG: &str = ".cargo/rocksdb.toml";
 
 /// Returns every text file of the repository, sorted by path. Skips build output, the hidden
 /// directories of tools, and files that are not UTF-8, such as binary test data.
@@ -75,10 +75,10 @@ fn collect(root: &Path, dir: &Path, files: &mut Vec<File>) {
         let name = name.to_string_lossy();
         let is_build_output = dir == root && name == "target";
         let is_tracked =
-            !is_build_output && (!name.starts_with('.') || DOTFOLDERS.contains(&&*name));
+            !is_build_output && (!name.starts_with('.') || TRACKED_HIDDEN_DIRS.contains(&&*name));
         if kind.is_dir() && is_tracked {
             collect(root, &path, files);
-        } else if kind.is_file() && !path.ends_with(WRITTEN_HERE) {
+        } else if kind.is_file() && !path.ends_with(GENERATED_CONFIG) {
             let Ok(text) = std::fs::read_to_string(&path) else { continue };
             let executable =
                 entry.metadata().is_ok_and(|meta| meta.permissions().mode() & 0o111 != 0);
@@ -94,7 +94,7 @@ fn collect(root: &Path, dir: &Path, files: &mut Vec<File>) {
 
 /// Returns Rust `source` with comments and string and character literals replaced by spaces. Line
 /// breaks are kept, so line numbers stay the same.
-pub fn code(source: &str) -> String {
+pub fn strip_comments_and_literals(source: &str) -> String {
     let chars: Vec<char> = source.chars().collect();
     let mut out = String::with_capacity(source.len());
     let mut at = 0;
@@ -102,14 +102,14 @@ pub fn code(source: &str) -> String {
         // Measure the comment or literal that starts here. A length of 0 means ordinary code.
         let len = match chars[at] {
             '/' if chars.get(at + 1) == Some(&'/') => {
-                until(&chars, at, |chars, at| chars[at] == '\n')
+                length_until(&chars, at, |chars, at| chars[at] == '\n')
             }
-            '/' if chars.get(at + 1) == Some(&'*') => block_comment(&chars, at),
-            '"' => quoted(&chars, at),
-            'r' if at == 0 || !is_word(chars[at - 1]) || chars[at - 1] == 'b' => {
-                raw(&chars, at).unwrap_or(0)
+            '/' if chars.get(at + 1) == Some(&'*') => block_comment_length(&chars, at),
+            '"' => string_length(&chars, at),
+            'r' if at == 0 || !is_identifier_char(chars[at - 1]) || chars[at - 1] == 'b' => {
+                raw_string_length(&chars, at).unwrap_or(0)
             }
-            '\'' => character(&chars, at).unwrap_or(0),
+            '\'' => char_literal_length(&chars, at).unwrap_or(0),
             _ => 0,
         };
 
@@ -126,27 +126,27 @@ pub fn code(source: &str) -> String {
 }
 
 /// Returns whether `c` can be part of an identifier.
-pub fn is_word(c: char) -> bool {
+pub fn is_identifier_char(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
 /// Returns whether `line` contains `word` on its own, and not only as part of a longer identifier.
-pub fn names(line: &str, word: &str) -> bool {
+pub fn contains_word(line: &str, word: &str) -> bool {
     line.match_indices(word).any(|(at, _)| {
         let before = line[..at].chars().next_back();
         let after = line[at + word.len()..].chars().next();
-        !before.is_some_and(is_word) && !after.is_some_and(is_word)
+        !before.is_some_and(is_identifier_char) && !after.is_some_and(is_identifier_char)
     })
 }
 
 /// Returns the number of characters from index `from` up to the first index that satisfies `end`,
 /// or up to the end of `chars`.
-fn until(chars: &[char], from: usize, end: impl Fn(&[char], usize) -> bool) -> usize {
+fn length_until(chars: &[char], from: usize, end: impl Fn(&[char], usize) -> bool) -> usize {
     (from..chars.len()).find(|at| end(chars, *at)).unwrap_or(chars.len()) - from
 }
 
 /// Returns the length of the block comment that starts at `from`, including nested comments.
-fn block_comment(chars: &[char], from: usize) -> usize {
+fn block_comment_length(chars: &[char], from: usize) -> usize {
     let mut depth = 0;
     let mut at = from;
     while at + 1 < chars.len() {
@@ -169,7 +169,7 @@ fn block_comment(chars: &[char], from: usize) -> usize {
 }
 
 /// Returns the length of the string literal that starts at `from`, including its quotes.
-fn quoted(chars: &[char], from: usize) -> usize {
+fn string_length(chars: &[char], from: usize) -> usize {
     let mut at = from + 1;
     while at < chars.len() && chars[at] != '"' {
         at += if chars[at] == '\\' { 2 } else { 1 };
@@ -179,8 +179,8 @@ fn quoted(chars: &[char], from: usize) -> usize {
 
 /// Returns the length of the raw string literal (`r"…"` or `r#"…"#`) whose `r` is at `from`, or
 /// `None` if no raw string starts there.
-fn raw(chars: &[char], from: usize) -> Option<usize> {
-    let hashes = until(chars, from + 1, |chars, at| chars[at] != '#');
+fn raw_string_length(chars: &[char], from: usize) -> Option<usize> {
+    let hashes = length_until(chars, from + 1, |chars, at| chars[at] != '#');
     if chars.get(from + 1 + hashes) != Some(&'"') {
         return None;
     }
@@ -191,14 +191,14 @@ fn raw(chars: &[char], from: usize) -> Option<usize> {
             && chars.len() > at + hashes
             && chars[at + 1..=at + hashes].iter().all(|c| *c == '#')
     };
-    Some((body + until(chars, body, closed) + 1 + hashes).min(chars.len()) - from)
+    Some((body + length_until(chars, body, closed) + 1 + hashes).min(chars.len()) - from)
 }
 
 /// Returns the length of the character literal (such as `'x'` or `'\n'`) that starts at `from`, or
 /// `None` if the quote starts a lifetime.
-fn character(chars: &[char], from: usize) -> Option<usize> {
+fn char_literal_length(chars: &[char], from: usize) -> Option<usize> {
     match (chars.get(from + 1)?, chars.get(from + 2)) {
-        ('\\', _) => Some(until(chars, from + 3, |chars, at| chars[at] == '\'') + 4)
+        ('\\', _) => Some(length_until(chars, from + 3, |chars, at| chars[at] == '\'') + 4)
             .filter(|len| from + len <= chars.len()),
         (_, Some('\'')) => Some(3),
         _ => None,

@@ -1,8 +1,10 @@
 //! Checks that no crate has an import cycle between its modules, and that comments avoid vague
 //! pronouns.
 
-use super::source::{File, code, is_word, names, repository};
-use crate::{FLOORS, clean, noticed};
+use super::source::{
+    File, contains_word, is_identifier_char, repository, strip_comments_and_literals,
+};
+use crate::{FLOORS, assert_clean, assert_one_complaint};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The pronouns that comments must not use, because they hide which component acts.
@@ -10,7 +12,10 @@ const VAGUE: [&str; 5] = ["whoever", "nobody", "somebody", "everybody", "anybody
 
 /// Returns the module path and the text of each source file of the crate in `dir`. Test files, fuzz
 /// code and inline test modules are left out.
-fn product<'a>(files: &'a [File], dir: &'a str) -> impl Iterator<Item = (Vec<&'a str>, &'a str)> {
+fn product_modules<'a>(
+    files: &'a [File],
+    dir: &'a str,
+) -> impl Iterator<Item = (Vec<&'a str>, &'a str)> {
     files.iter().filter_map(move |file| {
         let path = file.path.strip_prefix(dir)?.strip_prefix("/src/")?.strip_suffix(".rs")?;
         let module: Vec<&str> = path.split('/').filter(|part| *part != "mod").collect();
@@ -21,8 +26,9 @@ fn product<'a>(files: &'a [File], dir: &'a str) -> impl Iterator<Item = (Vec<&'a
 
 /// Returns the path segments that directly follow the prefix `root` in `code`. For the prefix
 /// `crate::` and the code `crate::{a::b, c}`, these include `a` and `c`.
-fn named_after(code: &str, root: &str) -> Vec<String> {
-    let word = |text: &str| text.trim_start().chars().take_while(|c| is_word(*c)).collect();
+fn segments_after(code: &str, root: &str) -> Vec<String> {
+    let word =
+        |text: &str| text.trim_start().chars().take_while(|c| is_identifier_char(*c)).collect();
     let mut found = Vec::new();
     for rest in code.split(root).skip(1) {
         found.push(word(rest));
@@ -48,11 +54,11 @@ fn cycles(files: &[File]) -> Vec<String> {
     for (name, dir, _) in FLOORS {
         // Map each top-level module to the others that it refers to.
         let mut imports: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
-        for (module, text) in product(files, dir) {
-            let code = code(text);
+        for (module, text) in product_modules(files, dir) {
+            let code = strip_comments_and_literals(text);
             let used = [
-                named_after(&code, "crate::"),
-                named_after(&code, &"super::".repeat(module.len())),
+                segments_after(&code, "crate::"),
+                segments_after(&code, &"super::".repeat(module.len())),
             ]
             .concat();
             imports
@@ -83,28 +89,28 @@ fn cycles(files: &[File]) -> Vec<String> {
 
 #[test]
 fn no_modules_import_each_other_in_a_circle() {
-    clean(cycles(&repository()));
+    assert_clean(cycles(&repository()));
     let with = |last| {
         [
-            File::made_up("store/src/a.rs", "use crate::{d::{X, Y}, b::B};"),
-            File::made_up("store/src/b/inner.rs", "use super::super::c::C;"),
-            File::made_up("store/src/c/mod.rs", last),
-            File::made_up("store/src/d.rs", ""),
+            File::fake("store/src/a.rs", "use crate::{d::{X, Y}, b::B};"),
+            File::fake("store/src/b/inner.rs", "use super::super::c::C;"),
+            File::fake("store/src/c/mod.rs", last),
+            File::fake("store/src/d.rs", ""),
         ]
     };
 
-    noticed(&cycles(&with("fn f() { crate::a::f() }")), &[r#"["a", "b", "c"]"#]);
-    clean(cycles(&with("// crate::a\n#[cfg(test)]\nmod tests { use crate::a; }")));
+    assert_one_complaint(&cycles(&with("fn f() { crate::a::f() }")), &[r#"["a", "b", "c"]"#]);
+    assert_clean(cycles(&with("// crate::a\n#[cfg(test)]\nmod tests { use crate::a; }")));
 }
 
 /// Returns a complaint for each vague pronoun in a comment. Text in backquotes is ignored, because
 /// it is a name, such as the user `nobody`.
-fn vague(files: &[File]) -> Vec<String> {
+fn vague_comments(files: &[File]) -> Vec<String> {
     let mut complaints = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {
         for (at, line) in file.lines().filter(|(_, line)| line.trim_start().starts_with("//")) {
             let prose = line.split('`').step_by(2).collect::<String>().to_lowercase();
-            let found = VAGUE.iter().filter(|word| names(&prose, word));
+            let found = VAGUE.iter().filter(|word| contains_word(&prose, word));
             complaints.extend(found.map(|word| {
                 format!("{}:{at}: `{word}`: name the client, minion, leader …", file.path)
             }));
@@ -115,9 +121,9 @@ fn vague(files: &[File]) -> Vec<String> {
 
 #[test]
 fn comments_name_who_acts() {
-    clean(vague(&repository()));
-    noticed(
-        &vague(&[File::made_up("store/src/a.rs", "// Whoever waits runs as `nobody`.")]),
+    assert_clean(vague_comments(&repository()));
+    assert_one_complaint(
+        &vague_comments(&[File::fake("store/src/a.rs", "// Whoever waits runs as `nobody`.")]),
         &["a.rs:1", "whoever"],
     );
 }

@@ -1,7 +1,7 @@
 //! Checks `jepsen/select-tests`, and the names of tests and paths that it and `ops/test` rely on.
 
 use super::source::{File, repository};
-use crate::{clean, noticed};
+use crate::{assert_clean, assert_one_complaint};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
@@ -84,20 +84,20 @@ fn stale_prefixes(files: &[File]) -> Vec<String> {
 
 #[test]
 fn every_listed_test_and_path_exists() {
-    clean(stale_prefixes(&repository()));
+    assert_clean(stale_prefixes(&repository()));
 
     let with_list = |list| {
         let test = "mod slow {\n    #[test]\n    fn holds() {}\n}\n";
         stale_prefixes(&[
-            File::made_up("store/tests/store/log/mod.rs", test),
-            File::made_up("ops/test", ""),
-            File::made_up(LIST, list),
+            File::fake("store/tests/store/log/mod.rs", test),
+            File::fake("ops/test", ""),
+            File::fake(LIST, list),
         ])
     };
 
-    clean(with_list("log::slow::holds 30 store/tests"));
-    noticed(&with_list("log::holds 30 store/tests"), &["log::holds"]);
-    noticed(&with_list("log::slow:: 30 store/gone"), &["store/gone"]);
+    assert_clean(with_list("log::slow::holds 30 store/tests"));
+    assert_one_complaint(&with_list("log::holds 30 store/tests"), &["log::holds"]);
+    assert_one_complaint(&with_list("log::slow:: 30 store/gone"), &["store/gone"]);
 }
 
 /// A temporary directory with copies of `jepsen/select-tests` and the list of optional tests.

@@ -9,7 +9,7 @@ use serde::Deserialize;
 /// A message from the Python process, sent as one line of JSON.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Said {
+pub enum PythonMessage {
     /// The final response to a request.
     Done {
         /// The request's return value, or the text of the exception that it raised.
@@ -33,7 +33,7 @@ pub enum Said {
     Call(Invocation),
 }
 
-impl Said {
+impl PythonMessage {
     /// Parses one line of JSON. Returns `None` if the line is not a valid message.
     pub fn parse(line: &[u8]) -> Option<Self> {
         serde_json::from_slice(line).ok()
@@ -44,7 +44,7 @@ impl Said {
 ///
 /// Returns `None` if the value lacks `result` or a `changes` map, or if it nests so deeply that it
 /// would invalidate the return of the entire state run.
-pub fn state_report(returned: &Value) -> Option<StateResult> {
+pub fn parse_state_result(returned: &Value) -> Option<StateResult> {
     check_depth([returned]).ok()?;
     let to_text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let result = returned.get("result")?;
@@ -54,7 +54,7 @@ pub fn state_report(returned: &Value) -> Option<StateResult> {
     // Salt reports sub-states as separate states. Merge them into this state instead: the worst
     // result counts, and their changes are listed under their names.
     for sub_state in returned["sub_state_run"].as_array().into_iter().flatten() {
-        let sub_result = state_report(sub_state)?;
+        let sub_result = parse_state_result(sub_state)?;
         if sub_result.is_failure() || result == Some(true) {
             result = sub_result.result;
         }

@@ -26,11 +26,11 @@ mod process;
 mod protocol;
 mod tree;
 
-pub use answer::{Said, state_report};
-pub use protocol::{Request, exact};
-pub use tree::{OwnPython, Peer};
+pub use answer::{PythonMessage, parse_state_result};
+pub use protocol::{Request, to_lossless_json};
+pub use tree::{CustomModules, Peer};
 
-use process::Process;
+use process::PythonProcess;
 use saltern_sls::Minion;
 use saltern_wire::Value;
 use saltern_wire::io::Clock;
@@ -46,11 +46,11 @@ const PACKAGED_PYTHON: &str = "/opt/saltstack/salt/bin/python3";
 
 /// The time limit for importing Salt and collecting grains. It allows for a busy host; an idle host
 /// needs about a second.
-const START_TIME_MAX: Duration = Duration::from_secs(120);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Globs for the Salt functions that need Salt's own daemons. If Python code calls such a function,
 /// the call is forwarded to [`Peer::call`].
-const OF_DAEMONS: [&str; 7] =
+const DAEMON_FUNCTIONS: [&str; 7] =
     ["mine.*", "publish.*", "event.*", "cp.push*", "schedule.*", "beacons.*", "saltutil.*"];
 
 /// The bridge's configuration: the Python interpreter to run, and its time and memory limits.
@@ -71,7 +71,7 @@ pub struct Bridge {
     settings: Settings,
     clock: Arc<dyn Clock>,
     /// The running Python process, if any, and the last `setup` message that it accepted.
-    warm: Option<(Process, Value)>,
+    running: Option<(PythonProcess, Value)>,
 }
 
 impl Default for Settings {
@@ -108,19 +108,19 @@ pub enum BridgeError {
 impl Bridge {
     /// Creates a bridge. Python is not started until the first request.
     pub fn new(settings: Settings, clock: Arc<dyn Clock>) -> Self {
-        Self { settings, clock, warm: None }
+        Self { settings, clock, running: None }
     }
 
     /// Returns whether a Python process is running. Such a process retains state from earlier
     /// requests.
     pub fn is_warm(&self) -> bool {
-        self.warm.is_some()
+        self.running.is_some()
     }
 
     /// Makes the next request send the minion's options, grains and pillar to Python again. This
     /// discards any changes that templates have made to Python's copy.
-    pub fn forget_minion(&mut self) {
-        if let Some((_, last_setup)) = &mut self.warm {
+    pub fn reset_minion_data(&mut self) {
+        if let Some((_, last_setup)) = &mut self.running {
             *last_setup = Value::Null;
         }
     }
@@ -135,7 +135,7 @@ impl Bridge {
         peer: &dyn Peer,
     ) -> Result<Value, BridgeError> {
         let [options, grains, pillar] =
-            [&minion.options, &minion.grains, &minion.pillar].map(exact);
+            [&minion.options, &minion.grains, &minion.pillar].map(to_lossless_json);
         let setup = json!({
             "do": "setup",
             "options": options,
@@ -145,13 +145,13 @@ impl Bridge {
         });
 
         // Reuse the running process if there is one. Send the minion's data only if it has changed.
-        let (mut process, last_setup) = match self.warm.take() {
+        let (mut process, last_setup) = match self.running.take() {
             Some(warm) => warm,
             None => (self.start(peer).map_err(BridgeError::Start)?, Value::Null),
         };
         if last_setup != setup {
             let result =
-                process.exchange(&setup, peer, START_TIME_MAX).map_err(BridgeError::Process)?;
+                process.exchange(&setup, peer, STARTUP_TIMEOUT).map_err(BridgeError::Process)?;
             result.map_err(BridgeError::Salt)?;
         }
 
@@ -163,9 +163,9 @@ impl Bridge {
         // push the next request over the limit. Killing the process group during a later request
         // must not kill a daemon that this request started.
         let has_daemon =
-            matches!(request, Request::State { test: false, .. }) && process.has_left_programs();
+            matches!(request, Request::State { test: false, .. }) && process.has_running_children();
         if !has_daemon && process.resident_mib() <= self.settings.memory_mib / 2 {
-            self.warm = Some((process, setup));
+            self.running = Some((process, setup));
         }
 
         result.map_err(BridgeError::Salt)
@@ -173,7 +173,7 @@ impl Bridge {
 
     /// Starts Python and has it import Salt. Fails with a message that advises setting
     /// `salt_python`.
-    fn start(&self, peer: &dyn Peer) -> Result<Process, String> {
+    fn start(&self, peer: &dyn Peer) -> Result<PythonProcess, String> {
         let start_error = |reason: String| {
             let python = self.settings.python().display();
             format!(
@@ -185,12 +185,12 @@ impl Bridge {
         let start = json!({
             "do": "start",
             "environments": peer.tree().environments(),
-            "own": peer.own_files(),
-            "asked": OF_DAEMONS,
+            "own": peer.custom_module_files(),
+            "asked": DAEMON_FUNCTIONS,
         });
-        let mut process = Process::start(&self.settings, self.clock.clone())
+        let mut process = PythonProcess::start(&self.settings, self.clock.clone())
             .map_err(|error| start_error(error.to_string()))?;
-        process.exchange(&start, peer, START_TIME_MAX).flatten().map_err(start_error)?;
+        process.exchange(&start, peer, STARTUP_TIMEOUT).flatten().map_err(start_error)?;
         Ok(process)
     }
 }
@@ -199,5 +199,5 @@ impl Bridge {
 /// the bridge cannot run it.
 pub fn needs_daemons(function: &str) -> bool {
     !function.starts_with("saltutil.refresh_")
-        && OF_DAEMONS.iter().any(|pattern| Glob::new(pattern).matches(function))
+        && DAEMON_FUNCTIONS.iter().any(|pattern| Glob::new(pattern).matches(function))
 }

@@ -3,7 +3,7 @@
 //! Memory use is polled instead of limited with `setrlimit`, because every service that a state
 //! starts would inherit an rlimit.
 
-use crate::{Peer, Said, Settings};
+use crate::{Peer, PythonMessage, Settings};
 use rustix::process::{Pid, Signal, kill_process_group};
 use saltern_wire::Value;
 use saltern_wire::io::Clock;
@@ -21,7 +21,7 @@ use tempfile::TempDir;
 
 /// The interval between two checks of the limits. Python can allocate some tens of MiB in this
 /// time.
-const TICK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The maximum length of a line from Python, in bytes. This is about 100 times the size of the
 /// largest SLS files.
@@ -29,36 +29,36 @@ const LINE_BYTES_MAX: usize = 32 << 20;
 
 /// The only environment variables that Python inherits. `SALTERN_JOB` is needed to find the
 /// processes of a job when the job is killed.
-const INHERITED: [&str; 4] = ["PATH", "HOME", "TZ", "SALTERN_JOB"];
+const INHERITED_VARIABLES: [&str; 4] = ["PATH", "HOME", "TZ", "SALTERN_JOB"];
 
 /// A running Python process that executes `salt_bridge.py`, and the socket to it.
-pub(crate) struct Process {
+pub(crate) struct PythonProcess {
     child: Child,
     socket: BufReader<UnixStream>,
     /// A private temporary directory for the script and for the files that Python requests.
-    home: TempDir,
+    temp_dir: TempDir,
     /// The number of files that Python has requested. It gives each temporary copy a unique name.
-    files: u64,
+    file_count: u64,
     /// The limit on Python's resident memory, in MiB.
     memory_mib: u64,
     clock: Arc<dyn Clock>,
 }
 
 /// The reason why a request to Python ended without a response.
-enum Breach {
+enum AbortReason {
     /// Python exited, or the socket failed.
-    Ended,
+    Exited,
     /// The request's deadline passed.
-    Late,
+    TimedOut,
     /// Python exceeded its memory limit.
-    Memory,
+    OutOfMemory,
     /// The caller cancelled the request.
     Stopped,
     /// Python sent a line that is too long or is not a valid message.
-    Garbage,
+    Malformed,
 }
 
-impl Process {
+impl PythonProcess {
     /// Spawns Python in its own process group, with one end of a socket pair as its standard input.
     pub(crate) fn start(settings: &Settings, clock: Arc<dyn Clock>) -> io::Result<Self> {
         let temp_dir = tempfile::Builder::new()
@@ -70,8 +70,8 @@ impl Process {
 
         // The short timeouts let `send` and `receive` check the limits while they wait.
         let (socket, child_socket) = UnixStream::pair()?;
-        socket.set_read_timeout(Some(TICK))?;
-        socket.set_write_timeout(Some(TICK))?;
+        socket.set_read_timeout(Some(POLL_INTERVAL))?;
+        socket.set_write_timeout(Some(POLL_INTERVAL))?;
 
         let mut command = Command::new(settings.python());
         command
@@ -85,8 +85,11 @@ impl Process {
         // Make the order of Python's sets deterministic. Modules print sets in their comments, and
         // a plan is only applied if a second process reports the same text.
         command.env("PYTHONHASHSEED", "0");
-        command
-            .envs(INHERITED.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
+        command.envs(
+            INHERITED_VARIABLES
+                .into_iter()
+                .filter_map(|name| Some((name, std::env::var_os(name)?))),
+        );
 
         // Discard the output of modules, as Salt's daemons do. It is unbounded and may contain
         // secrets.
@@ -99,8 +102,8 @@ impl Process {
         Ok(Self {
             child,
             socket: BufReader::new(socket),
-            home: temp_dir,
-            files: 0,
+            temp_dir,
+            file_count: 0,
             memory_mib: settings.memory_mib,
             clock,
         })
@@ -117,7 +120,7 @@ impl Process {
         timeout: Duration,
     ) -> Result<Result<Value, String>, String> {
         let deadline = self.clock.monotonic().saturating_add(timeout);
-        let reason = match self.converse(request, peer, deadline) {
+        let reason = match self.run_request(request, peer, deadline) {
             Ok(response) => return Ok(response),
             Err(reason) => reason,
         };
@@ -130,17 +133,17 @@ impl Process {
             self.child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
 
         Err(match reason {
-            Breach::Ended => format!("Python ended without an answer ({status})"),
-            Breach::Late => format!(
+            AbortReason::Exited => format!("Python ended without an answer ({status})"),
+            AbortReason::TimedOut => format!(
                 "Python was ended after {} s: see salt_bridge_timeout_seconds",
                 timeout.as_secs()
             ),
-            Breach::Memory => format!(
+            AbortReason::OutOfMemory => format!(
                 "Python was ended above {} MiB: see salt_bridge_memory_mib",
                 self.memory_mib
             ),
-            Breach::Stopped => "Python was ended because the run was stopped".into(),
-            Breach::Garbage => {
+            AbortReason::Stopped => "Python was ended because the run was stopped".into(),
+            AbortReason::Malformed => {
                 format!("Python's answer is malformed or above {} MiB", LINE_BYTES_MAX >> 20)
             }
         })
@@ -155,7 +158,7 @@ impl Process {
 
     /// Returns whether a program that Python started is still running in Python's process group.
     /// Killing the group would kill that program too.
-    pub(crate) fn has_left_programs(&self) -> bool {
+    pub(crate) fn has_running_children(&self) -> bool {
         let python = self.child.id().cast_signed();
         let Ok(processes) = procfs::process::all_processes() else { return false };
 
@@ -166,33 +169,33 @@ impl Process {
 
     /// Sends `request`, then serves Python's requests for files, listings and function calls until
     /// Python sends the final response. `deadline` is a time on the monotonic clock.
-    fn converse(
+    fn run_request(
         &mut self,
         request: &Value,
         peer: &dyn Peer,
         deadline: Duration,
-    ) -> Result<Result<Value, String>, Breach> {
+    ) -> Result<Result<Value, String>, AbortReason> {
         self.send(request, peer, deadline)?;
         loop {
             let reply = match self.receive(peer, deadline)? {
-                Said::Done { result, log } => {
+                PythonMessage::Done { result, log } => {
                     for (level, message) in &log {
                         peer.log(level, message);
                     }
                     return Ok(result);
                 }
-                Said::File { environment, path } => {
-                    self.files += 1;
-                    let spare = self.home.path().join(format!("file-{}", self.files));
+                PythonMessage::File { environment, path } => {
+                    self.file_count += 1;
+                    let spare = self.temp_dir.path().join(format!("file-{}", self.file_count));
                     let found = peer.file(&environment, &path, &spare);
                     found.map(|found| found.map(|path| path.to_string_lossy().into_owned()).into())
                 }
-                Said::List { environment } => peer
+                PythonMessage::List { environment } => peer
                     .tree()
                     .list(&environment)
                     .map(Value::from)
                     .map_err(|error| error.to_string()),
-                Said::Call(call) => peer.call(&call),
+                PythonMessage::Call(call) => peer.call(&call),
             };
 
             self.send(&json!(reply), peer, deadline)?;
@@ -200,40 +203,49 @@ impl Process {
     }
 
     /// Writes `message` as one line of JSON, and checks the limits before each write.
-    fn send(&mut self, message: &Value, peer: &dyn Peer, deadline: Duration) -> Result<(), Breach> {
+    fn send(
+        &mut self,
+        message: &Value,
+        peer: &dyn Peer,
+        deadline: Duration,
+    ) -> Result<(), AbortReason> {
         let line = format!("{message}\n");
         let mut rest = line.as_bytes();
         while !rest.is_empty() {
             self.check_limits(peer, deadline)?;
-            let written = unless_slow(self.socket.get_mut().write(rest))?.unwrap_or(0);
+            let written = none_on_timeout(self.socket.get_mut().write(rest))?.unwrap_or(0);
             rest = &rest[written..];
         }
         Ok(())
     }
 
     /// Reads and parses the next line from Python, and checks the limits before each read.
-    fn receive(&mut self, peer: &dyn Peer, deadline: Duration) -> Result<Said, Breach> {
+    fn receive(
+        &mut self,
+        peer: &dyn Peer,
+        deadline: Duration,
+    ) -> Result<PythonMessage, AbortReason> {
         let mut line = Vec::new();
         while !line.ends_with(b"\n") {
             self.check_limits(peer, deadline)?;
-            let Some(mut part) = unless_slow(self.socket.fill_buf())? else { continue };
+            let Some(mut part) = none_on_timeout(self.socket.fill_buf())? else { continue };
             match part.read_until(b'\n', &mut line) {
-                Ok(0) | Err(_) => return Err(Breach::Ended),
-                Ok(_) if line.len() > LINE_BYTES_MAX => return Err(Breach::Garbage),
+                Ok(0) | Err(_) => return Err(AbortReason::Exited),
+                Ok(_) if line.len() > LINE_BYTES_MAX => return Err(AbortReason::Malformed),
                 Ok(length) => self.socket.consume(length),
             }
         }
-        Said::parse(&line).ok_or(Breach::Garbage)
+        PythonMessage::parse(&line).ok_or(AbortReason::Malformed)
     }
 
     /// Fails if the request was cancelled, `deadline` has passed, or Python uses too much memory.
-    fn check_limits(&self, peer: &dyn Peer, deadline: Duration) -> Result<(), Breach> {
+    fn check_limits(&self, peer: &dyn Peer, deadline: Duration) -> Result<(), AbortReason> {
         if peer.is_stopped() {
-            Err(Breach::Stopped)
+            Err(AbortReason::Stopped)
         } else if self.clock.monotonic() > deadline {
-            Err(Breach::Late)
+            Err(AbortReason::TimedOut)
         } else if self.resident_mib() > self.memory_mib {
-            Err(Breach::Memory)
+            Err(AbortReason::OutOfMemory)
         } else {
             Ok(())
         }
@@ -242,7 +254,7 @@ impl Process {
 
 /// Kills only the Python process. Programs that a state has started keep running, as they do under
 /// Salt.
-impl Drop for Process {
+impl Drop for PythonProcess {
     fn drop(&mut self) {
         // Python may have exited already.
         let _ = (self.child.kill(), self.child.wait());
@@ -251,12 +263,12 @@ impl Drop for Process {
 
 /// Converts the result of a socket operation. Returns `None` if the operation timed out or was
 /// interrupted, so that the caller tries again. Any other error counts as Python having exited.
-fn unless_slow<T>(result: io::Result<T>) -> Result<Option<T>, Breach> {
+fn none_on_timeout<T>(result: io::Result<T>) -> Result<Option<T>, AbortReason> {
     match result {
         Ok(value) => Ok(Some(value)),
         Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
             Ok(None)
         }
-        Err(_) => Err(Breach::Ended),
+        Err(_) => Err(AbortReason::Exited),
     }
 }

@@ -1,6 +1,6 @@
 //! The requests that the bridge sends to the Python process.
 
-use saltern_sls::Foreign;
+use saltern_sls::SlsSource;
 use saltern_sls::data::{self, ValueKind, is_binary, pairs, to_json};
 use saltern_wire::function::Invocation;
 use saltern_wire::{Map, Value};
@@ -75,9 +75,11 @@ pub enum Request<'a> {
     Reload,
 }
 
-impl<'a> From<&Foreign<'a>> for Request<'a> {
-    fn from(&Foreign { environment, sls, path, source, names }: &Foreign<'a>) -> Self {
-        Self::Render { environment, sls, path, source, names: exact(names) }
+impl<'a> From<&SlsSource<'a>> for Request<'a> {
+    fn from(
+        &SlsSource { environment, sls, path, source, variables: names }: &SlsSource<'a>,
+    ) -> Self {
+        Self::Render { environment, sls, path, source, names: to_lossless_json(names) }
     }
 }
 
@@ -85,12 +87,17 @@ impl<'a> From<&Foreign<'a>> for Request<'a> {
 ///
 /// Bytes become `{"__bytes__": HEX}`. A map with a non-string key, or with one of these two marker
 /// keys, becomes `{"__pairs__": [[KEY, VALUE], …]}`. The Python side converts both back.
-pub fn exact(value: &data::Value) -> Value {
+pub fn to_lossless_json(value: &data::Value) -> Value {
     if is_binary(value) {
         return json!({"__bytes__": hex::encode(value.as_bytes().unwrap_or_default())});
     }
     if value.kind() == ValueKind::Seq {
-        return value.try_iter().into_iter().flatten().map(|item| exact(&item)).collect();
+        return value
+            .try_iter()
+            .into_iter()
+            .flatten()
+            .map(|item| to_lossless_json(&item))
+            .collect();
     }
     if value.kind() != ValueKind::Map {
         return to_json(value);
@@ -101,10 +108,15 @@ pub fn exact(value: &data::Value) -> Value {
         .iter()
         .all(|(key, _)| key.as_str().is_some_and(|key| !matches!(key, "__bytes__" | "__pairs__")));
     if has_plain_keys {
-        return pairs.iter().map(|(key, value)| (data::text(key), exact(value))).collect();
+        return pairs
+            .iter()
+            .map(|(key, value)| (data::python_str(key), to_lossless_json(value)))
+            .collect();
     }
 
-    let entries: Value =
-        pairs.iter().map(|(key, value)| json!([exact(key), exact(value)])).collect();
+    let entries: Value = pairs
+        .iter()
+        .map(|(key, value)| json!([to_lossless_json(key), to_lossless_json(value)]))
+        .collect();
     json!({"__pairs__": entries})
 }

@@ -1,7 +1,7 @@
 //! The services that the bridge's caller provides to Python, and the index of the custom Python
 //! modules in a state tree.
 
-use saltern_sls::{Place, Tree};
+use saltern_sls::{SourceLocation, Tree};
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ pub trait Peer {
 
     /// Returns the custom module files that Salt's loader should load, as (environment, path). See
     /// [`CustomModules::files`].
-    fn own_files(&self) -> &[(String, String)] {
+    fn custom_module_files(&self) -> &[(String, String)] {
         &[]
     }
 
@@ -63,18 +63,18 @@ pub trait Peer {
 /// An index of the custom Python modules in a state tree, such as those in `_modules` and
 /// `_states`.
 #[derive(Debug, Default)]
-pub struct OwnPython {
+pub struct CustomModules {
     /// The (environment, path) of each file. If two entries have the same path, the later entry
     /// wins.
     pub files: Vec<(String, String)>,
     /// The execution functions defined in `_modules`, by `module.function`. They are found by
     /// scanning the source text, so the list may be incomplete.
-    pub functions: BTreeMap<String, Place>,
+    pub functions: BTreeMap<String, SourceLocation>,
     /// The state functions defined in `_states`, found in the same way as `functions`.
-    pub states: BTreeMap<String, Place>,
+    pub states: BTreeMap<String, SourceLocation>,
 }
 
-impl OwnPython {
+impl CustomModules {
     /// The directories of a state tree from which the bridge loads custom modules.
     pub const DIRS: [&str; 7] =
         ["_modules", "_states", "_grains", "_utils", "_renderers", "_serializers", "_sdb"];
@@ -117,7 +117,7 @@ impl OwnPython {
             // Modules define `list` as `list_`, to avoid Python's built-in name.
             let name =
                 format!("{}.{}", virtual_name.unwrap_or(stem), function.trim_end_matches('_'));
-            table.insert(name, Place { file: path.into(), line });
+            table.insert(name, SourceLocation { file: path.into(), line });
         }
 
         Ok(())
@@ -125,11 +125,11 @@ impl OwnPython {
 
     /// Returns the location of the first module in `_grains`, or `None` if the tree has no custom
     /// grains.
-    pub fn grains(&self) -> Option<Place> {
+    pub fn grains(&self) -> Option<SourceLocation> {
         let (_, file) = self
             .files
             .iter()
             .find(|(_, path)| path.starts_with("_grains/") && path.ends_with(".py"))?;
-        Some(Place { file: file.clone(), line: 1 })
+        Some(SourceLocation { file: file.clone(), line: 1 })
     }
 }

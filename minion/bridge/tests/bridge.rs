@@ -1,8 +1,8 @@
 //! Fuzzes the parsing of lines from the Python process. The tests that run stock Salt are in
 //! `ops/cli/tests/saltern/long/`.
 
-use saltern_bridge::{Said, state_report};
-use saltern_sls::data::{from_json, text};
+use saltern_bridge::{PythonMessage, parse_state_result};
+use saltern_sls::data::{from_json, python_str};
 use saltern_wire::Value;
 use saltern_wire::value::check_return_depth;
 use serde_json::json;
@@ -10,11 +10,11 @@ use serde_json::json;
 #[test]
 fn fuzz_answer() {
     saltern_wire::fuzz!("answer", |line: &[u8]| {
-        let message = Said::parse(line);
-        if let Some(Said::Done { result: Ok(response), .. }) = &message {
+        let message = PythonMessage::parse(line);
+        if let Some(PythonMessage::Done { result: Ok(response), .. }) = &message {
             // The result of a function or renderer is converted to template data, which must not
             // panic.
-            text(&from_json(response, true));
+            python_str(&from_json(response, true));
             check_state(&response["returned"]);
         }
         message.is_some()
@@ -25,7 +25,7 @@ fn fuzz_answer() {
 /// succeed if it and all its sub-states succeeded. Its changes must fit within the depth limit for
 /// the return of a state run.
 fn check_state(returned: &Value) {
-    let Some(report) = state_report(returned) else { return };
+    let Some(report) = parse_state_result(returned) else { return };
     let mut parts = returned["sub_state_run"].as_array().into_iter().flatten().chain([returned]);
     assert!(report.result != Some(true) || parts.all(|part| part["result"] == true), "{returned}");
     assert_eq!(check_return_depth(&json!({"tag": {"changes": report.changes}})), Ok(()));

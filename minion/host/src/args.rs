@@ -5,7 +5,7 @@
 //! an error that is shown together with the function's usage, so that the operator can fix the
 //! command from the error alone.
 
-use saltern_wire::catalog::{self, Form, Parameter};
+use saltern_wire::catalog::{self, Parameter, ParameterKind};
 use saltern_wire::{Map, Value};
 
 /// The arguments of one function call, bound to the function's parameters.
@@ -18,7 +18,7 @@ pub struct Args {
     /// The extra keyword arguments (Python's `**kwargs`).
     keywords: Map,
     /// Salt's internal keyword arguments, whose names start with `__`.
-    plumbing: Map,
+    internal: Map,
 }
 
 /// An invalid argument of a function call, described for the operator.
@@ -39,7 +39,7 @@ impl Args {
     ) -> Result<Self, ArgumentError> {
         let internal = keywords.iter().filter(|(key, _)| key.starts_with("__"));
         let internal = internal.map(|(key, value)| (key.clone(), value.clone())).collect();
-        let mut args = Self { plumbing: internal, ..Self::default() };
+        let mut args = Self { internal, ..Self::default() };
 
         // Bind the positional arguments. Those beyond the declared parameters go to `*args`.
         for (position, value) in positional.iter().enumerate() {
@@ -70,7 +70,7 @@ impl Args {
         }
 
         for Parameter { name, form, .. } in parameters {
-            if *form == Form::Required && !args.named.contains_key(*name) {
+            if *form == ParameterKind::Required && !args.named.contains_key(*name) {
                 return Err(ArgumentError(format!("{name} is missing")));
             }
         }
@@ -165,7 +165,7 @@ impl Args {
 
     /// Returns the argument `name`, or `None` if it is absent, false or empty. SLS files use such
     /// values to switch an option off. The number 0 does not count as empty.
-    pub fn filled(&self, name: &str) -> Option<&Value> {
+    pub fn non_empty(&self, name: &str) -> Option<&Value> {
         self.get(name).filter(|value| match value {
             Value::Null | Value::Bool(false) => false,
             Value::Bool(true) | Value::Number(_) => true,
@@ -178,13 +178,13 @@ impl Args {
     /// Returns the argument `name` as a string, or `None` if it is absent, false or empty.
     ///
     /// Fails if the argument is a non-empty list or mapping.
-    pub fn filled_text(&self, name: &str) -> Result<Option<String>, ArgumentError> {
-        self.filled(name).map_or(Ok(None), |_| self.text(name))
+    pub fn non_empty_text(&self, name: &str) -> Result<Option<String>, ArgumentError> {
+        self.non_empty(name).map_or(Ok(None), |_| self.text(name))
     }
 
     /// Returns whether the call passed a value for the declared parameter `name`, even if that
     /// value is `null`.
-    pub fn is_named(&self, name: &str) -> bool {
+    pub fn was_passed(&self, name: &str) -> bool {
         self.named.contains_key(name)
     }
 
@@ -194,7 +194,7 @@ impl Args {
     /// Fails for any other value.
     pub fn mapping(&self, name: &str) -> Result<Map, ArgumentError> {
         let maps = self
-            .filled(name)
+            .non_empty(name)
             .map_or(Some(Vec::new()), |_| self.list(name).iter().map(Value::as_object).collect());
         let maps = maps.ok_or_else(|| ArgumentError(format!("{name} must be formed as a dict")))?;
         Ok(maps.into_iter().flat_map(Map::clone).collect())
@@ -203,7 +203,7 @@ impl Args {
     /// Splits the argument `name` into words as a shell would. A list is first joined with spaces.
     ///
     /// Fails if a quote is not closed, or if an item is not a string, number or boolean.
-    pub fn words(&self, name: &str) -> Result<Vec<String>, ArgumentError> {
+    pub fn shell_words(&self, name: &str) -> Result<Vec<String>, ArgumentError> {
         shlex::split(&self.texts(name)?.join(" "))
             .ok_or_else(|| ArgumentError(format!("{name} has a quote that is not closed")))
     }
@@ -217,7 +217,7 @@ impl Args {
         name: &str,
         choices: &[&'static str],
     ) -> Result<Option<&'static str>, ArgumentError> {
-        let Some(given) = self.filled_text(name)? else { return Ok(None) };
+        let Some(given) = self.non_empty_text(name)? else { return Ok(None) };
         let matching =
             choices.iter().copied().find(|matching| matching.eq_ignore_ascii_case(&given));
         matching.map(Some).ok_or_else(|| {
@@ -236,7 +236,7 @@ impl Args {
         &self,
         names: &[&'static str],
     ) -> Result<Option<&'static str>, ArgumentError> {
-        let mut given = names.iter().copied().filter(|name| self.filled(name).is_some());
+        let mut given = names.iter().copied().filter(|name| self.non_empty(name).is_some());
         match (given.next(), given.next()) {
             (Some(one), Some(other)) => {
                 Err(ArgumentError(format!("{one} and {other} exclude each other: leave one out")))
@@ -248,7 +248,7 @@ impl Args {
     /// Rejects the keyword argument `name`, which `**kwargs` would otherwise accept silently.
     ///
     /// Fails if the call passed `name`. The error includes `remedy` as advice.
-    pub fn refuse(&self, name: &str, remedy: &str) -> Result<(), ArgumentError> {
+    pub fn reject_keyword(&self, name: &str, remedy: &str) -> Result<(), ArgumentError> {
         self.keywords
             .get(name)
             .map_or(Ok(()), |_| Err(ArgumentError(format!("{name} is not allowed here: {remedy}"))))
@@ -262,20 +262,20 @@ impl Args {
     }
 
     /// Sets the argument `name` to `value` if it is absent or `null`.
-    pub fn or(self, name: &str, value: impl Into<Value>) -> Self {
+    pub fn with_default(self, name: &str, value: impl Into<Value>) -> Self {
         if self.get(name).is_some() { self } else { self.with(name, value) }
     }
 
     /// Returns one of Salt's internal arguments, whose names start with `__`, such as `__id__`.
-    pub fn plumbing(&self, name: &str) -> Option<&Value> {
-        self.plumbing.get(name)
+    pub fn internal(&self, name: &str) -> Option<&Value> {
+        self.internal.get(name)
     }
 
     /// Returns the Salt environment for `salt://` files: the argument `saltenv`, else `__env__`,
     /// else `base`.
     pub fn saltenv(&self) -> &str {
         self.get("saltenv")
-            .or_else(|| self.plumbing("__env__"))
+            .or_else(|| self.internal("__env__"))
             .and_then(Value::as_str)
             .unwrap_or("base")
     }
@@ -398,37 +398,40 @@ mod tests {
         &[text("cmd"), text("cwd").or("None"), value("timeout").or("None")];
 
     /// Binds a JSON list and a JSON object to `PARAMETERS`.
-    fn bound(positional: Value, keywords: Value) -> Result<Args, String> {
+    fn bind_json(positional: Value, keywords: Value) -> Result<Args, String> {
         let positional = positional.as_array().expect("a list").clone();
         let keywords = keywords.as_object().expect("a mapping").clone();
         Args::bind(PARAMETERS, &positional, &keywords).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn positions_and_names_meet() {
-        let args =
-            bound(json!(["ls", "/"]), json!({"timeout": "1.5", "__pub_jid": "x"})).expect("fits");
+    fn positional_and_keyword_arguments_are_bound() {
+        let args = bind_json(json!(["ls", "/"]), json!({"timeout": "1.5", "__pub_jid": "x"}))
+            .expect("fits");
         assert_eq!(args.required_text("cmd").expect("given"), "ls");
         assert_eq!(
             args.seconds("timeout").expect("a number"),
             Some(std::time::Duration::from_millis(1500))
         );
-        assert_eq!(bound(json!([5]), json!({})).expect("fits").text("cmd"), Ok(Some("5".into())));
+        assert_eq!(
+            bind_json(json!([5]), json!({})).expect("fits").text("cmd"),
+            Ok(Some("5".into()))
+        );
     }
 
     #[test]
-    fn what_does_not_fit_is_named() {
+    fn errors_describe_the_invalid_argument() {
         for (positional, keywords, expect) in [
             (json!([]), json!({}), "cmd is missing"),
             (json!(["a", "b", 1, 2]), json!({}), "at most 3"),
             (json!(["a"]), json!({"cmd": "b"}), "cmd was given twice"),
             (json!(["a"]), json!({"cdw": "b"}), "it has no parameter \"cdw\""),
         ] {
-            let error = bound(positional, keywords).expect_err(expect);
+            let error = bind_json(positional, keywords).expect_err(expect);
             assert!(error.contains(expect), "{error}");
         }
 
-        let args = bound(json!([["a"]]), json!({"timeout": "soon"})).expect("bound");
+        let args = bind_json(json!([["a"]]), json!({"timeout": "soon"})).expect("bound");
         assert!(args.text("cmd").is_err() && args.seconds("timeout").is_err());
         let error = args.flag("timeout", false).expect_err("a text is no truth").to_string();
         assert!(error.contains("has to be true or false, not \"soon\""), "{error}");

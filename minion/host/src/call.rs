@@ -23,14 +23,14 @@ pub struct Context {
 
 /// The return value and return code of an execution function.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Returned {
+pub struct FunctionOutput {
     /// The function's return value.
     pub value: Value,
     /// The return code, which is 0 for success.
     pub retcode: i32,
 }
 
-impl From<Value> for Returned {
+impl From<Value> for FunctionOutput {
     fn from(value: Value) -> Self {
         Self { value, retcode: 0 }
     }
@@ -50,7 +50,7 @@ pub enum FunctionError {
 impl FunctionError {
     /// Formats this error for the operator who called `function`. An argument error includes the
     /// function's usage.
-    pub fn explain(&self, function: &str, parameters: &[Parameter]) -> String {
+    pub fn to_message(&self, function: &str, parameters: &[Parameter]) -> String {
         match self {
             Self::Failed(text) => text.clone(),
             Self::Arguments(error) => UsageError::new(function, parameters, error).to_string(),
@@ -84,4 +84,4 @@ impl From<ArgumentError> for FunctionError {
 }
 
 /// The result of an execution function.
-pub type Outcomes = Result<Returned, FunctionError>;
+pub type FunctionResult = Result<FunctionOutput, FunctionError>;

@@ -35,7 +35,7 @@ const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// An error in using the minion's data directory. Each message is a single line.
 #[derive(Debug, thiserror::Error)]
-pub enum DirectoryError {
+pub enum DataDirError {
     /// A file system operation failed.
     #[error("{source}; the data directory {} has to be writable for the user that runs the minion", path.display())]
     Disk {
@@ -54,7 +54,7 @@ pub enum DirectoryError {
     },
     /// Another process has locked the directory.
     #[error("{}: another minion (pid {pid}) works on this directory; give this one its own data_dir", path.display())]
-    Taken {
+    Locked {
         /// The data directory.
         path: PathBuf,
         /// The other process's ID, as read from the lock file.
@@ -64,7 +64,7 @@ pub enum DirectoryError {
 
 /// A handle to the data directory of one minion.
 #[derive(Clone)]
-pub struct Directory {
+pub struct MinionDataDir {
     disk: Arc<dyn Disk>,
     root: PathBuf,
 }
@@ -72,19 +72,19 @@ pub struct Directory {
 /// The stored incarnation of a minion: a number that is generated when its data directory is
 /// created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Born {
+pub struct IncarnationRecord {
     /// The incarnation. A minion that was reinstalled or lost its journal gets a new, higher
     /// number.
     pub incarnation: u64,
 }
 
-impl Encoded for Born {
+impl Encoded for IncarnationRecord {
     const KIND: u8 = 200;
 }
 
 /// The master list as a minion stores it, together with the key that verifies it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptMasterList {
+pub struct StoredMasterList {
     /// The public key of the cluster's CA, whose fingerprint the minion has pinned.
     pub ca: PublicKey,
     /// The master list, signed by `ca`.
@@ -92,7 +92,7 @@ pub struct KeptMasterList {
     pub master_list: Signed<MasterList>,
 }
 
-impl Encoded for KeptMasterList {
+impl Encoded for StoredMasterList {
     const KIND: u8 = 201;
 }
 
@@ -111,14 +111,14 @@ impl Encoded for ReportedFacts {
     const KIND: u8 = 202;
 }
 
-impl Directory {
+impl MinionDataDir {
     /// Opens the data directory at `root`, and creates it and its subdirectories if necessary.
     ///
     /// Fails with `Disk` if a directory cannot be created.
-    pub fn open(disk: Arc<dyn Disk>, root: impl Into<PathBuf>) -> Result<Self, DirectoryError> {
+    pub fn open(disk: Arc<dyn Disk>, root: impl Into<PathBuf>) -> Result<Self, DataDirError> {
         let dir = Self { disk, root: root.into() };
         for path in [dir.root.clone(), dir.outbox(), dir.jobs()] {
-            dir.disk.make_dir(&path).map_err(|source| DirectoryError::Disk { path, source })?;
+            dir.disk.make_dir(&path).map_err(|source| DataDirError::Disk { path, source })?;
         }
         Ok(dir)
     }
@@ -169,18 +169,18 @@ impl Directory {
     /// Returns the ID under which the minion last ran, or `None` if it has never run.
     ///
     /// Fails if the file cannot be read or does not contain a valid ID.
-    pub fn id(&self) -> Result<Option<MinionId>, DirectoryError> {
+    pub fn id(&self) -> Result<Option<MinionId>, DataDirError> {
         let path = self.root.join("minion_id");
         let id = self
             .read(&path, FILE_BYTES_MAX)?
             .map(|bytes| MinionId::new(String::from_utf8_lossy(&bytes).trim()));
-        id.transpose().map_err(|error| DirectoryError::Damaged { path, cause: error.to_string() })
+        id.transpose().map_err(|error| DataDirError::Damaged { path, cause: error.to_string() })
     }
 
     /// Stores the minion's ID next to its key, so that the ID survives a change of the host name.
     ///
     /// Fails if the file cannot be written.
-    pub fn keep_id(&self, id: &MinionId) -> Result<(), DirectoryError> {
+    pub fn store_id(&self, id: &MinionId) -> Result<(), DataDirError> {
         if self.id().is_ok_and(|stored| stored.as_ref() == Some(id)) {
             return Ok(());
         }
@@ -190,18 +190,18 @@ impl Directory {
     /// Returns whether the minion has an identity key.
     ///
     /// Fails if the key file exists but cannot be read.
-    pub fn has_identity(&self) -> Result<bool, DirectoryError> {
+    pub fn has_identity(&self) -> Result<bool, DataDirError> {
         Ok(self.read(&self.root.join("minion.key"), 32)?.is_some())
     }
 
     /// Returns the minion's identity key, which is generated and stored on first use.
     ///
     /// Fails if the key file cannot be read or written, or does not have 32 bytes.
-    pub fn identity(&self, entropy: &dyn Entropy) -> Result<Identity, DirectoryError> {
+    pub fn identity(&self, entropy: &dyn Entropy) -> Result<Identity, DataDirError> {
         let path = self.root.join("minion.key");
         if let Some(bytes) = self.read(&path, 32)? {
             let seed: [u8; 32] =
-                bytes.as_slice().try_into().map_err(|_| DirectoryError::Damaged {
+                bytes.as_slice().try_into().map_err(|_| DataDirError::Damaged {
                     path: path.clone(),
                     cause: format!("the key has {} bytes instead of 32", bytes.len()),
                 })?;
@@ -217,14 +217,14 @@ impl Directory {
     /// generated and stored on first use.
     ///
     /// Fails if the file cannot be read, decoded or written.
-    pub fn born(
+    pub fn load_or_create_incarnation(
         &self,
         clock: &dyn Clock,
         entropy: &dyn Entropy,
-    ) -> Result<(Born, bool), DirectoryError> {
-        match self.read_record::<Born>(&self.root.join("born"))? {
+    ) -> Result<(IncarnationRecord, bool), DataDirError> {
+        match self.read_record::<IncarnationRecord>(&self.root.join("born"))? {
             Some(born) => Ok((born, false)),
-            None => Ok((self.be_born(None, clock, entropy)?, true)),
+            None => Ok((self.create_incarnation(None, clock, entropy)?, true)),
         }
     }
 
@@ -234,15 +234,17 @@ impl Directory {
     /// number. The low 24 bits are random, so that two incarnations from the same second differ.
     ///
     /// Fails if the file cannot be written.
-    pub fn be_born(
+    pub fn create_incarnation(
         &self,
-        old: Option<Born>,
+        old: Option<IncarnationRecord>,
         clock: &dyn Clock,
         entropy: &dyn Entropy,
-    ) -> Result<Born, DirectoryError> {
+    ) -> Result<IncarnationRecord, DataDirError> {
         let seconds = clock.wall_unix_micros() / 1_000_000;
         let candidate = (seconds << 24) | u64::from(u32::from_be_bytes(draw::<4>(entropy)) >> 8);
-        let record = Born { incarnation: candidate.max(old.map_or(0, |old| old.incarnation + 1)) };
+        let record = IncarnationRecord {
+            incarnation: candidate.max(old.map_or(0, |old| old.incarnation + 1)),
+        };
         self.write(&self.root.join("born"), &encode(&record))?;
         Ok(record)
     }
@@ -250,14 +252,14 @@ impl Directory {
     /// Returns the stored master list, or `None` if there is none.
     ///
     /// Fails if the file cannot be read or decoded.
-    pub fn master_list(&self) -> Result<Option<KeptMasterList>, DirectoryError> {
+    pub fn master_list(&self) -> Result<Option<StoredMasterList>, DataDirError> {
         self.read_record(&self.root.join("directory"))
     }
 
     /// Stores a master list, replacing the previous one.
     ///
     /// Fails if the file cannot be written.
-    pub fn keep_master_list(&self, stored: &KeptMasterList) -> Result<(), DirectoryError> {
+    pub fn store_master_list(&self, stored: &StoredMasterList) -> Result<(), DataDirError> {
         self.write(&self.root.join("directory"), &encode(stored))
     }
 
@@ -265,14 +267,14 @@ impl Directory {
     /// none were reported.
     ///
     /// Fails if the file cannot be read or decoded.
-    pub fn reported_facts(&self) -> Result<ReportedFacts, DirectoryError> {
+    pub fn reported_facts(&self) -> Result<ReportedFacts, DataDirError> {
         Ok(self.read_record(&self.root.join("facts"))?.unwrap_or_default())
     }
 
     /// Records which grains were reported to the masters.
     ///
     /// Fails if the file cannot be written.
-    pub fn keep_reported_facts(&self, facts: &ReportedFacts) -> Result<(), DirectoryError> {
+    pub fn store_reported_facts(&self, facts: &ReportedFacts) -> Result<(), DataDirError> {
         self.write(&self.root.join("facts"), &encode(facts))
     }
 
@@ -280,79 +282,78 @@ impl Directory {
     /// read and fix them.
     ///
     /// Fails if the file cannot be read or does not contain a JSON object.
-    pub fn grains(&self) -> Result<Map, DirectoryError> {
-        self.map("grains")
+    pub fn grains(&self) -> Result<Map, DataDirError> {
+        self.load_map("grains")
     }
 
     /// Returns the JSON object in the file `name`, or an empty object if the file does not exist.
     ///
     /// Fails if the file cannot be read or does not contain a JSON object.
-    pub fn map(&self, name: &str) -> Result<Map, DirectoryError> {
+    pub fn load_map(&self, name: &str) -> Result<Map, DataDirError> {
         let path = self.root.join(name);
         let Some(bytes) = self.read(&path, FILE_BYTES_MAX)? else { return Ok(Map::new()) };
         match serde_json::from_slice(&bytes) {
             Ok(Value::Object(map)) => Ok(map),
-            Ok(_) => Err(DirectoryError::Damaged {
-                path,
-                cause: "it holds JSON that is no object".into(),
-            }),
-            Err(error) => Err(DirectoryError::Damaged { path, cause: error.to_string() }),
+            Ok(_) => {
+                Err(DataDirError::Damaged { path, cause: "it holds JSON that is no object".into() })
+            }
+            Err(error) => Err(DataDirError::Damaged { path, cause: error.to_string() }),
         }
     }
 
     /// Stores the grains set by `grains.setval`.
     ///
     /// Fails if the file cannot be written.
-    pub fn keep_grains(&self, grains: &Map) -> Result<(), DirectoryError> {
-        self.keep_map("grains", grains)
+    pub fn store_grains(&self, grains: &Map) -> Result<(), DataDirError> {
+        self.store_map("grains", grains)
     }
 
     /// Replaces the file `name` with `map`, as JSON.
     ///
     /// Fails if the file cannot be written.
-    pub fn keep_map(&self, name: &str, map: &Map) -> Result<(), DirectoryError> {
+    pub fn store_map(&self, name: &str, map: &Map) -> Result<(), DataDirError> {
         self.write(&self.root.join(name), Value::Object(map.clone()).to_string().as_bytes())
     }
 
     /// Returns the record in the file `name`, or `None` if the file does not exist.
     ///
     /// Fails if the file cannot be read or decoded.
-    pub fn record<T: Encoded>(&self, name: &str) -> Result<Option<T>, DirectoryError> {
+    pub fn load_record<T: Encoded>(&self, name: &str) -> Result<Option<T>, DataDirError> {
         self.read_record(&self.root.join(name))
     }
 
     /// Replaces the file `name` with the encoded `record`.
     ///
     /// Fails if the file cannot be written.
-    pub fn keep_record<T: Encoded>(&self, name: &str, record: &T) -> Result<(), DirectoryError> {
+    pub fn store_record<T: Encoded>(&self, name: &str, record: &T) -> Result<(), DataDirError> {
         self.write(&self.root.join(name), &encode(record))
     }
 
     /// Removes the marker files of a job that is finished.
     ///
     /// Fails if a file cannot be removed.
-    pub fn forget_job(&self, jid: JobId) -> Result<(), DirectoryError> {
+    pub fn remove_job_markers(&self, jid: JobId) -> Result<(), DataDirError> {
         for path in [self.job_started(jid), self.job_lock(jid)] {
-            self.disk.remove(&path).map_err(|source| DirectoryError::Disk { path, source })?;
+            self.disk.remove(&path).map_err(|source| DataDirError::Disk { path, source })?;
         }
         Ok(())
     }
 
-    fn read(&self, path: &Path, bytes_max: u64) -> Result<Option<Vec<u8>>, DirectoryError> {
+    fn read(&self, path: &Path, bytes_max: u64) -> Result<Option<Vec<u8>>, DataDirError> {
         self.disk
             .read(path, bytes_max)
-            .map_err(|source| DirectoryError::Disk { path: path.into(), source })
+            .map_err(|source| DataDirError::Disk { path: path.into(), source })
     }
 
-    fn write(&self, path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
+    fn write(&self, path: &Path, bytes: &[u8]) -> Result<(), DataDirError> {
         self.disk
             .replace(path, bytes)
-            .map_err(|source| DirectoryError::Disk { path: path.into(), source })
+            .map_err(|source| DataDirError::Disk { path: path.into(), source })
     }
 
-    fn read_record<T: Encoded>(&self, path: &Path) -> Result<Option<T>, DirectoryError> {
+    fn read_record<T: Encoded>(&self, path: &Path) -> Result<Option<T>, DataDirError> {
         let Some(bytes) = self.read(path, FILE_BYTES_MAX)? else { return Ok(None) };
-        let damaged = |error: CodecError| DirectoryError::Damaged {
+        let damaged = |error: CodecError| DataDirError::Damaged {
             path: path.into(),
             cause: error.to_string(),
         };
@@ -362,7 +363,7 @@ impl Directory {
 
 /// An exclusive lock on the data directory. It is released when it is dropped or the process exits.
 #[derive(Debug)]
-pub struct DirectoryLock(
+pub struct DataDirLock(
     #[expect(dead_code, reason = "the lock is held by the open file")] std::fs::File,
 );
 
@@ -371,14 +372,14 @@ pub struct DirectoryLock(
 ///
 /// Fails with `Locked` if another process holds the lock, and with `Disk` if the directory or the
 /// lock file cannot be created or accessed.
-pub fn lock(root: &Path) -> Result<DirectoryLock, DirectoryError> {
+pub fn lock(root: &Path) -> Result<DataDirLock, DataDirError> {
     use rustix::fs::{FlockOperation, flock};
     use std::io::{Read, Write};
     use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 
     let disk_error = |path: &Path| {
         let path_text = path.display().to_string();
-        move |error: std::io::Error| DirectoryError::Disk {
+        move |error: std::io::Error| DataDirError::Disk {
             path: root.into(),
             source: std::io::Error::new(error.kind(), format!("{path_text}: {error}")),
         }
@@ -404,7 +405,7 @@ pub fn lock(root: &Path) -> Result<DirectoryLock, DirectoryError> {
     if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
         let mut pid = String::new();
         file.take(20).read_to_string(&mut pid).map_err(disk_error(&path))?;
-        return Err(DirectoryError::Taken { path: root.into(), pid: pid.trim().to_owned() });
+        return Err(DataDirError::Locked { path: root.into(), pid: pid.trim().to_owned() });
     }
 
     file.set_len(0).map_err(disk_error(&path))?;
@@ -412,5 +413,5 @@ pub fn lock(root: &Path) -> Result<DirectoryLock, DirectoryError> {
     // Ignore a failed write. The PID is only used in the error above, and a minion must be able to
     // start on a full disk.
     let _ = file.write_all(std::process::id().to_string().as_bytes());
-    Ok(DirectoryLock(file))
+    Ok(DataDirLock(file))
 }

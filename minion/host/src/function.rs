@@ -2,7 +2,7 @@
 //!
 //! Its summary, parameters and flags are in its row of [`saltern_wire::catalog`].
 
-use crate::{Args, Context, Host, HostMut, Outcomes};
+use crate::{Args, Context, FunctionResult, Host, HostMut};
 use futures::future::BoxFuture;
 
 /// The code of an execution function. The variant determines which thread runs the code and which
@@ -10,15 +10,15 @@ use futures::future::BoxFuture;
 #[derive(Clone, Copy)]
 pub enum Body {
     /// A function that returns within microseconds, and so runs on the caller's thread.
-    Now(fn(&Context, &Args) -> Outcomes),
+    Immediate(fn(&Context, &Args) -> FunctionResult),
     /// A function that reads fixed files or queries the kernel, on a thread that may block.
-    Blocking(fn(&Context, &Args) -> Outcomes),
+    Blocking(fn(&Context, &Args) -> FunctionResult),
     /// An asynchronous function, such as one that waits for a command.
-    Later(fn(Context, Args) -> BoxFuture<'static, Outcomes>),
+    Async(fn(Context, Args) -> BoxFuture<'static, FunctionResult>),
     /// A function that reads the host, on a thread that may block.
-    Reads(fn(&Host, &Args) -> Outcomes),
+    Reads(fn(&Host, &Args) -> FunctionResult),
     /// A function that changes the host, on a thread that may block.
-    Writes(fn(&HostMut, &Args) -> Outcomes),
+    Writes(fn(&HostMut, &Args) -> FunctionResult),
 }
 
 /// The implementation of one execution function from the function catalog.
@@ -32,33 +32,36 @@ pub struct Function {
 
 impl Function {
     /// Creates a function that returns immediately and does not access the host.
-    pub const fn now(name: &'static str, body: fn(&Context, &Args) -> Outcomes) -> Self {
-        Self { name, body: Body::Now(body) }
+    pub const fn immediate(
+        name: &'static str,
+        body: fn(&Context, &Args) -> FunctionResult,
+    ) -> Self {
+        Self { name, body: Body::Immediate(body) }
     }
 
     /// Creates a function that reads fixed files or queries the kernel.
-    pub const fn blocking(name: &'static str, body: fn(&Context, &Args) -> Outcomes) -> Self {
+    pub const fn blocking(name: &'static str, body: fn(&Context, &Args) -> FunctionResult) -> Self {
         Self { name, body: Body::Blocking(body) }
     }
 
     /// Creates a function that waits asynchronously.
-    pub const fn later(
+    pub const fn asynchronous(
         name: &'static str,
-        body: fn(Context, Args) -> BoxFuture<'static, Outcomes>,
+        body: fn(Context, Args) -> BoxFuture<'static, FunctionResult>,
     ) -> Self {
-        Self { name, body: Body::Later(body) }
+        Self { name, body: Body::Async(body) }
     }
 
     /// Creates a function that reads the host.
     ///
     /// The catalog must not mark the function as pure. The function can hang on a mount or a
     /// program, so it needs a supervisor process.
-    pub const fn reads(name: &'static str, body: fn(&Host, &Args) -> Outcomes) -> Self {
+    pub const fn reads(name: &'static str, body: fn(&Host, &Args) -> FunctionResult) -> Self {
         Self { name, body: Body::Reads(body) }
     }
 
     /// Creates a function that changes the host.
-    pub const fn writes(name: &'static str, body: fn(&HostMut, &Args) -> Outcomes) -> Self {
+    pub const fn writes(name: &'static str, body: fn(&HostMut, &Args) -> FunctionResult) -> Self {
         Self { name, body: Body::Writes(body) }
     }
 }

@@ -28,11 +28,11 @@ pub mod state;
 pub mod words;
 
 pub use args::{Args, ArgumentError};
-pub use call::{Context, FunctionError, Outcomes, Returned, UsageError};
+pub use call::{Context, FunctionError, FunctionOutput, FunctionResult, UsageError};
 pub use function::{Body, Function};
-pub use host::{Fetched, Host, HostMut, NoTree, Stopper, Template, Tree, TreeEntry};
-pub use process::{Access, Program, Ran};
+pub use host::{Fetched, Host, HostMut, NoTree, StopGuard, Template, Tree, TreeEntry};
+pub use process::{Access, Program, ProgramOutput};
 pub use saltern_wire::StateResult;
 pub use saltern_wire::function::Invocation;
 pub use saltern_wire::parameters;
-pub use state::{Change, Found, Look, Looked, State};
+pub use state::{Change, CheckFn, CheckOutcome, CheckResult, StateFunction};

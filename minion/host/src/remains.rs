@@ -32,10 +32,10 @@ pub const JOB_VARIABLE: &str = "SALTERN_JOB";
 /// only found by the next call.
 ///
 /// Fails if the processes cannot be listed.
-pub fn end(jid: JobId, supervisor: u32) -> io::Result<usize> {
-    let members = members(i64::from(supervisor))?;
+pub fn kill_job_processes(jid: JobId, supervisor: u32) -> io::Result<usize> {
+    let members = session_members(i64::from(supervisor))?;
     let env_entry = format!("{JOB_VARIABLE}={jid}");
-    if !members.iter().any(|pid| carries(*pid, &env_entry)) {
+    if !members.iter().any(|pid| has_env_entry(*pid, &env_entry)) {
         return Ok(0);
     }
 
@@ -51,7 +51,7 @@ pub fn end(jid: JobId, supervisor: u32) -> io::Result<usize> {
 ///
 /// Returns a message for the operator that lists the job's surviving processes: those that left the
 /// session, and those that this process has no permission to kill.
-pub fn end_own(mark: &str) -> String {
+pub fn kill_in_own_session(mark: &str) -> String {
     let processes = match processes() {
         Ok(processes) => processes,
         Err(error) => {
@@ -68,9 +68,9 @@ pub fn end_own(mark: &str) -> String {
     // If this process is the job's supervisor, its whole session belongs to the job. That includes
     // processes that have removed the mark from their environment.
     let job_session =
-        carries(own_pid, &env_entry).then(|| i64::from(own_pid.as_raw_nonzero().get()));
+        has_env_entry(own_pid, &env_entry).then(|| i64::from(own_pid.as_raw_nonzero().get()));
     let belongs_to_job = |(pid, session): &&(Pid, i64)| {
-        *pid != own_pid && (Some(*session) == job_session || carries(*pid, &env_entry))
+        *pid != own_pid && (Some(*session) == job_session || has_env_entry(*pid, &env_entry))
     };
 
     // Kill the job's processes in this session, and collect the names of all that survive.
@@ -94,7 +94,7 @@ pub fn end_own(mark: &str) -> String {
 }
 
 /// Returns the live processes of a Unix session.
-fn members(session: i64) -> io::Result<Vec<Pid>> {
+fn session_members(session: i64) -> io::Result<Vec<Pid>> {
     Ok(processes()?.into_iter().filter(|(_, of)| *of == session).map(|(pid, _)| pid).collect())
 }
 
@@ -104,19 +104,19 @@ fn processes() -> io::Result<Vec<(Pid, i64)>> {
     for process in all_processes().map_err(io::Error::other)? {
         // The process may have exited since it was listed.
         let Ok(stat) = process.and_then(|process| process.stat()) else { continue };
-        processes.extend(Pid::from_raw(stat.pid).zip(session_of_living(&stat)));
+        processes.extend(Pid::from_raw(stat.pid).zip(session_if_alive(&stat)));
     }
     Ok(processes)
 }
 
 /// Returns the session ID of a process, or `None` if the process is dead and waiting to be reaped.
-fn session_of_living(stat: &Stat) -> Option<i64> {
+fn session_if_alive(stat: &Stat) -> Option<i64> {
     let is_dead = matches!(stat.state, 'Z' | 'X');
     (!is_dead).then_some(i64::from(stat.session))
 }
 
 /// Returns whether the environment of process `pid` contains `env_entry`, given as `NAME=value`.
-fn carries(pid: Pid, env_entry: &str) -> bool {
+fn has_env_entry(pid: Pid, env_entry: &str) -> bool {
     let environment =
         std::fs::read(format!("/proc/{}/environ", pid.as_raw_nonzero())).unwrap_or_default();
     environment.split(|byte| *byte == 0).any(|variable| variable == env_entry.as_bytes())
@@ -129,10 +129,10 @@ mod tests {
     use saltern_wire::LogicalTime;
 
     #[test]
-    fn a_name_with_brackets_does_not_hide_a_session() {
+    fn the_session_is_parsed_even_if_the_program_name_has_parentheses() {
         let session = |first_fields: &str| {
             let line = format!("{first_fields}{}", " 0".repeat(44));
-            session_of_living(&Stat::from_read(line.as_bytes()).ok()?)
+            session_if_alive(&Stat::from_read(line.as_bytes()).ok()?)
         };
 
         assert_eq!(session("12 (sh) S 1 12 7 0 -1"), Some(7));
@@ -154,14 +154,14 @@ mod tests {
             .spawn()
             .expect("setsid and sleep");
         let session = unrelated.id();
-        let leads_session = || members(i64::from(session)).expect("read").len() == 1;
+        let leads_session = || session_members(i64::from(session)).expect("read").len() == 1;
         let mut attempts = 0;
         while !leads_session() && attempts < 500 {
             std::thread::sleep(std::time::Duration::from_millis(10));
             attempts += 1;
         }
 
-        let killed_count = end(jid, session).expect("looked");
+        let killed_count = kill_job_processes(jid, session).expect("looked");
         let is_alive = unrelated.try_wait().expect("ours").is_none();
         unrelated.kill().expect("ours");
         unrelated.wait().expect("ours");

@@ -21,14 +21,14 @@ use serde_json::json;
 
 /// The check phase of a state function. It compares the host with the desired state that the
 /// arguments describe.
-pub type Look = fn(&Host, &Args) -> Looked;
+pub type CheckFn = fn(&Host, &Args) -> CheckResult;
 
 /// The result of the check phase of a state function.
-pub type Looked = Result<Found, FunctionError>;
+pub type CheckResult = Result<CheckOutcome, FunctionError>;
 
 /// The definition of one state function, such as `file.managed`.
 #[derive(Clone, Copy)]
-pub struct State {
+pub struct StateFunction {
     /// The function's name, as `module.function`.
     pub name: &'static str,
     /// A short description of what the function ensures.
@@ -36,48 +36,48 @@ pub struct State {
     /// The function's parameters.
     pub parameters: &'static [Parameter],
     /// The function's check phase.
-    pub look: Look,
+    pub check: CheckFn,
     /// The check phase to use when a watched state has changed, like Salt's `mod_watch`. `None` if
     /// the function does not react to `watch`.
-    pub watch: Option<Look>,
+    pub watch: Option<CheckFn>,
 }
 
 /// The conclusion of a state's check phase: whether the host needs a change, and how to make it.
-pub enum Found {
+pub enum CheckOutcome {
     /// The host is already in the desired state. Contains the comment to report.
-    AsWanted(String),
+    InSync(String),
     /// The host differs from the desired state.
-    Differs(Change),
+    NeedsChange(Change),
     /// Only applying the state can show whether anything changes, as with running a command.
-    Unknown(Change),
+    MayChange(Change),
 }
 
 /// A change to the host that a state's check has prepared but that has not been applied yet.
 pub struct Change {
     /// The predicted result, which `test=True` reports.
-    pub foretold: StateResult,
+    pub predicted: StateResult,
     /// The closure that makes the change.
-    act: Box<Act>,
+    apply: Box<ApplyFn>,
     /// The closure that `test=True` runs instead of reporting `predicted`, if there is one.
-    trial: Option<Box<Act>>,
+    dry_run: Option<Box<ApplyFn>>,
 }
 
 /// The apply phase of a state function. It changes the host and returns the state's result.
-type Act = dyn FnOnce(&HostMut) -> Result<StateResult, FunctionError>;
+type ApplyFn = dyn FnOnce(&HostMut) -> Result<StateResult, FunctionError>;
 
-impl State {
+impl StateFunction {
     /// Creates a state function that does not react to `watch`.
     pub const fn new(
         name: &'static str,
         doc: &'static str,
         parameters: &'static [Parameter],
-        check: Look,
+        check: CheckFn,
     ) -> Self {
-        Self { name, doc, parameters, look: check, watch: None }
+        Self { name, doc, parameters, check, watch: None }
     }
 
     /// Sets the check to run when a watched state has changed.
-    pub const fn on_watch(self, check: Look) -> Self {
+    pub const fn on_watch(self, check: CheckFn) -> Self {
         Self { watch: Some(check), ..self }
     }
 
@@ -88,7 +88,7 @@ impl State {
 
     /// Returns whether the function declares a parameter called `name`. `*args` and `**kwargs` do
     /// not count.
-    pub fn takes(&self, name: &str) -> bool {
+    pub fn has_parameter(&self, name: &str) -> bool {
         self.parameters.iter().any(|parameter| parameter.is_single() && parameter.name == name)
     }
 
@@ -103,7 +103,7 @@ impl State {
     /// Checks the host and, unless `test` is set, applies the necessary change. An error is
     /// reported as a failed result.
     pub fn run(&self, host: &HostMut, arguments: &Map, test: bool) -> StateResult {
-        self.run_look(self.look, host, arguments, test)
+        self.run_check(self.check, host, arguments, test)
     }
 
     /// Runs the function's reaction to a change in a watched state. Nothing is applied if `test` is
@@ -111,64 +111,71 @@ impl State {
     ///
     /// Returns `None` if this function does not react to `watch`.
     pub fn run_watch(&self, host: &HostMut, arguments: &Map, test: bool) -> Option<StateResult> {
-        Some(self.run_look(self.watch?, host, arguments, test))
+        Some(self.run_check(self.watch?, host, arguments, test))
     }
 
     /// Binds `arguments`, runs `check`, and then predicts or applies the change, depending on
     /// `test`.
-    fn run_look(&self, check: Look, host: &HostMut, arguments: &Map, test: bool) -> StateResult {
+    fn run_check(
+        &self,
+        check: CheckFn,
+        host: &HostMut,
+        arguments: &Map,
+        test: bool,
+    ) -> StateResult {
         let args = match self.bind(arguments) {
             Ok(args) => args,
             Err(usage_error) => return StateResult::failure(usage_error.to_string()),
         };
 
         check(host, &args)
-            .and_then(|outcome| if test { outcome.test(host) } else { outcome.act(host) })
-            .unwrap_or_else(|error| StateResult::failure(self.explain(&error)))
+            .and_then(|outcome| if test { outcome.dry_run(host) } else { outcome.apply(host) })
+            .unwrap_or_else(|error| StateResult::failure(self.error_message(&error)))
     }
 
-    fn explain(&self, error: &FunctionError) -> String {
-        error.explain(self.name, self.parameters)
+    fn error_message(&self, error: &FunctionError) -> String {
+        error.to_message(self.name, self.parameters)
     }
 }
 
-impl Found {
+impl CheckOutcome {
     /// Reports that the host is already in the desired state. Never fails.
-    pub fn as_wanted(comment: impl Into<String>) -> Looked {
-        Ok(Self::AsWanted(comment.into()))
+    pub fn in_sync(comment: impl Into<String>) -> CheckResult {
+        Ok(Self::InSync(comment.into()))
     }
 
     /// Reports that the host needs a change. `test=True` shows `predicted`, and a real run calls
     /// `apply`.
-    pub fn differs(
+    pub fn needs_change(
         predicted: StateResult,
         apply: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static,
-    ) -> Looked {
-        Ok(Self::Differs(Change::new(StateResult { result: None, ..predicted }, apply)))
+    ) -> CheckResult {
+        Ok(Self::NeedsChange(Change::new(StateResult { result: None, ..predicted }, apply)))
     }
 
     /// Reports that the host needs a change whose `changes` are known in advance.
     ///
     /// The state's comment is "SUBJECT is set to be VERB" under `test=True`, and "SUBJECT has been
     /// VERB" after `apply` has succeeded.
-    pub fn to_be(
+    pub fn known_change(
         subject: &str,
         verb: &str,
         changes: Value,
         apply: impl FnOnce(&HostMut) -> Result<(), FunctionError> + 'static,
-    ) -> Looked {
+    ) -> CheckResult {
         let done = StateResult::new(format!("{subject} has been {verb}"), changes.clone());
-        Self::differs(StateResult::new(format!("{subject} is set to be {verb}"), changes), |host| {
-            apply(host).map(|()| done)
-        })
+        Self::needs_change(
+            StateResult::new(format!("{subject} is set to be {verb}"), changes),
+            |host| apply(host).map(|()| done),
+        )
     }
 
     /// Reports that only running `apply` can show what changes. `test=True` shows `predicted`.
-    pub fn unknown(
+    pub fn may_change(
         predicted: StateResult,
         apply: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static,
-    ) -> Looked {
-        Ok(Self::Unknown(Change::new(
+    ) -> CheckResult {
+        Ok(Self::MayChange(Change::new(
             StateResult { result: None, may_run: true, ..predicted },
             apply,
         )))
@@ -176,9 +183,9 @@ impl Found {
 
     /// Reports that a prerequisite is missing, which an earlier state could still provide.
     /// `test=True` reports a pending change with a warning, and a real run fails with `problem`.
-    pub fn lacking(problem: String) -> Looked {
+    pub fn missing_prerequisite(problem: String) -> CheckResult {
         let comment = format!("{problem}. This state will fail unless an earlier one provides it");
-        Self::differs(StateResult::new(comment, json!({"pending": problem})), |_| {
+        Self::needs_change(StateResult::new(comment, json!({"pending": problem})), |_| {
             Err(FunctionError::Failed(problem))
         })
     }
@@ -188,9 +195,9 @@ impl Found {
     ///
     /// Use this for a check that queries a program or server that an earlier state could still
     /// install.
-    pub fn or_lacking(result: Looked) -> Looked {
+    pub fn or_missing_prerequisite(result: CheckResult) -> CheckResult {
         if let Err(FunctionError::Failed(problem)) = result {
-            Self::lacking(problem)
+            Self::missing_prerequisite(problem)
         } else {
             result
         }
@@ -198,9 +205,9 @@ impl Found {
 
     /// Returns the result for `test=True`: that of the change's dry-run closure if a `MayChange`
     /// has one, and otherwise the prediction.
-    fn test(self, host: &HostMut) -> Result<StateResult, FunctionError> {
-        let Self::Unknown(Change { trial: Some(dry_run), .. }) = self else {
-            return Ok(self.foretell());
+    fn dry_run(self, host: &HostMut) -> Result<StateResult, FunctionError> {
+        let Self::MayChange(Change { dry_run: Some(dry_run), .. }) = self else {
+            return Ok(self.into_prediction());
         };
 
         let report = dry_run(host)?;
@@ -214,20 +221,22 @@ impl Found {
     }
 
     /// Returns the predicted result, without running anything.
-    pub fn foretell(self) -> StateResult {
+    pub fn into_prediction(self) -> StateResult {
         match self {
-            Self::AsWanted(comment) => StateResult::unchanged(comment),
-            Self::Differs(change) | Self::Unknown(change) => change.foretold,
+            Self::InSync(comment) => StateResult::unchanged(comment),
+            Self::NeedsChange(change) | Self::MayChange(change) => change.predicted,
         }
     }
 
     /// Applies the change, if one is needed, and returns the state's result.
     ///
     /// Fails if the run was stopped or the change fails.
-    pub fn act(self, host: &HostMut) -> Result<StateResult, FunctionError> {
+    pub fn apply(self, host: &HostMut) -> Result<StateResult, FunctionError> {
         match self {
-            Self::AsWanted(comment) => Ok(StateResult::unchanged(comment)),
-            Self::Differs(change) | Self::Unknown(change) => host.change(|| (change.act)(host)),
+            Self::InSync(comment) => Ok(StateResult::unchanged(comment)),
+            Self::NeedsChange(change) | Self::MayChange(change) => {
+                host.change(|| (change.apply)(host))
+            }
         }
     }
 }
@@ -239,15 +248,15 @@ impl Change {
         predicted: StateResult,
         apply: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static,
     ) -> Self {
-        Self { foretold: predicted, act: Box::new(apply), trial: None }
+        Self { predicted, apply: Box::new(apply), dry_run: None }
     }
 
     /// Makes `test=True` run `dry_run`. Use this for a command that the SLS author declares to only
     /// report what would change.
-    pub fn with_trial(
+    pub fn with_dry_run(
         self,
         dry_run: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static,
     ) -> Self {
-        Self { trial: Some(Box::new(dry_run)), ..self }
+        Self { dry_run: Some(Box::new(dry_run)), ..self }
     }
 }

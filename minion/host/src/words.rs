@@ -10,7 +10,7 @@ use crate::{Args, ArgumentError};
 ///
 /// Fails if `text` is empty, starts with a hyphen, or has a character that is neither alphanumeric
 /// nor in `extra_chars`.
-pub fn word(what: &str, text: &str, extra_chars: &str) -> Result<String, ArgumentError> {
+pub fn checked_word(what: &str, text: &str, extra_chars: &str) -> Result<String, ArgumentError> {
     if text.is_empty()
         || text.starts_with('-')
         || !text.chars().all(|c| c.is_alphanumeric() || extra_chars.contains(c))
@@ -26,7 +26,7 @@ pub fn word(what: &str, text: &str, extra_chars: &str) -> Result<String, Argumen
 /// Validates and returns `text` as a single line. `what` names the value in the error.
 ///
 /// Fails if `text` contains a line break or NUL. The error omits the text, which may be a password.
-pub fn line(what: &str, text: &str) -> Result<String, ArgumentError> {
+pub fn checked_line(what: &str, text: &str) -> Result<String, ArgumentError> {
     if text.contains(['\n', '\r', '\0']) {
         return Err(ArgumentError(format!("{what} has to be a single line")));
     }
@@ -35,7 +35,7 @@ pub fn line(what: &str, text: &str) -> Result<String, ArgumentError> {
 
 /// Parses a size such as `512`, `64k` or `1.5GB` into bytes. Units are powers of 1024. Returns
 /// `None` if the size is malformed.
-pub fn bytes(size: &str) -> Option<i64> {
+pub fn parse_size(size: &str) -> Option<i64> {
     let size = size.trim().to_lowercase();
     let number = size.trim_end_matches(char::is_alphabetic);
     let unit = size[number.len()..].trim_end_matches('b');
@@ -44,7 +44,7 @@ pub fn bytes(size: &str) -> Option<i64> {
 }
 
 /// Joins `lines` into the text of a file, with a newline after each line.
-pub fn file_of(lines: impl IntoIterator<Item: AsRef<str>>) -> String {
+pub fn join_lines(lines: impl IntoIterator<Item: AsRef<str>>) -> String {
     lines.into_iter().fold(String::new(), |text, line| text + line.as_ref() + "\n")
 }
 
@@ -53,22 +53,22 @@ impl Args {
     ///
     /// Fails if the argument is absent or is not a valid word.
     pub fn word(&self, name: &str, extra_chars: &str) -> Result<String, ArgumentError> {
-        word(name, &self.required_text(name)?, extra_chars)
+        checked_word(name, &self.required_text(name)?, extra_chars)
     }
 
     /// Returns the argument `name` as a string, or `None` if it is absent.
     ///
     /// Fails if the argument is not a single line of text.
     pub fn line(&self, name: &str) -> Result<Option<String>, ArgumentError> {
-        self.text(name)?.map(|text| line(name, &text)).transpose()
+        self.text(name)?.map(|text| checked_line(name, &text)).transpose()
     }
 
     /// Returns the argument `name` as a string, or `None` if it is absent, empty or `False`.
     /// Templates write the last two for an unset value.
     ///
     /// Fails if the argument is not a single line of text.
-    pub fn filled_line(&self, name: &str) -> Result<Option<String>, ArgumentError> {
-        self.filled(name).map_or(Ok(None), |_| self.line(name))
+    pub fn non_empty_line(&self, name: &str) -> Result<Option<String>, ArgumentError> {
+        self.non_empty(name).map_or(Ok(None), |_| self.line(name))
     }
 
     /// Returns the items of the argument `name`, which is a list or a comma-separated string. An
@@ -76,7 +76,7 @@ impl Args {
     ///
     /// Fails if an item is not a string, number or boolean.
     pub fn items(&self, name: &str) -> Result<Vec<String>, ArgumentError> {
-        let Some(value) = self.filled(name) else { return Ok(Vec::new()) };
+        let Some(value) = self.non_empty(name) else { return Ok(Vec::new()) };
         match value.as_str() {
             Some(text) => Ok(text
                 .split(',')
@@ -106,9 +106,9 @@ impl Args {
     /// Fails if a value is not a single line of text.
     pub fn options(&self, table: &[(&str, &str)]) -> Result<Vec<String>, ArgumentError> {
         let mut words = Vec::new();
-        for (name, option) in table.iter().filter(|(name, _)| self.filled(name).is_some()) {
+        for (name, option) in table.iter().filter(|(name, _)| self.non_empty(name).is_some()) {
             for value in self.texts(name)?.iter().filter(|value| !value.is_empty()) {
-                words.push(format!("{option}={}", line(name, value)?));
+                words.push(format!("{option}={}", checked_line(name, value)?));
             }
         }
         Ok(words)

@@ -3,26 +3,33 @@
 //! **Invariant.** If `newaliases` did not succeed after a change, the next run calls it again.
 
 use crate::host::CACHE_DIR;
-use crate::words::{file_of, line};
-use crate::{Args, Found, FunctionError, Host, HostMut, Looked, State, StateResult, parameters};
+use crate::words::{checked_line, join_lines};
+use crate::{
+    Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, StateFunction, StateResult,
+    parameters,
+};
 use serde_json::json;
 
 const FILE: &str = "/etc/aliases";
 
-pub(crate) const STATES: &[State] = &[
-    State {
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction {
         name: "alias.absent",
         doc: "There is no such mail alias.",
         parameters: parameters!("name"),
-        look: |host, args| look(host, args, None),
+        check: |host, args| check_alias(host, args, None),
         watch: None,
     },
-    State {
+    StateFunction {
         name: "alias.present",
         doc: "Mail for name goes to target, which may be a list.",
         parameters: parameters!("name, target"),
-        look: |host, args| {
-            look(host, args, Some(line("target", args.texts("target")?.join(", ").trim())?))
+        check: |host, args| {
+            check_alias(
+                host,
+                args,
+                Some(checked_line("target", args.texts("target")?.join(", ").trim())?),
+            )
         },
         watch: None,
     },
@@ -67,16 +74,16 @@ fn parse(text: &str) -> Vec<Entry> {
 }
 
 /// Checks that the alias `name` forwards to `target`, or is absent if `target` is `None`.
-fn look(host: &Host, args: &Args, target: Option<String>) -> Looked {
+fn check_alias(host: &Host, args: &Args, target: Option<String>) -> CheckResult {
     let name = args.word("name", "._-+@")?;
     let mut entries = parse(&host.read_config(FILE)?);
 
     // Edit the parsed entries, or return early if they are already correct.
     let existing = entries.iter_mut().find(|entry| entry.name == name);
     let (predicted_comment, applied_comment) = match (existing, target) {
-        (None, None) => return as_wanted(host, format!("Alias {name} already absent")),
+        (None, None) => return in_sync_or_rebuild(host, format!("Alias {name} already absent")),
         (Some(entry), Some(target)) if entry.target == target => {
-            return as_wanted(host, format!("Alias {name} already present"));
+            return in_sync_or_rebuild(host, format!("Alias {name} already present"));
         }
         (Some(_), None) => {
             entries.retain(|entry| entry.name != name);
@@ -103,15 +110,15 @@ fn look(host: &Host, args: &Args, target: Option<String>) -> Looked {
         if name.is_empty() { comment } else { format!("{name}: {target}{comment}") }
     };
     let changes = json!({"alias": name});
-    Found::differs(StateResult::new(predicted_comment, changes.clone()), move |host| {
+    CheckOutcome::needs_change(StateResult::new(predicted_comment, changes.clone()), move |host| {
         // Write the marker before the aliases, so that the next run retries a failed rebuild.
         let has_database = host.has_tool("newaliases");
         if has_database {
             host.create_dirs(CACHE_DIR)?;
-            host.write(outdated_mark(), "", 0o600)?;
+            host.write(outdated_marker_path(), "", 0o600)?;
         }
 
-        host.write(FILE, file_of(entries.into_iter().map(format_entry)), 0o644)?;
+        host.write(FILE, join_lines(entries.into_iter().map(format_entry)), 0o644)?;
         if has_database {
             rebuild(host)?;
         }
@@ -121,13 +128,13 @@ fn look(host: &Host, args: &Args, target: Option<String>) -> Looked {
 
 /// Returns the check result for an alias that is already correct in the file. This is "in sync",
 /// unless the alias database still needs rebuilding after an earlier change.
-fn as_wanted(host: &Host, comment: String) -> Looked {
-    if !(host.is_file(outdated_mark()) && host.has_tool("newaliases")) {
-        return Found::as_wanted(comment);
+fn in_sync_or_rebuild(host: &Host, comment: String) -> CheckResult {
+    if !(host.is_file(outdated_marker_path()) && host.has_tool("newaliases")) {
+        return CheckOutcome::in_sync(comment);
     }
 
     let changes = json!({"newaliases": true});
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new("The database of aliases is set to be rebuilt", changes.clone()),
         |host| {
             Ok(match rebuild(host) {
@@ -146,11 +153,11 @@ fn as_wanted(host: &Host, comment: String) -> Looked {
 /// Rebuilds the mail server's alias database, and removes the marker that it is outdated.
 fn rebuild(host: &HostMut) -> Result<(), FunctionError> {
     host.execute(&host.tool("newaliases"))?;
-    host.remove(outdated_mark())
+    host.remove(outdated_marker_path())
 }
 
 /// Returns the path of the marker file that exists while the mail server's database may be older
 /// than [`FILE`].
-fn outdated_mark() -> String {
+fn outdated_marker_path() -> String {
     format!("{CACHE_DIR}/aliases-outdated")
 }

@@ -1,42 +1,47 @@
 //! The `alternatives.*` functions and states, which choose the program that a generic name such as
 //! `editor` points to. Debian's and Red Hat's `update-alternatives` accept the same commands.
 
-use crate::file::absolute;
+use crate::file::absolute_path_arg;
 use crate::{
-    Access, Args, ArgumentError, Found, Function, FunctionError, Host, HostMut, Looked, Outcomes,
-    Program, State, parameters,
+    Access, Args, ArgumentError, CheckOutcome, CheckResult, Function, FunctionError,
+    FunctionResult, Host, HostMut, Program, StateFunction, parameters,
 };
 use serde_json::json;
 
-pub(crate) const STATES: &[State] = &[
-    State::new(
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction::new(
         "alternatives.auto",
         "The name follows the highest priority.",
         parameters!("name"),
         auto,
     ),
-    State::new(
+    StateFunction::new(
         "alternatives.install",
         "A path is an alternative for a name.",
         parameters!("name, link, path, priority"),
         install,
     ),
-    State::new(
+    StateFunction::new(
         "alternatives.remove",
         "A path is no alternative for a name.",
         parameters!("name, path"),
         remove,
     ),
-    State::new("alternatives.set", "The name leads to this path.", parameters!("name, path"), set),
+    StateFunction::new(
+        "alternatives.set",
+        "The name leads to this path.",
+        parameters!("name, path"),
+        set,
+    ),
 ];
 
 pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("alternatives.auto", |host, args| run(host, args, "auto")),
     Function::reads("alternatives.check_exists", |host, args| {
-        Ok(json!(Group::read(host, args)?.has(&args.required_text("path")?)).into())
+        Ok(json!(AlternativesGroup::read(host, args)?.has(&args.required_text("path")?)).into())
     }),
     Function::reads("alternatives.check_installed", |host, args| {
-        Ok(json!(current(host, &name(args)?) == args.text("path")?).into())
+        Ok(json!(current_target(host, &name(args)?) == args.text("path")?).into())
     }),
     Function::reads("alternatives.display", |host, args| {
         Ok(json!(host.output(&command(host, args, "display")?)?).into())
@@ -45,7 +50,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("alternatives.remove", |host, args| run(host, args, "remove")),
     Function::writes("alternatives.set", |host, args| run(host, args, "set")),
     Function::reads("alternatives.show_current", |host, args| {
-        Ok(current(host, &name(args)?).map_or(json!(false), Into::into).into())
+        Ok(current_target(host, &name(args)?).map_or(json!(false), Into::into).into())
     }),
     Function::reads("alternatives.show_link", |host, args| {
         let dir =
@@ -56,32 +61,32 @@ pub(crate) const FUNCTIONS: &[Function] = &[
 ];
 
 /// The registered alternatives for one generic name.
-struct Group {
+struct AlternativesGroup {
     name: String,
     /// The output of `update-alternatives --display`. Empty if the name has no alternatives.
-    shown: String,
+    display_output: String,
 }
 
-impl Group {
+impl AlternativesGroup {
     /// Reads the alternatives for the argument `name`. Exit code 2 means that there are none.
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let output = host.query(&command(host, args, "display")?)?;
         Ok(Self {
             name: name(args)?,
-            shown: if output.retcode == 2 { String::new() } else { output.checked()? },
+            display_output: if output.retcode == 2 { String::new() } else { output.checked()? },
         })
     }
 
     /// Returns whether `path` is registered as an alternative.
     fn has(&self, path: &str) -> bool {
-        self.shown
+        self.display_output
             .lines()
             .any(|line| line.strip_prefix(path).is_some_and(|rest| rest.starts_with(" - ")))
     }
 
     /// Reports the missing name as a prerequisite that an earlier state could still provide.
-    fn missing(&self) -> Looked {
-        Found::lacking(format!("Alternative for {} doesn't exist", self.name))
+    fn missing(&self) -> CheckResult {
+        CheckOutcome::missing_prerequisite(format!("Alternative for {} doesn't exist", self.name))
     }
 }
 
@@ -90,7 +95,7 @@ fn name(args: &Args) -> Result<String, ArgumentError> {
 }
 
 /// Returns the path that the generic `name` currently points to, if any.
-fn current(host: &Host, name: &str) -> Option<String> {
+fn current_target(host: &Host, name: &str) -> Option<String> {
     host.link(format!("/etc/alternatives/{name}")).map(|path| path.display().to_string())
 }
 
@@ -103,7 +108,9 @@ fn command(host: &Host, args: &Args, action: &str) -> Result<Program, ArgumentEr
         return Ok(program.arg(name(args)?));
     }
 
-    let path = |argument| args.line(argument)?.map(|_| absolute(host, args, argument)).transpose();
+    let path = |argument| {
+        args.line(argument)?.map(|_| absolute_path_arg(host, args, argument)).transpose()
+    };
     let priority = args.integer::<i32>("priority")?.map(|priority| priority.to_string());
     Ok(program
         .uses(path("link")?, Access::Entry)
@@ -113,17 +120,17 @@ fn command(host: &Host, args: &Args, action: &str) -> Result<Program, ArgumentEr
         .args(priority))
 }
 
-fn run(host: &HostMut, args: &Args, action: &str) -> Outcomes {
+fn run(host: &HostMut, args: &Args, action: &str) -> FunctionResult {
     Ok(json!(host.run(&command(host, args, action)?)?.checked()?).into())
 }
 
-fn install(host: &Host, args: &Args) -> Looked {
+fn install(host: &Host, args: &Args) -> CheckResult {
     let program = command(host, args, "install")?;
-    let group = Group::read(host, args)?;
-    let path = absolute(host, args, "path")?;
+    let group = AlternativesGroup::read(host, args)?;
+    let path = absolute_path_arg(host, args, "path")?;
     let subject = format!("Alternative {path} for {}", group.name);
     if group.has(&path) {
-        return Found::as_wanted(format!("{subject} is already registered"));
+        return CheckOutcome::in_sync(format!("{subject} is already registered"));
     }
 
     let changes = json!({
@@ -132,43 +139,50 @@ fn install(host: &Host, args: &Args) -> Looked {
         "path": path,
         "priority": args.get("priority"),
     });
-    Found::to_be(&subject, "registered", changes, move |host| host.execute(&program))
+    CheckOutcome::known_change(&subject, "registered", changes, move |host| host.execute(&program))
 }
 
-fn remove(host: &Host, args: &Args) -> Looked {
+fn remove(host: &Host, args: &Args) -> CheckResult {
     let program = command(host, args, "remove")?;
-    let group = Group::read(host, args)?;
-    let path = absolute(host, args, "path")?;
+    let group = AlternativesGroup::read(host, args)?;
+    let path = absolute_path_arg(host, args, "path")?;
     let subject = format!("Alternative {path} for {}", group.name);
 
     // `--display` omits an alternative whose file is gone, although the name may still point to it.
-    if !group.has(&path) && current(host, &group.name).as_ref() != Some(&path) {
-        return Found::as_wanted(format!("{subject} is not registered"));
+    if !group.has(&path) && current_target(host, &group.name).as_ref() != Some(&path) {
+        return CheckOutcome::in_sync(format!("{subject} is not registered"));
     }
-    Found::to_be(&subject, "removed", json!({"removed": path}), move |host| host.execute(&program))
+    CheckOutcome::known_change(&subject, "removed", json!({"removed": path}), move |host| {
+        host.execute(&program)
+    })
 }
 
-fn set(host: &Host, args: &Args) -> Looked {
+fn set(host: &Host, args: &Args) -> CheckResult {
     let program = command(host, args, "set")?;
     let name = name(args)?;
-    let path = absolute(host, args, "path")?;
-    if current(host, &name).as_ref() == Some(&path) {
-        return Found::as_wanted(format!("Alternative for {name} already set to {path}"));
+    let path = absolute_path_arg(host, args, "path")?;
+    if current_target(host, &name).as_ref() == Some(&path) {
+        return CheckOutcome::in_sync(format!("Alternative for {name} already set to {path}"));
     }
 
     let subject = format!("Alternative {path} for {name}");
-    Found::to_be(&subject, "chosen", json!({"path": path}), move |host| host.execute(&program))
-}
-
-fn auto(host: &Host, args: &Args) -> Looked {
-    let program = command(host, args, "auto")?;
-    let group = Group::read(host, args)?;
-    let Some(status) = group.shown.lines().next() else { return group.missing() };
-    if status.ends_with(" auto mode") || status.ends_with(" is auto.") {
-        return Found::as_wanted(format!("{} already in auto mode", group.name));
-    }
-
-    Found::to_be(&group.name, "put in auto mode", json!({"mode": "auto"}), move |host| {
+    CheckOutcome::known_change(&subject, "chosen", json!({"path": path}), move |host| {
         host.execute(&program)
     })
+}
+
+fn auto(host: &Host, args: &Args) -> CheckResult {
+    let program = command(host, args, "auto")?;
+    let group = AlternativesGroup::read(host, args)?;
+    let Some(status) = group.display_output.lines().next() else { return group.missing() };
+    if status.ends_with(" auto mode") || status.ends_with(" is auto.") {
+        return CheckOutcome::in_sync(format!("{} already in auto mode", group.name));
+    }
+
+    CheckOutcome::known_change(
+        &group.name,
+        "put in auto mode",
+        json!({"mode": "auto"}),
+        move |host| host.execute(&program),
+    )
 }

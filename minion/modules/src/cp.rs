@@ -5,8 +5,10 @@
 
 use crate::file::clean::Patterns;
 use crate::host::{CACHE_DIR, Permissions, Source, cannot};
-use crate::source::{self, Algorithm, Origin};
-use crate::{Args, ArgumentError, Function, FunctionError, Host, HostMut, Outcomes, Returned};
+use crate::source::{self, Algorithm, ContentSource};
+use crate::{
+    Args, ArgumentError, Function, FunctionError, FunctionOutput, FunctionResult, Host, HostMut,
+};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use rustix::fs::OFlags;
@@ -24,13 +26,13 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::writes("cp.get_url", get_url),
     Function::reads("cp.hash_file", hash_file),
     Function::reads("cp.is_cached", is_cached),
-    Function::writes("cp.recv_chunked", receive),
+    Function::writes("cp.recv_chunked", recv_chunked),
 ];
 
-fn get_file(host: &HostMut, args: &Args) -> Outcomes {
+fn get_file(host: &HostMut, args: &Args) -> FunctionResult {
     let url = path_argument(host, args, "path")?;
     let dest = destination(host, args)?;
-    let Some(source_file) = origin(host, args, &url)? else { return nothing("") };
+    let Some(source_file) = find_source(host, args, &url)? else { return not_found("") };
     host.check_parents(&dest)?;
 
     let is_dir = dest.ends_with('/') || host.is_dir(&dest);
@@ -46,22 +48,22 @@ fn get_file(host: &HostMut, args: &Args) -> Outcomes {
 
 /// Implements `cp.get_url`. Copies the file to `dest` if that is set, and to the cache if `dest` is
 /// omitted or empty. With an explicit `dest=None`, returns the file's text.
-fn get_url(host: &HostMut, args: &Args) -> Outcomes {
-    if args.filled("dest").is_some() {
+fn get_url(host: &HostMut, args: &Args) -> FunctionResult {
+    if args.non_empty("dest").is_some() {
         return get_file(host, args);
     }
-    if args.get("dest").is_some() || !args.is_named("dest") {
+    if args.get("dest").is_some() || !args.was_passed("dest") {
         return cache_file(host, args);
     }
-    let Some(source_file) = origin(host, args, &args.required_text("path")?)? else {
-        return nothing(false);
+    let Some(source_file) = find_source(host, args, &args.required_text("path")?)? else {
+        return not_found(false);
     };
     Ok(Value::from(String::from_utf8_lossy(&source_file.fetch(host)?.bytes()?)).into())
 }
 
-fn get_dir(host: &HostMut, args: &Args) -> Outcomes {
+fn get_dir(host: &HostMut, args: &Args) -> FunctionResult {
     let url = path_argument(host, args, "path")?;
-    let (_, path) = in_tree(&url, args)?;
+    let (_, path) = parse_tree_url(&url, args)?;
     copy_dir(
         host,
         args,
@@ -70,35 +72,40 @@ fn get_dir(host: &HostMut, args: &Args) -> Outcomes {
     )
 }
 
-fn cache_file(host: &HostMut, args: &Args) -> Outcomes {
+fn cache_file(host: &HostMut, args: &Args) -> FunctionResult {
     let url = args.required_text("path")?;
-    let Some(source_file) = origin(host, args, &url)? else { return nothing(false) };
+    let Some(source_file) = find_source(host, args, &url)? else { return not_found(false) };
     if let Source::Local(path) = Source::parse(&url, "")? {
         return Ok(Value::from(path).into());
     }
 
-    let dest = cached(&url, args)?;
+    let dest = cache_path(&url, args)?;
     host.create_cache_dir(dest.parent().unwrap_or(&dest))?;
     Ok(copy(host, &source_file, &dest)?.into())
 }
 
-fn cache_dir(host: &HostMut, args: &Args) -> Outcomes {
+fn cache_dir(host: &HostMut, args: &Args) -> FunctionResult {
     let url = args.required_text("path")?;
     host.create_cache_dir(&Path::new(CACHE_DIR).join("files"))?;
-    copy_dir(host, &args.clone().or("include_empty", false), &url, &cached(&url, args)?)
+    copy_dir(
+        host,
+        &args.clone().with_default("include_empty", false),
+        &url,
+        &cache_path(&url, args)?,
+    )
 }
 
-fn is_cached(host: &Host, args: &Args) -> Outcomes {
-    let path = cached(&args.required_text("path")?, args)?;
+fn is_cached(host: &Host, args: &Args) -> FunctionResult {
+    let path = cache_path(&args.required_text("path")?, args)?;
     Ok(host.metadata(&path)?.map_or(json!(""), |_| json!(path.to_string_lossy())).into())
 }
 
-fn hash_file(host: &Host, args: &Args) -> Outcomes {
+fn hash_file(host: &Host, args: &Args) -> FunctionResult {
     let url = args.required_text("path")?;
     let Some(source_file) =
-        origin(host, args, &url)?.filter(|source_file| !source_file.is_remote())
+        find_source(host, args, &url)?.filter(|source_file| !source_file.is_remote())
     else {
-        return nothing("");
+        return not_found("");
     };
     let hsum = sha256(source_file.fetch(host)?.open()?).map_err(cannot("read", &url))?;
     Ok(json!({"hsum": hsum, "hash_type": "sha256"}).into())
@@ -109,7 +116,7 @@ fn hash_file(host: &Host, args: &Args) -> Outcomes {
 /// The chunks are appended to a partial file in the cache. The last call passes `sha256`, and the
 /// file is only installed at `dest` if it has that hash. A call without `chunk` creates a
 /// directory.
-fn receive(host: &HostMut, args: &Args) -> Outcomes {
+fn recv_chunked(host: &HostMut, args: &Args) -> FunctionResult {
     let mut dest = PathBuf::from(destination(host, args)?);
     if let Some(name) = args.text("name")?.filter(|_| host.is_dir(&dest)) {
         dest.push(Path::new(&name).file_name().unwrap_or_default());
@@ -131,7 +138,7 @@ fn receive(host: &HostMut, args: &Args) -> Outcomes {
         host.remove(&partial)?;
     }
 
-    host.at("write", &partial, |location| {
+    host.change_at("write", &partial, |location| {
         location.open(OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE)?.write_all(&chunk)
     })?;
 
@@ -153,9 +160,9 @@ fn receive(host: &HostMut, args: &Args) -> Outcomes {
 
 /// Copies the `salt://` directory `url` recursively to `dest`, filtered by `include_pat` and
 /// `exclude_pat`. Returns the paths of the copied files.
-fn copy_dir(host: &HostMut, args: &Args, url: &str, dest: &Path) -> Outcomes {
-    let (saltenv, dir) = in_tree(url, args)?;
-    let Some(entries) = host.tree().list(saltenv, dir)? else { return nothing(json!([])) };
+fn copy_dir(host: &HostMut, args: &Args, url: &str, dest: &Path) -> FunctionResult {
+    let (saltenv, dir) = parse_tree_url(url, args)?;
+    let Some(entries) = host.tree().list(saltenv, dir)? else { return not_found(json!([])) };
 
     let included = Patterns::read(args, "include_pat")?;
     let excluded = Patterns::read(args, "exclude_pat")?;
@@ -167,13 +174,13 @@ fn copy_dir(host: &HostMut, args: &Args, url: &str, dest: &Path) -> Outcomes {
             host.create_dirs(&dest)?;
         }
 
-        let is_chosen = (args.filled("include_pat").is_none() || included.matches(&path)?)
+        let is_chosen = (args.non_empty("include_pat").is_none() || included.matches(&path)?)
             && !excluded.matches(&path)?;
         if !entry.is_dir && is_chosen {
             host.create_dirs(dest.parent().unwrap_or(&dest))?;
             copied.push(copy(
                 host,
-                &Origin::new(format!("salt://{path}?saltenv={saltenv}"), args.clone())?,
+                &ContentSource::new(format!("salt://{path}?saltenv={saltenv}"), args.clone())?,
                 &dest,
             )?);
         }
@@ -183,7 +190,7 @@ fn copy_dir(host: &HostMut, args: &Args, url: &str, dest: &Path) -> Outcomes {
 }
 
 /// Fetches a source file, writes it to `dest`, and returns `dest` as a JSON string.
-fn copy(host: &HostMut, source_file: &Origin, dest: &Path) -> Result<Value, FunctionError> {
+fn copy(host: &HostMut, source_file: &ContentSource, dest: &Path) -> Result<Value, FunctionError> {
     host.replace(
         &host.follow(dest)?,
         &mut source_file.fetch(host)?.open()?,
@@ -194,19 +201,23 @@ fn copy(host: &HostMut, source_file: &Origin, dest: &Path) -> Result<Value, Func
 
 /// Returns the source for `url`, or `None` if the tree or the host has no such file. A remote URL
 /// is assumed to exist, and its hash is only verified if `source_hash` is given.
-fn origin(host: &Host, args: &Args, url: &str) -> Result<Option<Origin>, FunctionError> {
+fn find_source(
+    host: &Host,
+    args: &Args,
+    url: &str,
+) -> Result<Option<ContentSource>, FunctionError> {
     let exists = match Source::parse(url, args.saltenv())? {
         Source::Tree { saltenv, path } => host.tree().file(saltenv, path)?.is_some(),
         Source::Local(path) => host.metadata(path)?.is_some_and(|metadata| metadata.is_file()),
         Source::Remote => true,
     };
-    let args = args.clone().with("skip_verify", args.filled("source_hash").is_none());
-    exists.then(|| Origin::new(url.into(), args)).transpose()
+    let args = args.clone().with("skip_verify", args.non_empty("source_hash").is_none());
+    exists.then(|| ContentSource::new(url.into(), args)).transpose()
 }
 
 /// Returns the path at which `url` is cached. A source outside the state tree is named after the
 /// hash of its URL, because the URL may contain a password or `..`.
-fn cached(url: &str, args: &Args) -> Result<PathBuf, FunctionError> {
+fn cache_path(url: &str, args: &Args) -> Result<PathBuf, FunctionError> {
     Ok(Path::new(CACHE_DIR).join(match Source::parse(url, args.saltenv())? {
         Source::Tree { saltenv, path } => {
             format!(
@@ -215,7 +226,7 @@ fn cached(url: &str, args: &Args) -> Result<PathBuf, FunctionError> {
             )
         }
         Source::Local(_) | Source::Remote => {
-            let source_file = Origin::new(crate::host::without_password(url), args.clone())?;
+            let source_file = ContentSource::new(crate::host::without_password(url), args.clone())?;
             format!(
                 "extrn_files/{}-{}",
                 &blake3::hash(url.as_bytes()).to_hex()[..32],
@@ -226,7 +237,7 @@ fn cached(url: &str, args: &Args) -> Result<PathBuf, FunctionError> {
 }
 
 /// Splits a `salt://` URL into (environment, path). Fails for any other kind of source.
-fn in_tree<'a>(url: &'a str, args: &'a Args) -> Result<(&'a str, &'a str), ArgumentError> {
+fn parse_tree_url<'a>(url: &'a str, args: &'a Args) -> Result<(&'a str, &'a str), ArgumentError> {
     match Source::parse(url, args.saltenv())? {
         Source::Tree { saltenv, path } => Ok((saltenv, path)),
         Source::Local(_) | Source::Remote => {
@@ -247,7 +258,7 @@ fn destination(host: &Host, args: &Args) -> Result<String, FunctionError> {
 /// Returns the path argument `name`, rendered as a template if the argument `template` is set.
 fn path_argument(host: &Host, args: &Args, name: &str) -> Result<String, FunctionError> {
     let text = args.required_text(name)?;
-    if args.filled("template").is_some() {
+    if args.non_empty("template").is_some() {
         source::render(host, args, &text, None, Map::new())
     } else {
         Ok(text)
@@ -259,6 +270,6 @@ fn sha256(mut content: impl Read) -> io::Result<String> {
 }
 
 /// Returns the result for a missing file: `value` with return code 1.
-fn nothing(value: impl Into<Value>) -> Outcomes {
-    Ok(Returned { value: value.into(), retcode: 1 })
+fn not_found(value: impl Into<Value>) -> FunctionResult {
+    Ok(FunctionOutput { value: value.into(), retcode: 1 })
 }

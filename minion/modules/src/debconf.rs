@@ -1,15 +1,17 @@
 //! The `debconf.set` state, which stores answers to the configuration questions of Debian packages.
 //! Passwords never appear in a result or on a command line.
 
-use crate::words::{line, word};
-use crate::{Args, ArgumentError, Found, Host, Looked, State, parameters, python};
+use crate::words::{checked_line, checked_word};
+use crate::{
+    Args, ArgumentError, CheckOutcome, CheckResult, Host, StateFunction, parameters, python,
+};
 use saltern_wire::{Map, Value};
 
-pub(crate) const STATES: &[State] = &[State::new(
+pub(crate) const STATES: &[StateFunction] = &[StateFunction::new(
     "debconf.set",
     "The questions of a package have these answers, each with type and value.",
     parameters!("name, data, **kwargs"),
-    |host, args| Found::or_lacking(set(host, args)),
+    |host, args| CheckOutcome::or_missing_prerequisite(set(host, args)),
 )];
 
 /// The output of `debconf-get-selections`. Each line has a package, a question, a type and a value,
@@ -17,15 +19,17 @@ pub(crate) const STATES: &[State] = &[State::new(
 struct Selections(String);
 
 /// Checks that debconf stores the answers in `data` for the package `name`.
-fn set(host: &Host, args: &Args) -> Looked {
+fn set(host: &Host, args: &Args) -> CheckResult {
     let package = args.word("name", "._-+:")?;
     let data = args.mapping("data")?;
     let answers = data
         .iter()
-        .map(|(question, spec)| answer(question, spec))
+        .map(|(question, spec)| parse_answer(question, spec))
         .collect::<Result<Vec<_>, _>>()?;
     if !host.has_tool("debconf-get-selections") {
-        return Found::lacking("The package debconf-utils is not installed".into());
+        return CheckOutcome::missing_prerequisite(
+            "The package debconf-utils is not installed".into(),
+        );
     }
 
     let current =
@@ -48,11 +52,11 @@ fn set(host: &Host, args: &Args) -> Looked {
     }
 
     if changes.is_empty() {
-        return Found::as_wanted("All specified answers are already set");
+        return CheckOutcome::in_sync("All specified answers are already set");
     }
 
     let program = host.tool("debconf-set-selections").stdin(input);
-    Found::to_be(
+    CheckOutcome::known_change(
         &format!("The configuration of {package}"),
         "changed",
         changes.into(),
@@ -61,7 +65,7 @@ fn set(host: &Host, args: &Args) -> Looked {
 }
 
 /// Validates one entry of the argument `data`, and returns it as `[question, type, value]`.
-fn answer(question: &str, spec: &Value) -> Result<[String; 3], ArgumentError> {
+fn parse_answer(question: &str, spec: &Value) -> Result<[String; 3], ArgumentError> {
     const TYPES: [&str; 9] = [
         "string",
         "boolean",
@@ -91,5 +95,9 @@ fn answer(question: &str, spec: &Value) -> Result<[String; 3], ArgumentError> {
         )));
     }
 
-    Ok([word("a question", question, "._-+/:")?, kind.into(), line(question, &value)?])
+    Ok([
+        checked_word("a question", question, "._-+/:")?,
+        kind.into(),
+        checked_line(question, &value)?,
+    ])
 }

@@ -1,7 +1,7 @@
 //! The `disk.*` functions, which report file system usage with `df` and describe block devices with
 //! `blkid`. None of them formats or wipes a device.
 
-use crate::{Access, Args, ArgumentError, Function, FunctionError, Host, Outcomes};
+use crate::{Access, Args, ArgumentError, Function, FunctionError, FunctionResult, Host};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
@@ -17,12 +17,12 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
     Function::reads("disk.percent", percent),
     Function::reads("disk.usage", |host, args| {
-        Ok(Value::Object(df(host, &flags(args)?, BLOCKS)?).into())
+        Ok(Value::Object(df(host, &flags(args)?, BLOCK_COLUMNS)?).into())
     }),
 ];
 
 /// Salt's names for the four numeric columns of `df`.
-const BLOCKS: [&str; 4] = ["1K-blocks", "used", "available", "capacity"];
+const BLOCK_COLUMNS: [&str; 4] = ["1K-blocks", "used", "available", "capacity"];
 
 /// Returns the `df` flags in the argument `args`, without hyphens. Fails on a flag that is not
 /// allowed.
@@ -56,8 +56,8 @@ fn df(host: &Host, flags: &str, columns: [&str; 4]) -> Result<Map, FunctionError
     Ok(output.lines().skip(1).filter_map(row).collect())
 }
 
-fn percent(host: &Host, args: &Args) -> Outcomes {
-    let all: Value = df(host, "", BLOCKS)?
+fn percent(host: &Host, args: &Args) -> FunctionResult {
+    let all: Value = df(host, "", BLOCK_COLUMNS)?
         .into_iter()
         .map(|(mount, mut row)| (mount, row["capacity"].take()))
         .collect();
@@ -67,7 +67,7 @@ fn percent(host: &Host, args: &Args) -> Outcomes {
     Ok(all.get(&mount).ok_or_else(unknown)?.clone().into())
 }
 
-fn blkid(host: &Host, args: &Args) -> Outcomes {
+fn blkid(host: &Host, args: &Args) -> FunctionResult {
     let blkid = host
         .tool("blkid")
         .args(args.options(&[("token", "--match-token")])?)

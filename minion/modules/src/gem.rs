@@ -1,29 +1,32 @@
 //! The `gem.*` states, which manage Ruby packages with the `gem` of the host, RVM or rbenv.
 
-use crate::{Args, Found, FunctionError, Host, Looked, Program, State, parameters, python};
+use crate::{
+    Args, CheckOutcome, CheckResult, FunctionError, Host, Program, StateFunction, parameters,
+    python,
+};
 use serde_json::json;
 
-pub(crate) const STATES: &[State] = &[
-    State::new(
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction::new(
         "gem.installed",
         "A gem is installed, in a version that meets the requirement.",
         parameters!(
             "name, ruby=None, gem_bin=None, user=None, version=None, rdoc=False, ri=False, \
              pre_releases=False, proxy=None, source=None"
         ),
-        |host, args| Found::or_lacking(installed(host, args)),
+        |host, args| CheckOutcome::or_missing_prerequisite(installed(host, args)),
     ),
-    State::new(
+    StateFunction::new(
         "gem.removed",
         "No version of a gem is installed.",
         parameters!("name, ruby=None, user=None, gem_bin=None"),
-        |host, args| Found::or_lacking(removed(host, args)),
+        |host, args| CheckOutcome::or_missing_prerequisite(removed(host, args)),
     ),
 ];
 
-fn installed(host: &Host, args: &Args) -> Looked {
+fn installed(host: &Host, args: &Args) -> CheckResult {
     let name = args.word("name", "._-")?;
-    let gem = gem(host, args)?;
+    let gem = gem_command(host, args)?;
     let documents = args.flag("rdoc", false)? && args.flag("ri", false)?;
     let install = gem
         .clone()
@@ -36,25 +39,31 @@ fn installed(host: &Host, args: &Args) -> Looked {
             ("source", "--source"),
         ])?);
     if is_installed(host, args, gem, &name)? {
-        return Found::as_wanted("Gem is already installed.");
+        return CheckOutcome::in_sync("Gem is already installed.");
     }
 
-    Found::to_be(&format!("The gem {name}"), "installed", json!({name: "Installed"}), move |host| {
-        host.execute(&install)
-    })
+    CheckOutcome::known_change(
+        &format!("The gem {name}"),
+        "installed",
+        json!({name: "Installed"}),
+        move |host| host.execute(&install),
+    )
 }
 
-fn removed(host: &Host, args: &Args) -> Looked {
+fn removed(host: &Host, args: &Args) -> CheckResult {
     let name = args.word("name", "._-")?;
-    let gem = gem(host, args)?;
+    let gem = gem_command(host, args)?;
     let uninstall = gem.clone().args(["uninstall", &name, "--all", "--executables"]);
     if !is_installed(host, args, gem, &name)? {
-        return Found::as_wanted("Gem is not installed.");
+        return CheckOutcome::in_sync("Gem is not installed.");
     }
 
-    Found::to_be(&format!("The gem {name}"), "removed", json!({name: "Removed"}), move |host| {
-        host.execute(&uninstall)
-    })
+    CheckOutcome::known_change(
+        &format!("The gem {name}"),
+        "removed",
+        json!({name: "Removed"}),
+        move |host| host.execute(&uninstall),
+    )
 }
 
 fn is_installed(host: &Host, args: &Args, gem: Program, name: &str) -> Result<bool, FunctionError> {
@@ -67,9 +76,9 @@ fn is_installed(host: &Host, args: &Args, gem: Program, name: &str) -> Result<bo
 
 /// Returns the `gem` command to run. The first available of these is used: the argument `gem_bin`,
 /// RVM's `gem`, rbenv's `gem`, the host's `gem`.
-fn gem(host: &Host, args: &Args) -> Result<Program, FunctionError> {
-    let user = args.filled_line("user")?;
-    let ruby = args.filled_line("ruby")?;
+fn gem_command(host: &Host, args: &Args) -> Result<Program, FunctionError> {
+    let user = args.non_empty_line("user")?;
+    let ruby = args.non_empty_line("ruby")?;
     let home = user.as_ref().and_then(|user| host.home(user));
 
     // RVM and rbenv can each be installed in the user's home or system-wide.
@@ -84,7 +93,7 @@ fn gem(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     };
 
     let program_at = |path: &str| Program::new(host.path(path).to_string_lossy());
-    let program = if let Some(gem_bin) = args.filled_line("gem_bin")? {
+    let program = if let Some(gem_bin) = args.non_empty_line("gem_bin")? {
         Program::new(gem_bin)
     } else if let Some(rvm) = rvm_paths.into_iter().find(|rvm| host.is_file(rvm)) {
         program_at(&rvm).args([ruby.as_deref().unwrap_or("default"), "do", "gem"])

@@ -1,32 +1,34 @@
 //! The `host.*` states, which manage names in hosts(5). A changed file is written in Salt's layout,
 //! with one line per address.
 
-use crate::words::{file_of, word};
-use crate::{Args, ArgumentError, Found, Host, Looked, State, StateResult, parameters};
+use crate::words::{checked_word, join_lines};
+use crate::{
+    Args, ArgumentError, CheckOutcome, CheckResult, Host, StateFunction, StateResult, parameters,
+};
 use serde_json::json;
 use std::net::IpAddr;
 
 const FILE: &str = "/etc/hosts";
 
-pub(crate) const STATES: &[State] = &[
-    State {
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction {
         name: "host.absent",
         doc: "/etc/hosts does not give this name to these addresses.",
         parameters: parameters!("name, ip"),
-        look: |host, args| look(host, args, false),
+        check: |host, args| check_host(host, args, false),
         watch: None,
     },
-    State::new(
+    StateFunction::new(
         "host.only",
         "/etc/hosts gives this address exactly these names.",
         parameters!("name, hostnames"),
         only,
     ),
-    State {
+    StateFunction {
         name: "host.present",
         doc: "/etc/hosts gives this name to these addresses; with clean, to no other.",
         parameters: parameters!("name, ip, comment='', clean=False"),
-        look: |host, args| look(host, args, true),
+        check: |host, args| check_host(host, args, true),
         watch: None,
     },
 ];
@@ -41,7 +43,7 @@ struct Entry {
 
 impl Entry {
     /// Formats the entry as a line. Returns `None` for an address without names, which is dropped.
-    fn line(self) -> Option<String> {
+    fn into_line(self) -> Option<String> {
         if self.address.is_empty() {
             return Some(self.comment);
         }
@@ -53,7 +55,7 @@ impl Entry {
 }
 
 /// Returns the entry for `address`, and adds an empty entry first if there is none.
-fn entry<'a>(entries: &'a mut Vec<Entry>, address: &str) -> &'a mut Entry {
+fn entry_for<'a>(entries: &'a mut Vec<Entry>, address: &str) -> &'a mut Entry {
     let at = entries.iter().position(|entry| entry.address == address).unwrap_or(entries.len());
     if at == entries.len() {
         entries.push(Entry { address: address.into(), ..Entry::default() });
@@ -72,7 +74,7 @@ fn parse(text: &str) -> Vec<Entry> {
             continue;
         };
 
-        let entry = entry(&mut entries, address);
+        let entry = entry_for(&mut entries, address);
         entry.names.extend(words.map(Into::into));
         entry.comment = format!("{} {}", entry.comment, comment.trim()).trim().into();
     }
@@ -80,17 +82,17 @@ fn parse(text: &str) -> Vec<Entry> {
 }
 
 /// Checks `host.present` if `present` is true, and `host.absent` otherwise.
-fn look(host: &Host, args: &Args, present: bool) -> Looked {
+fn check_host(host: &Host, args: &Args, present: bool) -> CheckResult {
     let name = args.word("name", "._-")?;
     let addresses = args.texts("ip")?;
-    let comment = args.filled_line("comment")?;
+    let comment = args.non_empty_line("comment")?;
     let mut entries = parse(&host.read_config(FILE)?);
     let clean = args.flag("clean", false)?;
 
     // Make sure that every requested address has an entry.
     for address in &addresses {
         check_address("ip", address)?;
-        entry(&mut entries, address);
+        entry_for(&mut entries, address);
     }
 
     // Edit the entries and record the changes. The name is removed from the requested addresses for
@@ -121,16 +123,16 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
     let subject = format!("{name} ({})", addresses.join(", "));
     let (state, verb) = if present { ("present", "Added") } else { ("absent", "Removed") };
     if changes == json!({}) {
-        return Found::as_wanted(format!("Host {subject} already {state}"));
+        return CheckOutcome::in_sync(format!("Host {subject} already {state}"));
     }
 
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(
             format!("Host {subject} would be {}", verb.to_lowercase()),
             changes.clone(),
         ),
         move |host| {
-            host.write(FILE, file_of(entries.into_iter().filter_map(Entry::line)), 0o644)?;
+            host.write(FILE, join_lines(entries.into_iter().filter_map(Entry::into_line)), 0o644)?;
             Ok(StateResult::new(format!("{verb} host {subject}"), changes))
         },
     )
@@ -138,32 +140,32 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
 
 /// Checks `host.only`: the address has exactly the given names. Unlike `host.present` and
 /// `host.absent`, this leaves the lines of other addresses unchanged.
-fn only(host: &Host, args: &Args) -> Looked {
+fn only(host: &Host, args: &Args) -> CheckResult {
     let address = args.required_text("name")?;
     let text = host.read_config(FILE)?;
     check_address("name", &address)?;
     let given = args.texts("hostnames")?.join(" ");
     let names = given
         .split_whitespace()
-        .map(|name| word("a host name", name, "._-"))
+        .map(|name| checked_word("a host name", name, "._-"))
         .collect::<Result<Vec<_>, _>>()?;
-    let old = entry(&mut parse(&text), &address).names.join(" ");
+    let old = entry_for(&mut parse(&text), &address).names.join(" ");
     let new = names.join(" ");
     if old == new {
-        return Found::as_wanted(format!("IP address {address} already set to \"{new}\""));
+        return CheckOutcome::in_sync(format!("IP address {address} already set to \"{new}\""));
     }
 
     // The new line replaces the address's first line, and its other lines are dropped. If the
     // address has no line yet, the new line is appended.
-    let mut new_line = Entry { address: address.clone(), names, ..Entry::default() }.line();
+    let mut new_line = Entry { address: address.clone(), names, ..Entry::default() }.into_line();
     let is_for_address = |line: &str| line.split_whitespace().next() == Some(&address);
     let edited =
-        file_of(text.lines().filter_map(|line| {
+        join_lines(text.lines().filter_map(|line| {
             if is_for_address(line) { new_line.take() } else { Some(line.into()) }
         }));
     let changes = json!({&address: {"old": old, "new": new}});
-    Found::to_be(&address, "changed", changes, |host| {
-        host.write(FILE, edited + &file_of(new_line), 0o644)
+    CheckOutcome::known_change(&address, "changed", changes, |host| {
+        host.write(FILE, edited + &join_lines(new_line), 0o644)
     })
 }
 

@@ -2,27 +2,27 @@
 //!
 //! **Invariant.** A module is only listed for the next boot after the kernel has loaded it.
 
-use crate::words::{file_of, word};
-use crate::{Args, Found, FunctionError, Host, Looked, State, parameters};
+use crate::words::{checked_word, join_lines};
+use crate::{Args, CheckOutcome, CheckResult, FunctionError, Host, StateFunction, parameters};
 use std::path::Path;
 
-pub(crate) const STATES: &[State] = &[
-    State::new(
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction::new(
         "kmod.absent",
         "Modules of the kernel are not loaded; with persist, not after a boot either.",
         parameters!("name, persist=False, comment=True, mods=None"),
-        |host, args| look(host, args, false),
+        |host, args| check_modules(host, args, false),
     ),
-    State::new(
+    StateFunction::new(
         "kmod.present",
         "Modules of the kernel are loaded; with persist, also after a boot.",
         parameters!("name, persist=False, mods=None"),
-        |host, args| look(host, args, true),
+        |host, args| check_modules(host, args, true),
     ),
 ];
 
 /// Checks `kmod.present` if `present` is true, and `kmod.absent` otherwise.
-fn look(host: &Host, args: &Args, present: bool) -> Looked {
+fn check_modules(host: &Host, args: &Args, present: bool) -> CheckResult {
     let names = args.texts(if args.get("mods").is_some() { "mods" } else { "name" })?;
     let config_path = Path::new(if host.has_systemd() {
         "/etc/modules-load.d/salt_managed.conf"
@@ -38,15 +38,16 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
     let mut changed = Vec::new();
     let mut programs = Vec::new();
     for name in &names {
-        let name = word("a module", name, "_-")?;
-        let is_loaded = lists(&loaded, &name) || present && is_built_in(host, &name)?;
+        let name = checked_word("a module", name, "_-")?;
+        let is_loaded = lists_module(&loaded, &name) || present && is_built_in(host, &name)?;
 
-        let needs_edit = args.flag("persist", false)? && lists(&new_config, &name) != present;
+        let needs_edit =
+            args.flag("persist", false)? && lists_module(&new_config, &name) != present;
         if needs_edit {
             new_config = if present {
-                with(&new_config, &name)
+                with_module(&new_config, &name)
             } else {
-                without(&new_config, &name, args.flag("comment", true)?)
+                without_module(&new_config, &name, args.flag("comment", true)?)
             };
         }
 
@@ -61,23 +62,31 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
 
     let verb = if present { "loaded" } else { "removed" };
     if changed.is_empty() {
-        return Found::as_wanted(format!("Kernel module {} is already {verb}", names.join(", ")));
+        return CheckOutcome::in_sync(format!(
+            "Kernel module {} is already {verb}",
+            names.join(", ")
+        ));
     }
 
     let changes = changed.iter().map(|name| (name, verb)).collect();
-    Found::to_be(&format!("Kernel module {}", changed.join(", ")), verb, changes, move |host| {
-        programs.iter().try_for_each(|program| host.execute(program))?;
-        if new_config != old_config {
-            host.create_dirs(config_path.with_file_name(""))?;
-            host.write(config_path, new_config, 0o644)?;
-        }
-        Ok(())
-    })
+    CheckOutcome::known_change(
+        &format!("Kernel module {}", changed.join(", ")),
+        verb,
+        changes,
+        move |host| {
+            programs.iter().try_for_each(|program| host.execute(program))?;
+            if new_config != old_config {
+                host.create_dirs(config_path.with_file_name(""))?;
+                host.write(config_path, new_config, 0o644)?;
+            }
+            Ok(())
+        },
+    )
 }
 
 /// Returns whether a line of `text` begins with the module `name`. Like the kernel, this treats `-`
 /// and `_` as equal.
-fn lists(text: &str, name: &str) -> bool {
+fn lists_module(text: &str, name: &str) -> bool {
     let mut modules = text.lines().filter_map(|line| line.split_whitespace().next());
     modules.any(|module| module.replace('-', "_") == name.replace('-', "_"))
 }
@@ -88,24 +97,28 @@ fn is_built_in(host: &Host, name: &str) -> Result<bool, FunctionError> {
     Ok(paths
         .lines()
         .filter_map(|path| path.rsplit('/').next()?.strip_suffix(".ko"))
-        .any(|module| lists(module, name)))
+        .any(|module| lists_module(module, name)))
 }
 
 /// Returns the boot configuration `text` with the module `name` listed. A commented-out line is
 /// restored if there is one.
-fn with(text: &str, name: &str) -> String {
-    let text = file_of(
+fn with_module(text: &str, name: &str) -> String {
+    let text = join_lines(
         text.lines()
             .map(|line| line.strip_prefix('#').filter(|rest| rest.trim() == name).unwrap_or(line)),
     );
-    if lists(&text, name) { text } else { format!("{text}{name}\n") }
+    if lists_module(&text, name) { text } else { format!("{text}{name}\n") }
 }
 
 /// Returns the boot configuration `text` with the lines for module `name` deleted or, with
 /// `comment_out`, commented out.
-fn without(text: &str, name: &str, comment_out: bool) -> String {
+fn without_module(text: &str, name: &str, comment_out: bool) -> String {
     let edit_line = |line: &str| {
-        if lists(line, name) { comment_out.then(|| format!("#{line}")) } else { Some(line.into()) }
+        if lists_module(line, name) {
+            comment_out.then(|| format!("#{line}"))
+        } else {
+            Some(line.into())
+        }
     };
-    file_of(text.lines().filter_map(edit_line))
+    join_lines(text.lines().filter_map(edit_line))
 }

@@ -75,8 +75,8 @@ const RETCODE_UNAVAILABLE: i32 = 254;
 /// run therefore reports a missing prerequisite, and a real run fails.
 macro_rules! server_state {
     ($name:literal, $doc:literal, $parameters:expr, $check:expr $(,)?) => {
-        saltern_host::State::new($name, $doc, $parameters, |host, args| {
-            saltern_host::Found::or_lacking($check(host, args))
+        saltern_host::StateFunction::new($name, $doc, $parameters, |host, args| {
+            saltern_host::CheckOutcome::or_missing_prerequisite($check(host, args))
         })
     };
 }
@@ -110,7 +110,7 @@ const FUNCTIONS: &[&[Function]] = &[
 ];
 
 /// All state functions, grouped by module.
-pub const STATES: &[&[State]] = &[
+pub const STATES: &[&[StateFunction]] = &[
     account::group::STATES,
     account::user::STATES,
     alias::STATES,
@@ -147,12 +147,12 @@ pub const STATES: &[&[State]] = &[
 ];
 
 /// Returns all state functions.
-pub fn all_states() -> impl Iterator<Item = &'static State> {
+pub fn all_states() -> impl Iterator<Item = &'static StateFunction> {
     STATES.iter().copied().flatten()
 }
 
 /// Returns the state function called `name`, such as `file.managed`, or `None` if there is none.
-pub fn find_state(name: &str) -> Option<&'static State> {
+pub fn find_state(name: &str) -> Option<&'static StateFunction> {
     all_states().find(|state| state.name == name)
 }
 
@@ -187,23 +187,23 @@ pub async fn run(context: Context, call: Invocation) -> Outcome {
 }
 
 /// Runs a function with bound arguments, and moves it to another thread if it may block.
-async fn run_bound(entry: &'static Entry, context: Context, args: Args) -> Outcomes {
+async fn run_bound(entry: &'static Entry, context: Context, args: Args) -> FunctionResult {
     let name = entry.name;
     match body_of(name) {
-        Some(Body::Now(body)) => body(&context, &args),
+        Some(Body::Immediate(body)) => body(&context, &args),
         Some(Body::Blocking(_) | Body::Reads(_) | Body::Writes(_)) => {
             // The blocking thread sends its stop guard into this channel, where it stays unread.
             // Dropping this future drops the guard, which stops the function.
             let (guard_sender, _guard_receiver) = tokio::sync::oneshot::channel();
             let work = tokio::task::spawn_blocking(move || {
                 let host = HostMut::new(context, "/", Rc::new(NoTree));
-                drop(guard_sender.send(host.stopper()));
+                drop(guard_sender.send(host.stop_guard()));
                 call_bound(entry, &host, args)
             });
             work.await
                 .map_err(|error| FunctionError::Failed(format!("{name} did not finish: {error}")))?
         }
-        Some(Body::Later(body)) => body(context, args).await,
+        Some(Body::Async(body)) => body(context, args).await,
         None if entry.runner == Runner::Agent => {
             Err(FunctionError::Failed(format!("{name} needs a running minion that is attached")))
         }
@@ -216,7 +216,7 @@ async fn run_bound(entry: &'static Entry, context: Context, args: Args) -> Outco
 /// A function that no module implements is passed to the host's [`Tree`].
 ///
 /// Fails if neither has the function, if the arguments are invalid, or if the function fails.
-pub fn call(host: &HostMut, call: &Invocation) -> Outcomes {
+pub fn call(host: &HostMut, call: &Invocation) -> FunctionResult {
     let entry = catalog::find(&call.function);
     if entry.is_none_or(|entry| entry.runner != Runner::Module)
         && let Some(result) = host.tree().call(call)
@@ -233,13 +233,13 @@ pub fn call(host: &HostMut, call: &Invocation) -> Outcomes {
 }
 
 /// Runs a function with bound arguments on the calling thread, which may block.
-fn call_bound(entry: &'static Entry, host: &HostMut, args: Args) -> Outcomes {
+fn call_bound(entry: &'static Entry, host: &HostMut, args: Args) -> FunctionResult {
     match body_of(entry.name) {
-        Some(Body::Now(body) | Body::Blocking(body)) => body(&host.context, &args),
+        Some(Body::Immediate(body) | Body::Blocking(body)) => body(&host.context, &args),
         Some(Body::Reads(body)) => body(host, &args),
         Some(Body::Writes(body)) => host.change(|| body(host, &args)),
-        Some(Body::Later(_)) | None => {
-            host.change(|| host.wait(run_bound(entry, host.context.clone(), args)))
+        Some(Body::Async(_)) | None => {
+            host.change(|| host.block_on(run_bound(entry, host.context.clone(), args)))
         }
     }
 }
@@ -256,12 +256,12 @@ pub fn unavailable(function: &str) -> Outcome {
 }
 
 /// Turns a function's result into the outcome of its job.
-pub fn outcome(function: &str, result: Outcomes, duration_ms: u64) -> Outcome {
+pub fn outcome(function: &str, result: FunctionResult, duration_ms: u64) -> Outcome {
     let (value, retcode) = match result {
         Ok(returned) => (returned.value, returned.retcode),
         Err(error) => (
             error
-                .explain(function, catalog::parameters_of(function).unwrap_or(catalog::ANYTHING))
+                .to_message(function, catalog::parameters_of(function).unwrap_or(catalog::ANYTHING))
                 .into(),
             1,
         ),
@@ -275,7 +275,7 @@ mod tests {
     use saltern_wire::catalog::Flag;
 
     #[test]
-    fn the_modules_implement_each_of_their_rows_once_and_nothing_else() {
+    fn the_modules_implement_exactly_their_catalog_entries() {
         let functions = FUNCTIONS.iter().copied().flatten();
         let mut implemented: Vec<&str> = functions.map(|function| function.name).collect();
         implemented.sort_unstable();
@@ -288,14 +288,14 @@ mod tests {
     }
 
     #[test]
-    fn the_flags_of_a_row_fit_its_implementation() {
+    fn the_flags_of_a_catalog_entry_match_its_implementation() {
         for function in FUNCTIONS.iter().copied().flatten() {
             // Whether the catalog entry must be constant, pure and read-only.
             let expected = match function.body {
-                Body::Now(_) => [true, true, true],
+                Body::Immediate(_) => [true, true, true],
                 Body::Blocking(_) => [false, true, true],
                 Body::Reads(_) => [false, false, true],
-                Body::Writes(_) | Body::Later(_) => [false, false, false],
+                Body::Writes(_) | Body::Async(_) => [false, false, false],
             };
 
             let flags = [Flag::Constant, Flag::Pure, Flag::ReadOnly];

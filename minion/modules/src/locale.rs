@@ -1,42 +1,43 @@
 //! The `locale.*` states, which compile locales and set the system locale.
 
 use crate::host::cannot;
-use crate::words::file_of;
+use crate::words::join_lines;
 use crate::{
-    Args, Found, FunctionError, Host, HostMut, Looked, Program, State, StateResult, parameters,
+    Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program, StateFunction,
+    StateResult, parameters,
 };
 use serde_json::json;
 
 /// The file that lists the locales for `locale-gen` to compile.
-const SELECTION: &str = "/etc/locale.gen";
+const LOCALE_GEN: &str = "/etc/locale.gen";
 /// The file that lists all locales that can be compiled.
 const SUPPORTED: &str = "/usr/share/i18n/SUPPORTED";
 
-pub(crate) const STATES: &[State] = &[
-    State {
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction {
         name: "locale.present",
         doc: "A locale is compiled: `de_DE.UTF-8`, or with its character map, `de_DE ISO-8859-1`.",
         parameters: parameters!("name"),
-        look: present,
+        check: present,
         watch: None,
     },
-    State {
+    StateFunction {
         name: "locale.system",
         doc: "LANG is this locale for the whole host.",
         parameters: parameters!("name"),
-        look: system,
+        check: system,
         watch: None,
     },
 ];
 
-fn present(host: &Host, args: &Args) -> Looked {
+fn present(host: &Host, args: &Args) -> CheckResult {
     let name = args.word("name", "_.@- ")?;
     if is_compiled(host, &name)? {
-        return Found::as_wanted(format!("Locale {name} is already present"));
+        return CheckOutcome::in_sync(format!("Locale {name} is already present"));
     }
 
     let changes = json!({"locale": name});
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("Locale {name} needs to be generated"), changes.clone()),
         move |host| {
             generate(host, &name)?;
@@ -49,18 +50,18 @@ fn is_compiled(host: &Host, name: &str) -> Result<bool, FunctionError> {
     Ok(host
         .output(&host.tool("locale --all-locales"))?
         .lines()
-        .any(|known| normal(known) == normal(name)))
+        .any(|known| normalize(known) == normalize(name)))
 }
 
 /// Normalizes a locale name for comparison, so that `de_DE.UTF-8 UTF-8` equals `de_DE.utf8`.
-fn normal(locale: &str) -> String {
+fn normalize(locale: &str) -> String {
     locale.split(' ').next().unwrap_or_default().to_lowercase().replace('-', "")
 }
 
 /// Compiles the locale `name`, with `locale-gen` if the host has `/etc/locale.gen` and with
 /// `localedef` otherwise.
 fn generate(host: &HostMut, name: &str) -> Result<(), FunctionError> {
-    if !host.is_file(SELECTION) {
+    if !host.is_file(LOCALE_GEN) {
         // Split a name of the form `language[.codeset][@modifier][ charmap]`.
         let (locale, charmap) = name.split_once(' ').unzip();
         let locale = locale.unwrap_or(name);
@@ -75,8 +76,8 @@ fn generate(host: &HostMut, name: &str) -> Result<(), FunctionError> {
     }
 
     let supported = host.read_config(SUPPORTED)?;
-    let config = host.read_config(SELECTION)?;
-    let Some(entry) = supported.lines().find(|entry| normal(entry) == normal(name)) else {
+    let config = host.read_config(LOCALE_GEN)?;
+    let Some(entry) = supported.lines().find(|entry| normalize(entry) == normalize(name)) else {
         return Err(FunctionError::Failed(format!(
             "There is no locale {name}: choose one from {SUPPORTED}"
         )));
@@ -87,10 +88,10 @@ fn generate(host: &HostMut, name: &str) -> Result<(), FunctionError> {
     if !lines.contains(&entry) {
         let commented = lines.iter().rposition(|line| line.trim_matches(['#', ' ']) == entry);
         // Leave the same backup and empty line as Salt, so that both produce identical files.
-        host.write(format!("{SELECTION}.bak"), &config, 0o644)?;
+        host.write(format!("{LOCALE_GEN}.bak"), &config, 0o644)?;
         let replaced = commented.map_or(lines.len()..lines.len(), |at| at..at + 1);
         lines.splice(replaced, [entry, ""]);
-        host.write(SELECTION, file_of(lines), 0o644)?;
+        host.write(LOCALE_GEN, join_lines(lines), 0o644)?;
     }
 
     // `locale-gen` exits with 0 even if it could not write a locale, so check the result.
@@ -100,7 +101,7 @@ fn generate(host: &HostMut, name: &str) -> Result<(), FunctionError> {
 }
 
 /// Checks `locale.system`: the host's `LANG` is the locale `name`.
-fn system(host: &Host, args: &Args) -> Looked {
+fn system(host: &Host, args: &Args) -> CheckResult {
     let name = args.word("name", "_.@-")?;
     let path = if host.grain("os_family") == Some("Debian") {
         "/etc/default/locale"
@@ -116,11 +117,11 @@ fn system(host: &Host, args: &Args) -> Looked {
     let (current, others): (Vec<String>, Vec<String>) =
         settings.partition(|line| line.starts_with("LANG="));
     if current.last() == Some(&setting) {
-        return Found::as_wanted(format!("System locale {name} already set"));
+        return CheckOutcome::in_sync(format!("System locale {name} already set"));
     }
 
     let changes = json!({"locale": name});
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("System locale {name} needs to be set"), changes.clone()),
         move |host| {
             // Prefer `localectl`, which also updates the running systemd. Debian 13 forbids it, so
@@ -129,7 +130,7 @@ fn system(host: &Host, args: &Args) -> Looked {
             if !host.has_systemd() || host.run(&localectl)?.retcode != 0 {
                 host.write(
                     path,
-                    file_of(
+                    join_lines(
                         text.lines().filter(|line| !line.starts_with("LANG=")).chain([&*setting]),
                     ),
                     0o644,

@@ -7,41 +7,43 @@
 //! ```
 
 use crate::{
-    Args, ArgumentError, Found, FunctionError, Host, HostMut, Invocation, Looked, State,
-    StateResult, parameters, python,
+    Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Invocation,
+    StateFunction, StateResult, parameters, python,
 };
-use saltern_wire::catalog::{self, Form};
+use saltern_wire::catalog::{self, ParameterKind};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
-const RUN: State = State {
+const RUN: StateFunction = StateFunction {
     name: "module.run",
     doc: "Runs execution functions.",
     parameters: parameters!("name, **kwargs"),
-    look: check_run,
+    check: check_run,
     watch: Some(check_run),
 };
 
-const WAIT: State = State {
+const WAIT: StateFunction = StateFunction {
     name: "module.wait",
     doc: "Runs execution functions when a watched state has changed.",
-    look: |_, _| Found::as_wanted(""),
+    check: |_, _| CheckOutcome::in_sync(""),
     ..RUN
 };
 
-pub(super) const STATES: &[State] = &[RUN, WAIT, State { name: "module.watch", ..WAIT }];
+pub(super) const STATES: &[StateFunction] =
+    &[RUN, WAIT, StateFunction { name: "module.watch", ..WAIT }];
 
 /// Returns the execution function calls that a `module.run` or `module.wait` state with these
 /// arguments would make. Returns an empty list if the arguments are invalid.
 pub fn module_run_calls(arguments: &Map) -> Vec<Invocation> {
     let Ok(args) = RUN.bind(arguments) else { return Vec::new() };
-    let calls: Vec<Invocation> = new_form(&args).into_iter().map(|(_, call)| call).collect();
-    if calls.is_empty() { old_form(&args).into_iter().collect() } else { calls }
+    let calls: Vec<Invocation> =
+        parse_new_syntax(&args).into_iter().map(|(_, call)| call).collect();
+    if calls.is_empty() { parse_old_syntax(&args).into_iter().collect() } else { calls }
 }
 
 /// Parses the new syntax, in which each argument with a dot in its key is a call. Returns each call
 /// with its key. A key may have a `:suffix`, so that the same function can appear twice.
-fn new_form(args: &Args) -> Vec<(String, Invocation)> {
+fn parse_new_syntax(args: &Args) -> Vec<(String, Invocation)> {
     let call = |key: &String| {
         let mut call = Invocation {
             function: key.split(':').next().unwrap_or(key).into(),
@@ -62,7 +64,7 @@ fn new_form(args: &Args) -> Vec<(String, Invocation)> {
 /// Parses the old syntax, in which `name` is the function and the other arguments are its
 /// parameters. A parameter may have the prefix `m_`, which avoids clashes with the state's own
 /// arguments. As in Salt, arguments that the function does not declare are ignored.
-fn old_form(args: &Args) -> Result<Invocation, ArgumentError> {
+fn parse_old_syntax(args: &Args) -> Result<Invocation, ArgumentError> {
     let mut call = Invocation { function: args.required_text("name")?, ..Invocation::default() };
 
     // The parameters of a function outside the catalog are unknown, so pass on all arguments.
@@ -78,10 +80,10 @@ fn old_form(args: &Args) -> Result<Invocation, ArgumentError> {
         };
 
         match parameter.form {
-            Form::Required | Form::Optional(_) => {
+            ParameterKind::Required | ParameterKind::Optional(_) => {
                 call.keywords.insert(parameter.name.into(), value.clone());
             }
-            Form::Rest => {
+            ParameterKind::Rest => {
                 // `*args` can only follow positional arguments, so pass the named ones by position.
                 let named = parameters.iter().filter(|parameter| parameter.is_single());
                 call.arguments = named
@@ -91,7 +93,7 @@ fn old_form(args: &Args) -> Result<Invocation, ArgumentError> {
                     .collect();
                 call.arguments.extend_from_slice(args.list(key));
             }
-            Form::Keywords => {}
+            ParameterKind::Keywords => {}
         }
     }
 
@@ -101,14 +103,14 @@ fn old_form(args: &Args) -> Result<Invocation, ArgumentError> {
 
 /// Checks `module.run`. Only calling the functions shows what changes, so the result is always
 /// "may change".
-fn check_run(_: &Host, args: &Args) -> Looked {
-    args.refuse("returner", "the result is in the job's return")?;
-    let calls = new_form(args);
+fn check_run(_: &Host, args: &Args) -> CheckResult {
+    args.reject_keyword("returner", "the result is in the job's return")?;
+    let calls = parse_new_syntax(args);
     if calls.is_empty() {
         // Without calls in the new syntax, the state uses the old syntax.
-        let call = old_form(args)?;
+        let call = parse_old_syntax(args)?;
         let name = call.function.clone();
-        return Found::unknown(
+        return CheckOutcome::may_change(
             StateResult::new(
                 format!("Module function {name} is set to execute"),
                 json!({"call": name}),
@@ -125,7 +127,7 @@ fn check_run(_: &Host, args: &Args) -> Looked {
     }
 
     let names = calls.iter().map(|(_, call)| call.function.as_str()).collect::<Vec<_>>().join(", ");
-    Found::unknown(
+    CheckOutcome::may_change(
         StateResult::new(format!("Function {names} to be executed."), json!({"call": names})),
         |host| Ok(run_all(host, calls)),
     )
@@ -170,7 +172,10 @@ fn run(host: &HostMut, call: &Invocation) -> Result<Value, FunctionError> {
     let parameters = catalog::parameters_of(name).unwrap_or(catalog::ANYTHING);
     Ok(result
         .map_err(|failure| {
-            FunctionError::Failed(format!("'{name}' failed: {}", failure.explain(name, parameters)))
+            FunctionError::Failed(format!(
+                "'{name}' failed: {}",
+                failure.to_message(name, parameters)
+            ))
         })?
         .value)
 }

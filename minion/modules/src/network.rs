@@ -1,6 +1,6 @@
 //! The `network.*` functions, which report the host's interfaces and addresses.
 
-use super::{Args, ArgumentError, Context, Function, Outcomes};
+use super::{Args, ArgumentError, Context, Function, FunctionResult};
 use crate::interfaces::{Interface, interfaces as read_interfaces};
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -48,7 +48,7 @@ fn describe(interface: &Interface) -> Value {
     Value::Object(entry)
 }
 
-fn interfaces(_: &Context, _: &Args) -> Outcomes {
+fn interfaces(_: &Context, _: &Args) -> FunctionResult {
     let all: Map = read_interfaces()
         .iter()
         .map(|interface| (interface.name.clone(), describe(interface)))
@@ -57,7 +57,7 @@ fn interfaces(_: &Context, _: &Args) -> Outcomes {
 }
 
 /// Parses an IPv4 network such as `10.0.0.0/8` into (network address, netmask).
-fn network(text: &str) -> Result<(u32, u32), ArgumentError> {
+fn parse_cidr(text: &str) -> Result<(u32, u32), ArgumentError> {
     let invalid = || ArgumentError(format!("cidr {text:?} is not a network; write 10.0.0.0/8"));
     let (address, prefix) = text.split_once('/').ok_or_else(invalid)?;
     let address: Ipv4Addr = address.parse().map_err(|_| invalid())?;
@@ -66,10 +66,10 @@ fn network(text: &str) -> Result<(u32, u32), ArgumentError> {
     Ok((u32::from(address) & mask, mask))
 }
 
-fn ip_addrs(_: &Context, args: &Args) -> Outcomes {
+fn ip_addrs(_: &Context, args: &Args) -> FunctionResult {
     let interface_name = args.text("interface")?;
     let include_loopback = args.flag("include_loopback", false)?;
-    let cidr = args.text("cidr")?.map(|text| network(&text)).transpose()?;
+    let cidr = args.text("cidr")?.map(|text| parse_cidr(&text)).transpose()?;
     let mut addresses: Vec<Ipv4Addr> = read_interfaces()
         .into_iter()
         .filter(|interface| interface_name.as_ref().is_none_or(|name| *name == interface.name))
@@ -91,11 +91,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn networks_are_read() {
-        assert_eq!(network("10.1.2.3/8"), Ok((0x0a00_0000, 0xff00_0000)));
-        assert_eq!(network("0.0.0.0/0"), Ok((0, 0)));
+    fn cidr_networks_are_parsed() {
+        assert_eq!(parse_cidr("10.1.2.3/8"), Ok((0x0a00_0000, 0xff00_0000)));
+        assert_eq!(parse_cidr("0.0.0.0/0"), Ok((0, 0)));
         for bad in ["10.0.0.0", "10.0.0.0/33", "x/8"] {
-            assert!(network(bad).is_err(), "{bad}");
+            assert!(parse_cidr(bad).is_err(), "{bad}");
         }
     }
 }

@@ -7,8 +7,8 @@
 
 use crate::host::cannot;
 use crate::paths::LastLink;
-use crate::timezone::{formatted, now};
-use crate::{Args, ArgumentError, Function, FunctionError, Host, HostMut, Outcomes};
+use crate::timezone::{format_time, now};
+use crate::{Args, ArgumentError, Function, FunctionError, FunctionResult, Host, HostMut};
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_wire::Value;
 use serde_json::json;
@@ -99,7 +99,7 @@ fn status(process: &Process) -> String {
 
 /// Returns the PIDs that match the arguments `pattern`, `user`, `full` and `pattern_is_regex`,
 /// excluding this process.
-fn matching(host: &Host, args: &Args) -> Result<Vec<u32>, FunctionError> {
+fn matching_pids(host: &Host, args: &Args) -> Result<Vec<u32>, FunctionError> {
     let pattern = args.required_text("pattern")?;
     let owner = args.text("user")?;
     let full = args.flag("full", false)?;
@@ -122,11 +122,11 @@ fn matching(host: &Host, args: &Args) -> Result<Vec<u32>, FunctionError> {
     })
 }
 
-fn pgrep(host: &Host, args: &Args) -> Outcomes {
-    Ok(json!(Some(matching(host, args)?).filter(|pids| !pids.is_empty())).into())
+fn pgrep(host: &Host, args: &Args) -> FunctionResult {
+    Ok(json!(Some(matching_pids(host, args)?).filter(|pids| !pids.is_empty())).into())
 }
 
-fn pkill(host: &HostMut, args: &Args) -> Outcomes {
+fn pkill(host: &HostMut, args: &Args) -> FunctionResult {
     let signal = signal(args)?;
     let mut killed = Vec::new();
 
@@ -138,7 +138,7 @@ fn pkill(host: &HostMut, args: &Args) -> Outcomes {
     let ancestors: Vec<u32> =
         ancestors.map(sysinfo::Pid::as_u32).take(system.processes().len()).collect();
 
-    for pid in matching(host, args)?.into_iter().filter(|pid| !ancestors.contains(pid)) {
+    for pid in matching_pids(host, args)?.into_iter().filter(|pid| !ancestors.contains(pid)) {
         if kill(pid, signal)? {
             killed.push(pid);
         }
@@ -165,7 +165,7 @@ fn kill(pid: u32, signal: Signal) -> Result<bool, FunctionError> {
     }
 }
 
-fn proc_info(host: &Host, args: &Args) -> Outcomes {
+fn proc_info(host: &Host, args: &Args) -> FunctionResult {
     let pid = pid(args)?;
     let attributes = args.items("attrs")?;
     let system = processes()?;
@@ -202,7 +202,7 @@ fn proc_info(host: &Host, args: &Args) -> Outcomes {
 }
 
 /// Implements `ps.top`: returns the processes that used the most CPU time during `interval`.
-fn top(host: &Host, args: &Args) -> Outcomes {
+fn top(host: &Host, args: &Args) -> FunctionResult {
     let count = args.integer("num_processes")?.unwrap_or(5);
     let before = processes()?;
     host.sleep(args.seconds("interval")?.unwrap_or(Duration::from_secs(3)))?;
@@ -225,34 +225,34 @@ fn top(host: &Host, args: &Args) -> Outcomes {
     Ok(busiest.into_iter().take(count).map(describe).collect::<Value>().into())
 }
 
-fn cpu_percent(host: &Host, args: &Args) -> Outcomes {
+fn cpu_percent(host: &Host, args: &Args) -> FunctionResult {
     let mut system = processors()?;
     host.sleep(
         args.seconds("interval")?.unwrap_or_default().max(sysinfo::MINIMUM_CPU_UPDATE_INTERVAL),
     )?;
     system.refresh_cpu_usage();
 
-    let each: Value = system.cpus().iter().map(|cpu| tenths(cpu.usage().into())).collect();
+    let each: Value = system.cpus().iter().map(|cpu| round_to_tenths(cpu.usage().into())).collect();
     Ok(if args.flag("per_cpu", false)? {
         each
     } else {
-        json!(tenths(system.global_cpu_usage().into()))
+        json!(round_to_tenths(system.global_cpu_usage().into()))
     }
     .into())
 }
 
 /// Rounds `number` to one decimal place.
-fn tenths(number: f64) -> f64 {
+fn round_to_tenths(number: f64) -> f64 {
     (number * 10.0).round() / 10.0
 }
 
 /// Returns usage figures in psutil's format. `percent` is the share of `used` in `used + free`.
 fn usage(total: u64, used: u64, free: u64) -> Value {
-    let percent = tenths(100.0 * used as f64 / (used + free).max(1) as f64);
+    let percent = round_to_tenths(100.0 * used as f64 / (used + free).max(1) as f64);
     json!({"total": total, "used": used, "free": free, "percent": percent})
 }
 
-fn virtual_memory(_: &Host, _: &Args) -> Outcomes {
+fn virtual_memory(_: &Host, _: &Args) -> FunctionResult {
     let memory = memory()?;
     let mut usage = usage(memory.total_memory(), memory.used_memory(), memory.available_memory());
 
@@ -261,7 +261,7 @@ fn virtual_memory(_: &Host, _: &Args) -> Outcomes {
     Ok(usage.into())
 }
 
-fn disk_usage(host: &Host, args: &Args) -> Outcomes {
+fn disk_usage(host: &Host, args: &Args) -> FunctionResult {
     let path = args.required_text("path")?;
     let handle = host
         .resolver()
@@ -273,17 +273,17 @@ fn disk_usage(host: &Host, args: &Args) -> Outcomes {
     Ok(usage(total, used, free).into())
 }
 
-fn boot_time(host: &Host, args: &Args) -> Outcomes {
+fn boot_time(host: &Host, args: &Args) -> FunctionResult {
     let Some(format) = args.text("time_format")? else {
         return Ok(json!(System::boot_time().map_err(unreadable)?).into());
     };
     let booted =
         jiff::Timestamp::from_second(System::boot_time().map_err(unreadable)?.cast_signed())
             .unwrap_or_default();
-    formatted(&booted.to_zoned(now(host)?.time_zone().clone()), &format)
+    format_time(&booted.to_zoned(now(host)?.time_zone().clone()), &format)
 }
 
-fn network_io_counters(_: &Host, args: &Args) -> Outcomes {
+fn network_io_counters(_: &Host, args: &Args) -> FunctionResult {
     use sysinfo::NetworkData as Data;
 
     let networks = Networks::new_with_refreshed_list().map_err(unreadable)?;

@@ -3,8 +3,11 @@
 //! **Invariant.** Lines that a state does not manage are preserved byte for byte.
 
 use crate::host::{Permissions, cannot};
-use crate::words::{line, word};
-use crate::{Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, State, parameters};
+use crate::words::{checked_line, checked_word};
+use crate::{
+    Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, StateFunction,
+    parameters,
+};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use saltern_wire::Map;
 use std::io::Read;
@@ -15,10 +18,10 @@ use std::path::{Path, PathBuf};
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// The prefixes of the names of OpenSSH's key types.
-const TYPES: [&str; 4] = ["ssh-", "ecdsa-", "sk-", "rsa-sha2-"];
+const KEY_TYPE_PREFIXES: [&str; 4] = ["ssh-", "ecdsa-", "sk-", "rsa-sha2-"];
 
-pub(crate) const STATES: &[State] = &[
-    State::new(
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction::new(
         "ssh_auth.absent",
         "A user's authorized_keys lacks this key, or those of a source.",
         parameters!(
@@ -26,11 +29,11 @@ pub(crate) const STATES: &[State] = &[
              config='.ssh/authorized_keys', fingerprint_hash_type=None"
         ),
         |host, args| {
-            let keys = named_keys(host, args, "name")?;
-            look(host, args, &[], |stored| keys.iter().any(|key| key.key == stored.key))
+            let keys = requested_keys(host, args, "name")?;
+            check_keys(host, args, &[], |stored| keys.iter().any(|key| key.key == stored.key))
         },
     ),
-    State::new(
+    StateFunction::new(
         "ssh_auth.manage",
         "A user's authorized_keys has these keys and no other.",
         parameters!(
@@ -39,14 +42,14 @@ pub(crate) const STATES: &[State] = &[
         ),
         manage,
     ),
-    State::new(
+    StateFunction::new(
         "ssh_auth.present",
         "A user's authorized_keys has this key, or those of a source.",
         parameters!(
             "name, user, enc='ssh-rsa', comment='', source='', options=None, \
              config='.ssh/authorized_keys', fingerprint_hash_type=None, **kwargs"
         ),
-        |host, args| look(host, args, &named_keys(host, args, "name")?, |_| false),
+        |host, args| check_keys(host, args, &requested_keys(host, args, "name")?, |_| false),
     ),
 ];
 
@@ -54,7 +57,7 @@ pub(crate) const STATES: &[State] = &[
 ///
 /// A null `ssh_keys` is rejected instead of removing every key, because a template loop over
 /// missing pillar data produces null.
-fn manage(host: &Host, args: &Args) -> Looked {
+fn manage(host: &Host, args: &Args) -> CheckResult {
     if args.get("ssh_keys").is_none() {
         return Err(
             ArgumentError("ssh_keys has no value: write [] to remove every key".into()).into()
@@ -62,13 +65,14 @@ fn manage(host: &Host, args: &Args) -> Looked {
     }
 
     let listed = args.texts("ssh_keys")?.join(" ");
-    let should_remove = |stored: &Key| listed.split_whitespace().all(|word| word != stored.key);
-    look(host, args, &named_keys(host, args, "ssh_keys")?, should_remove)
+    let should_remove =
+        |stored: &AuthorizedKey| listed.split_whitespace().all(|word| word != stored.key);
+    check_keys(host, args, &requested_keys(host, args, "ssh_keys")?, should_remove)
 }
 
 /// A parsed line of `authorized_keys`.
 #[derive(PartialEq)]
-struct Key {
+struct AuthorizedKey {
     options: String,
     /// The key type, such as `ssh-ed25519`.
     enc: String,
@@ -77,11 +81,11 @@ struct Key {
     comment: String,
 }
 
-impl Key {
+impl AuthorizedKey {
     /// Parses a line of `authorized_keys`. Returns `None` for a comment or any other line without a
     /// key.
     fn parse(line: &str) -> Option<Self> {
-        let is_type = |text: &str| TYPES.iter().any(|start| text.starts_with(start));
+        let is_type = |text: &str| KEY_TYPE_PREFIXES.iter().any(|start| text.starts_with(start));
         let line = Some(line.trim()).filter(|line| !line.starts_with('#'))?;
         let (options, rest) = if is_type(line) { ("", line) } else { first_field(line) };
         let (enc, rest) = first_field(rest);
@@ -92,14 +96,14 @@ impl Key {
 
     /// Parses a key from a state's arguments. `text` is a complete `authorized_keys` line or just
     /// the Base64 key. The arguments `enc`, `options` and `comment` supply the missing parts.
-    fn given(text: &str, args: &Args) -> Result<Self, ArgumentError> {
-        let text = line("a key", text.trim())?;
-        let enc = match args.filled_text("enc")?.as_deref() {
+    fn from_argument(text: &str, args: &Args) -> Result<Self, ArgumentError> {
+        let text = checked_line("a key", text.trim())?;
+        let enc = match args.non_empty_text("enc")?.as_deref() {
             None | Some("r" | "rsa") => "ssh-rsa".into(),
             Some("d" | "dsa" | "dss") => "ssh-dss".into(),
             Some("e" | "ecdsa") => "ecdsa-sha2-nistp256".into(),
             Some("ed25519") => "ssh-ed25519".into(),
-            Some(other) => word("enc", other, "-@.")?,
+            Some(other) => checked_word("enc", other, "-@.")?,
         };
 
         let unknown = || ArgumentError(format!("enc {enc} is no type of key, as ssh-ed25519 is"));
@@ -109,12 +113,12 @@ impl Key {
 
         // For keys from a `source` file, `options` overrides their own options and `comment` is not
         // used.
-        let has_source = args.filled("source").is_some();
-        if args.filled("options").is_some() && (key.options.is_empty() || has_source) {
-            key.options = line("options", &args.texts("options")?.join(","))?;
+        let has_source = args.non_empty("source").is_some();
+        if args.non_empty("options").is_some() && (key.options.is_empty() || has_source) {
+            key.options = checked_line("options", &args.texts("options")?.join(","))?;
         }
         if key.comment.is_empty() && !has_source {
-            key.comment = args.filled_line("comment")?.unwrap_or_default().trim().into();
+            key.comment = args.non_empty_line("comment")?.unwrap_or_default().trim().into();
         }
 
         Ok(key)
@@ -122,7 +126,7 @@ impl Key {
 
     /// Formats the key as a line of `authorized_keys`. Fails if the key is not Base64, or if the
     /// line would not parse back to the same key.
-    fn line(&self) -> Result<Vec<u8>, ArgumentError> {
+    fn to_line(&self) -> Result<Vec<u8>, ArgumentError> {
         let Self { options, enc, key, comment } = self;
         let line = format!("{options} {enc} {key} {comment}\n");
         if BASE64_STANDARD.decode(key).is_err() || Self::parse(&line).as_ref() != Some(self) {
@@ -151,9 +155,13 @@ fn first_field(text: &str) -> (&str, &str) {
 
 /// Returns the keys that a state specifies: those in the file `source` if that is set, and
 /// otherwise those in the state argument called `argument`.
-fn named_keys(host: &Host, args: &Args, argument: &str) -> Result<Vec<Key>, FunctionError> {
+fn requested_keys(
+    host: &Host,
+    args: &Args,
+    argument: &str,
+) -> Result<Vec<AuthorizedKey>, FunctionError> {
     let mut lines = args.texts(argument)?;
-    if let Some(source) = args.filled_line("source")? {
+    if let Some(source) = args.non_empty_line("source")? {
         let text =
             String::from_utf8_lossy(&host.fetch(&source, args.saltenv())?.bytes()?).into_owned();
         lines = text
@@ -171,19 +179,24 @@ fn named_keys(host: &Host, args: &Args, argument: &str) -> Result<Vec<Key>, Func
         }
     }
 
-    lines.iter().map(|line| Ok(Key::given(line, args)?)).collect()
+    lines.iter().map(|line| Ok(AuthorizedKey::from_argument(line, args)?)).collect()
 }
 
 /// Checks that the user's `authorized_keys` contains all `desired` keys, and no other key for which
 /// `should_remove` returns true.
-fn look(host: &Host, args: &Args, desired: &[Key], should_remove: impl Fn(&Key) -> bool) -> Looked {
+fn check_keys(
+    host: &Host,
+    args: &Args,
+    desired: &[AuthorizedKey],
+    should_remove: impl Fn(&AuthorizedKey) -> bool,
+) -> CheckResult {
     let user = args.required_text("user")?;
-    let Some(file) = KeyFile::of(host, args, &user)? else {
+    let Some(file) = KeyFile::for_user(host, args, &user)? else {
         let comment = format!("User {user} does not exist");
         return if desired.is_empty() {
-            Found::as_wanted(comment)
+            CheckOutcome::in_sync(comment)
         } else {
-            Found::lacking(comment)
+            CheckOutcome::missing_prerequisite(comment)
         };
     };
 
@@ -192,14 +205,14 @@ fn look(host: &Host, args: &Args, desired: &[Key], should_remove: impl Fn(&Key) 
     let mut changes = Map::new();
     let mut seen = Vec::new();
     for line in file.read(host)?.split_inclusive(|byte| *byte == b'\n') {
-        let Some(stored) = Key::parse(&String::from_utf8_lossy(line)) else {
+        let Some(stored) = AuthorizedKey::parse(&String::from_utf8_lossy(line)) else {
             new_content.extend(line);
             continue;
         };
 
         match desired.iter().find(|key| key.key == stored.key) {
             Some(key) if *key != stored => {
-                new_content.extend(key.line()?);
+                new_content.extend(key.to_line()?);
                 changes.insert(key.key.clone(), "Updated".into());
             }
             None if should_remove(&stored) => {
@@ -216,16 +229,18 @@ fn look(host: &Host, args: &Args, desired: &[Key], should_remove: impl Fn(&Key) 
     }
     for key in desired.iter().filter(|key| !seen.contains(&key.key)) {
         if changes.insert(key.key.clone(), "New".into()).is_none() {
-            new_content.extend(key.line()?);
+            new_content.extend(key.to_line()?);
         }
     }
 
     let subject = format!("File {}", file.path.display());
     if changes.is_empty() {
-        return Found::as_wanted(format!("{subject} is in correct state"));
+        return CheckOutcome::in_sync(format!("{subject} is in correct state"));
     }
 
-    Found::to_be(&subject, "updated", changes.into(), move |host| file.write(host, &new_content))
+    CheckOutcome::known_change(&subject, "updated", changes.into(), move |host| {
+        file.write(host, &new_content)
+    })
 }
 
 /// The location and owner of a user's `authorized_keys` file.
@@ -238,9 +253,9 @@ struct KeyFile {
 impl KeyFile {
     /// Locates the file of `user` from the argument `config`, expanding `%u`, `%h` and `%%` as in
     /// sshd_config(5). Returns `None` if there is no such user.
-    fn of(host: &Host, args: &Args, user: &str) -> Result<Option<Self>, FunctionError> {
+    fn for_user(host: &Host, args: &Args, user: &str) -> Result<Option<Self>, FunctionError> {
         let Some(home) = host.home(user) else { return Ok(None) };
-        let config = args.filled_line("config")?.unwrap_or(".ssh/authorized_keys".into());
+        let config = args.non_empty_line("config")?.unwrap_or(".ssh/authorized_keys".into());
         let parts: Vec<String> =
             config.split("%%").map(|part| part.replace("%u", user).replace("%h", &home)).collect();
         let path = host.follow(Path::new(&home).join(parts.join("%")))?;

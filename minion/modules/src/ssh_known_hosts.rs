@@ -6,10 +6,10 @@
 //! link.
 
 use crate::host::{Permissions, cannot};
-use crate::words::file_of;
+use crate::words::join_lines;
 use crate::{
-    Access, Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, Program, State,
-    StateResult, parameters,
+    Access, Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
+    StateFunction, StateResult, parameters,
 };
 use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, Engine};
 use hmac::{Hmac, KeyInit, Mac};
@@ -18,15 +18,15 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
 
-pub(crate) const STATES: &[State] = &[
-    State {
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction {
         name: "ssh_known_hosts.absent",
         doc: "known_hosts has no key of this host.",
         parameters: parameters!("name, user=None, config=None"),
-        look: absent,
+        check: absent,
         watch: None,
     },
-    State {
+    StateFunction {
         name: "ssh_known_hosts.present",
         doc: "known_hosts has the given key of this host, the one with a fingerprint, \
               or those that the host shows.",
@@ -34,27 +34,27 @@ pub(crate) const STATES: &[State] = &[
             "name, user=None, fingerprint=None, key=None, port=None, enc=None, config=None, \
              hash_known_hosts=True, timeout=5, fingerprint_hash_type=None"
         ),
-        look: present,
+        check: present,
         watch: None,
     },
 ];
 
 /// A shell script that replaces the file `$1` with its standard input, and preserves the file's
 /// mode.
-const REPLACE: &str = r#"set -e; umask 077; mkdir -p "${1%/*}"; set -- "$(readlink -f "$1")"
+const REPLACE_SCRIPT: &str = r#"set -e; umask 077; mkdir -p "${1%/*}"; set -- "$(readlink -f "$1")"
     [ ! -e "$1" ] || cp -p "$1" "$1.new~"; cat > "$1.new~"; mv -f "$1.new~" "$1""#;
 
 /// A host's public key: its type (`enc`) and the key in Base64.
 #[derive(PartialEq)]
-struct Key {
+struct HostKey {
     enc: String,
     key: String,
 }
 
-impl Key {
+impl HostKey {
     /// Parses the key from a `known_hosts` line. Returns `None` unless the line is for `hostname`,
     /// in plain or hashed form.
-    fn of(line: &str, hostname: &str) -> Option<Self> {
+    fn parse_for_host(line: &str, hostname: &str) -> Option<Self> {
         let [names, enc, key, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
             return None;
         };
@@ -62,7 +62,8 @@ impl Key {
         let salt = names
             .strip_prefix("|1|")
             .and_then(|rest| BASE64_STANDARD.decode(rest.split('|').next()?).ok());
-        let expected_name = salt.map_or_else(|| hostname.into(), |salt| hashed(hostname, &salt));
+        let expected_name =
+            salt.map_or_else(|| hostname.into(), |salt| hash_hostname(hostname, &salt));
         names
             .split(',')
             .any(|name| name == expected_name)
@@ -71,7 +72,7 @@ impl Key {
 
     /// Returns whether this key has `fingerprint`, which is either Salt's hexadecimal SHA-256 or
     /// MD5, or OpenSSH's Base64 SHA-256.
-    fn has(&self, fingerprint: &str) -> bool {
+    fn has_fingerprint(&self, fingerprint: &str) -> bool {
         let Ok(bytes) = BASE64_STANDARD.decode(&self.key) else { return false };
         let sha256 = Sha256::digest(&bytes);
         let digits = fingerprint.replace(':', "").to_lowercase();
@@ -81,7 +82,7 @@ impl Key {
 }
 
 /// Hashes `hostname` in the format that OpenSSH's `HashKnownHosts` writes.
-fn hashed(hostname: &str, salt: &[u8]) -> String {
+fn hash_hostname(hostname: &str, salt: &[u8]) -> String {
     let mac = Hmac::<sha1::Sha1>::new_from_slice(salt)
         .expect("HMAC takes any length")
         .chain_update(hostname);
@@ -108,11 +109,11 @@ impl KnownHosts {
     /// Locates and reads the file that the state's arguments describe. A missing file is empty.
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let name = args.word("name", "._-:[]")?.to_lowercase();
-        let user = args.filled_line("user")?;
+        let user = args.non_empty_line("user")?;
         let port = args.integer::<u16>("port")?.filter(|port| *port != 22);
         let hostname = port.map_or_else(|| name.clone(), |port| format!("[{name}]:{port}"));
         let default = if user.is_some() { ".ssh/known_hosts" } else { "/etc/ssh/ssh_known_hosts" };
-        let config = args.filled_line("config")?.unwrap_or(default.into());
+        let config = args.non_empty_line("config")?.unwrap_or(default.into());
         let home = user.as_ref().and_then(|user| host.home(user));
         let path = Path::new(home.as_deref().unwrap_or_default()).join(&config);
         host.check_parents(&path)?;
@@ -138,14 +139,13 @@ impl KnownHosts {
     }
 
     /// Returns the stored keys of the SSH host.
-    fn keys(&self) -> Vec<Key> {
-        self.text.lines().filter_map(|line| Key::of(line, &self.hostname)).collect()
+    fn keys(&self) -> Vec<HostKey> {
+        self.text.lines().filter_map(|line| HostKey::parse_for_host(line, &self.hostname)).collect()
     }
 
     /// Formats `keys` for a state's `changes`. An empty list becomes null.
-    fn describe(&self, keys: &[Key]) -> Value {
-        let describe =
-            |Key { enc, key }: &Key| json!({"hostname": self.hostname, "enc": enc, "key": key});
+    fn describe(&self, keys: &[HostKey]) -> Value {
+        let describe = |HostKey { enc, key }: &HostKey| json!({"hostname": self.hostname, "enc": enc, "key": key});
         if keys.is_empty() { Value::Null } else { keys.iter().map(describe).collect() }
     }
 
@@ -154,7 +154,7 @@ impl KnownHosts {
     fn replace(
         &self,
         host: &HostMut,
-        new: &[Key],
+        new: &[HostKey],
         hash_names: bool,
     ) -> Result<Value, FunctionError> {
         self.write(host, &self.path, self.text_with(host, new, hash_names)?)?;
@@ -167,17 +167,17 @@ impl KnownHosts {
     fn text_with(
         &self,
         host: &Host,
-        new: &[Key],
+        new: &[HostKey],
         hash_names: bool,
     ) -> Result<String, FunctionError> {
-        let is_replaced = |old: Key| new.is_empty() || new.iter().any(|new| new.enc == old.enc);
+        let is_replaced = |old: HostKey| new.is_empty() || new.iter().any(|new| new.enc == old.enc);
         if self.text.contains(char::REPLACEMENT_CHARACTER) {
             return Err(cannot("edit", &self.path)("it is no UTF-8; convert it with iconv"));
         }
 
         // Remove the SSH host from the lines whose key is being replaced.
-        let mut text = file_of(self.text.lines().filter_map(|line| {
-            if !Key::of(line, &self.hostname).is_some_and(is_replaced) {
+        let mut text = join_lines(self.text.lines().filter_map(|line| {
+            if !HostKey::parse_for_host(line, &self.hostname).is_some_and(is_replaced) {
                 return Some(line.to_owned());
             }
 
@@ -189,14 +189,14 @@ impl KnownHosts {
             (!others.is_empty()).then(|| format!("{} {key}", others.join(",")))
         }));
 
-        for Key { enc, key } in new {
+        for HostKey { enc, key } in new {
             // The salt only has to be unique, not secret.
             let salt = blake3::hash(
                 format!("{} {} {key}", host.context.id, host.context.clock.wall_unix_micros())
                     .as_bytes(),
             );
             let name = if hash_names {
-                hashed(&self.hostname, &salt.as_bytes()[..20])
+                hash_hostname(&self.hostname, &salt.as_bytes()[..20])
             } else {
                 self.hostname.clone()
             };
@@ -216,7 +216,7 @@ impl KnownHosts {
         }
 
         if self.user.is_some() {
-            let replace = Program::new("sh").args(["-c", REPLACE, "sh"]).path_arg(
+            let replace = Program::new("sh").args(["-c", REPLACE_SCRIPT, "sh"]).path_arg(
                 "",
                 host.path(path),
                 Access::ByName,
@@ -232,7 +232,7 @@ impl KnownHosts {
 }
 
 /// Checks `ssh_known_hosts.present`.
-fn present(host: &Host, args: &Args) -> Looked {
+fn present(host: &Host, args: &Args) -> CheckResult {
     let file = KnownHosts::read(host, args)?;
     let hash_names = args.flag("hash_known_hosts", true)?;
 
@@ -241,11 +241,11 @@ fn present(host: &Host, args: &Args) -> Looked {
 
     // Determine the desired keys: the given key, none if a stored key already has the fingerprint,
     // or else the scanned keys.
-    let desired = match (args.filled_line("key")?, args.filled_line("fingerprint")?) {
+    let desired = match (args.non_empty_line("key")?, args.non_empty_line("fingerprint")?) {
         (Some(_), _) => {
-            Ok(vec![Key { enc: args.word("enc", "-@.")?, key: args.word("key", "+/=")? }])
+            Ok(vec![HostKey { enc: args.word("enc", "-@.")?, key: args.word("key", "+/=")? }])
         }
-        (None, Some(fingerprint)) if stored.iter().any(|key| key.has(&fingerprint)) => {
+        (None, Some(fingerprint)) if stored.iter().any(|key| key.has_fingerprint(&fingerprint)) => {
             Ok(Vec::new())
         }
         // An earlier state may still install `ssh-keyscan`, so a scan error only fails the apply
@@ -254,7 +254,7 @@ fn present(host: &Host, args: &Args) -> Looked {
     };
 
     if desired.as_ref().is_ok_and(|desired| desired.iter().all(|key| stored.contains(key))) {
-        return Found::as_wanted(format!("{hostname} already exists in {config}"));
+        return CheckOutcome::in_sync(format!("{hostname} already exists in {config}"));
     }
 
     let changes = json!({
@@ -264,9 +264,9 @@ fn present(host: &Host, args: &Args) -> Looked {
 
     // Salt hashes a given key with `ssh-keygen -H`, which leaves the unhashed file behind as
     // `.old`. Write the same backup.
-    let needs_backup = hash_names && args.filled("key").is_some();
+    let needs_backup = hash_names && args.non_empty("key").is_some();
     let applied_comment = format!("{hostname}'s key saved to {config}");
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("Key for {hostname} is set to be added to {config}"), changes),
         move |host| {
             let desired = desired?;
@@ -289,16 +289,17 @@ fn scan(
     hostname: &str,
     fingerprint: Option<&str>,
     args: &Args,
-) -> Result<Vec<Key>, FunctionError> {
+) -> Result<Vec<HostKey>, FunctionError> {
     let mut keyscan = host.tool("ssh-keyscan");
     for (name, option) in [("port", "-p"), ("enc", "-t"), ("timeout", "-T")] {
-        keyscan = keyscan.args(args.filled_line(name)?.map(|value| format!("{option}{value}")));
+        keyscan = keyscan.args(args.non_empty_line(name)?.map(|value| format!("{option}{value}")));
     }
 
     let output = host.output(&keyscan.arg(args.required_text("name")?))?;
-    let keys = output.lines().filter_map(|line| Key::of(line, hostname));
-    let keys: Vec<Key> =
-        keys.filter(|key| fingerprint.is_none_or(|fingerprint| key.has(fingerprint))).collect();
+    let keys = output.lines().filter_map(|line| HostKey::parse_for_host(line, hostname));
+    let keys: Vec<HostKey> = keys
+        .filter(|key| fingerprint.is_none_or(|fingerprint| key.has_fingerprint(fingerprint)))
+        .collect();
     if keys.is_empty() {
         return Err(FunctionError::Failed(format!(
             "{hostname} shows no such key: check fingerprint and enc"
@@ -308,17 +309,17 @@ fn scan(
     Ok(keys)
 }
 
-fn absent(host: &Host, args: &Args) -> Looked {
+fn absent(host: &Host, args: &Args) -> CheckResult {
     let file = KnownHosts::read(host, args)?;
     let stored = file.keys();
     let KnownHosts { hostname, config, .. } = &file;
     if stored.is_empty() {
-        return Found::as_wanted("Host is already absent");
+        return CheckOutcome::in_sync("Host is already absent");
     }
 
     let changes = json!({"old": file.describe(&stored), "new": null});
     let done = format!("Key for {hostname} removed from {config}");
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("Key for {hostname} is set to be removed from {config}"), changes),
         move |host| Ok(StateResult::new(done, file.replace(host, &[], false)?)),
     )

@@ -1,9 +1,9 @@
 //! The `status.*` functions, which report the host's load, memory, disks and processes. They read
 //! `/proc` on each call and store nothing.
 
-use super::{Args, Context, Function, FunctionError, Outcomes};
+use super::{Args, Context, Function, FunctionError, FunctionResult};
 use crate::paths::{LastLink, Resolver};
-use crate::timezone::{formatted, now};
+use crate::timezone::{format_time, now};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::blocking("status.meminfo", meminfo),
     Function::blocking("status.procs", procs),
     Function::reads("status.time", |host, args| {
-        formatted(&now(host)?, args.text("format")?.as_deref().unwrap_or("%A, %d. %B %Y %I:%M%p"))
+        format_time(&now(host)?, args.text("format")?.as_deref().unwrap_or("%A, %d. %B %Y %I:%M%p"))
     }),
     Function::blocking("status.uptime", uptime),
 ];
@@ -25,7 +25,7 @@ fn read(path: &str) -> Result<String, FunctionError> {
 
 /// Implements `status.diskusage`: returns the total and available bytes for the given paths, or for
 /// all mounts if none are given.
-fn diskusage(_: &Context, args: &Args) -> Outcomes {
+fn diskusage(_: &Context, args: &Args) -> FunctionResult {
     let requested = args.rest_texts()?;
     let mounts = read("/proc/self/mounts")?;
     let mut paths: Vec<String> = requested.clone();
@@ -57,7 +57,7 @@ fn diskusage(_: &Context, args: &Args) -> Outcomes {
     Ok(Value::Object(usage).into())
 }
 
-fn loadavg(_: &Context, _: &Args) -> Outcomes {
+fn loadavg(_: &Context, _: &Args) -> FunctionResult {
     let text = read("/proc/loadavg")?;
     let figures: Vec<f64> =
         text.split_whitespace().take(3).filter_map(|figure| figure.parse().ok()).collect();
@@ -67,7 +67,7 @@ fn loadavg(_: &Context, _: &Args) -> Outcomes {
     Ok(json!({"1-min": one, "5-min": five, "15-min": fifteen}).into())
 }
 
-fn meminfo(_: &Context, _: &Args) -> Outcomes {
+fn meminfo(_: &Context, _: &Args) -> FunctionResult {
     let mut all = Map::new();
     for line in read("/proc/meminfo")?.lines() {
         let Some((name, rest)) = line.split_once(':') else { continue };
@@ -94,7 +94,7 @@ fn users() -> BTreeMap<String, String> {
 }
 
 /// Implements `status.procs`: returns the command line and user of each process, by PID.
-fn procs(_: &Context, _: &Args) -> Outcomes {
+fn procs(_: &Context, _: &Args) -> FunctionResult {
     let users = users();
     let entries = std::fs::read_dir("/proc")
         .map_err(|error| FunctionError::Failed(format!("/proc: {error}")))?;
@@ -126,7 +126,7 @@ fn procs(_: &Context, _: &Args) -> Outcomes {
     Ok(Value::Object(all).into())
 }
 
-fn uptime(_: &Context, _: &Args) -> Outcomes {
+fn uptime(_: &Context, _: &Args) -> FunctionResult {
     let text = read("/proc/uptime")?;
     let seconds = text.split(['.', ' ']).next().and_then(|digits| digits.parse::<i64>().ok());
     let Some(seconds) = seconds else {

@@ -5,27 +5,33 @@
 //! not start or stop anything.
 
 use crate::{
-    Access, Args, Found, FunctionError, Host, HostMut, Looked, Program, State, parameters,
+    Access, Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program, StateFunction,
+    parameters,
 };
 use serde_json::json;
 
-pub(crate) const STATES: &[State] = &[
-    State::new(
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction::new(
         "supervisord.dead",
         "A program of supervisord does not run.",
         parameters!("name, user=None, conf_file=None, bin_env=None, **kwargs"),
-        |host, args| Found::or_lacking(dead(host, args)),
+        |host, args| CheckOutcome::or_missing_prerequisite(dead(host, args)),
     )
-    .on_watch(|host, args| Found::or_lacking(dead(host, args))),
-    State::new(
+    .on_watch(|host, args| CheckOutcome::or_missing_prerequisite(dead(host, args))),
+    StateFunction::new(
         "supervisord.running",
         "A program of supervisord runs. It is restarted when a watched state changes.",
         parameters!(
             "name, restart=False, update=False, user=None, conf_file=None, bin_env=None, **kwargs"
         ),
-        |host, args| Found::or_lacking(running(host, args)),
+        |host, args| CheckOutcome::or_missing_prerequisite(running(host, args)),
     )
-    .on_watch(|host, args| Found::or_lacking(running(host, &args.clone().or("restart", true)))),
+    .on_watch(|host, args| {
+        CheckOutcome::or_missing_prerequisite(running(
+            host,
+            &args.clone().with_default("restart", true),
+        ))
+    }),
 ];
 
 /// A program or group of supervisord, and the `supervisorctl` command that controls it.
@@ -36,7 +42,7 @@ struct Service {
 
 impl Service {
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
-        let program = match args.filled_line("bin_env")? {
+        let program = match args.non_empty_line("bin_env")? {
             Some(dir) if host.is_dir(&dir) => Program::new(format!("{dir}/bin/supervisorctl")),
             Some(path) => Program::new(path),
             None => host.tool("supervisorctl"),
@@ -46,14 +52,14 @@ impl Service {
             name: args.word("name", "._-:*@+")?.trim_end_matches('*').into(),
             supervisorctl: program
                 .args(args.options(&[("conf_file", "--configuration")])?)
-                .uses(args.filled_line("conf_file")?, Access::ByName)
-                .runas(args.filled_line("user")?),
+                .uses(args.non_empty_line("conf_file")?, Access::ByName)
+                .runas(args.non_empty_line("user")?),
         })
     }
 
     /// Returns the status, such as `RUNNING`, of each of the service's processes. The list is empty
     /// if supervisord has no such service.
-    fn states(&self, host: &Host) -> Result<Vec<String>, FunctionError> {
+    fn process_states(&self, host: &Host) -> Result<Vec<String>, FunctionError> {
         const SOME_ARE_STOPPED: i32 = 3;
         let output = host.query(&self.supervisorctl.clone().arg("status"))?;
         let status =
@@ -71,15 +77,15 @@ impl Service {
     }
 
     /// Runs `supervisorctl ACTION NAME`.
-    fn tell(&self, host: &HostMut, action: &str, name: &str) -> Result<(), FunctionError> {
+    fn control(&self, host: &HostMut, action: &str, name: &str) -> Result<(), FunctionError> {
         host.execute(&self.supervisorctl.clone().args([action, name]))
     }
 }
 
 /// Checks `supervisord.running`, which adds, updates, starts or restarts the service as needed.
-fn running(host: &Host, args: &Args) -> Looked {
+fn running(host: &Host, args: &Args) -> CheckResult {
     let service = Service::read(host, args)?;
-    let states = service.states(host)?;
+    let states = service.process_states(host)?;
     let subject = format!("Service {}", service.name);
 
     // `reread` lists the groups whose configuration has changed.
@@ -98,29 +104,32 @@ fn running(host: &Host, args: &Args) -> Looked {
     } else if args.flag("restart", false)? {
         "restarted"
     } else {
-        return Found::as_wanted(format!("{subject} is already running"));
+        return CheckOutcome::in_sync(format!("{subject} is already running"));
     };
 
-    Found::to_be(&subject, verb, json!({&service.name: verb}), move |host| {
+    CheckOutcome::known_change(&subject, verb, json!({&service.name: verb}), move |host| {
         if states.is_empty() || is_outdated {
-            service.tell(host, "update", service.group())?;
+            service.control(host, "update", service.group())?;
         }
-        service.tell(host, if verb == "restarted" { "restart" } else { "start" }, &service.name)
+        service.control(host, if verb == "restarted" { "restart" } else { "start" }, &service.name)
     })
 }
 
-fn dead(host: &Host, args: &Args) -> Looked {
+fn dead(host: &Host, args: &Args) -> CheckResult {
     let service = Service::read(host, args)?;
     let subject = format!("Service {}", service.name);
     if !service
-        .states(host)?
+        .process_states(host)?
         .iter()
         .any(|state| matches!(state.as_str(), "RUNNING" | "STARTING" | "BACKOFF"))
     {
-        return Found::as_wanted(format!("{subject} is not running"));
+        return CheckOutcome::in_sync(format!("{subject} is not running"));
     }
 
-    Found::to_be(&subject, "stopped", json!({&service.name: "stopped"}), move |host| {
-        service.tell(host, "stop", &service.name)
-    })
+    CheckOutcome::known_change(
+        &subject,
+        "stopped",
+        json!({&service.name: "stopped"}),
+        move |host| service.control(host, "stop", &service.name),
+    )
 }

@@ -1,20 +1,20 @@
 //! The `sys.*` functions, which list and document the execution and state functions of this minion.
 
-use super::{Args, Context, Function, Outcomes, all_states};
+use super::{Args, Context, Function, FunctionResult, all_states};
 use saltern_wire::catalog::{self, Entry};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::now("sys.doc", doc),
-    Function::now("sys.list_functions", list_functions),
-    Function::now("sys.list_state_functions", list_state_functions),
-    Function::now("sys.state_doc", state_doc),
+    Function::immediate("sys.doc", doc),
+    Function::immediate("sys.list_functions", list_functions),
+    Function::immediate("sys.list_state_functions", list_state_functions),
+    Function::immediate("sys.state_doc", state_doc),
 ];
 
 /// Returns whether the function `name` is selected by `filters`, which are function names or module
 /// names. An empty list selects every function.
-fn is_wanted(name: &str, filters: &[String]) -> bool {
+fn is_selected(name: &str, filters: &[String]) -> bool {
     let selects = |filter: &String| {
         name == filter
             || name.strip_prefix(filter.as_str()).is_some_and(|rest| rest.starts_with('.'))
@@ -22,37 +22,37 @@ fn is_wanted(name: &str, filters: &[String]) -> bool {
     filters.is_empty() || filters.iter().any(selects)
 }
 
-fn doc(_: &Context, args: &Args) -> Outcomes {
+fn doc(_: &Context, args: &Args) -> FunctionResult {
     let filters = args.rest_texts()?;
     let page = |entry: &Entry| format!("{}\n\n    {}\n", entry.summary, entry.usage());
     let pages: Map = catalog::all()
-        .filter(|entry| is_wanted(entry.name, &filters))
+        .filter(|entry| is_selected(entry.name, &filters))
         .map(|entry| (entry.name.to_owned(), Value::String(page(entry))))
         .collect();
     Ok(Value::Object(pages).into())
 }
 
-fn list_functions(_: &Context, args: &Args) -> Outcomes {
+fn list_functions(_: &Context, args: &Args) -> FunctionResult {
     let filters = args.rest_texts()?;
     let names: Vec<&str> =
-        catalog::all().map(|entry| entry.name).filter(|name| is_wanted(name, &filters)).collect();
+        catalog::all().map(|entry| entry.name).filter(|name| is_selected(name, &filters)).collect();
     Ok(json!(names).into())
 }
 
-fn state_doc(_: &Context, args: &Args) -> Outcomes {
+fn state_doc(_: &Context, args: &Args) -> FunctionResult {
     let filters = args.rest_texts()?;
-    let states = all_states().filter(|state| is_wanted(state.name, &filters));
+    let states = all_states().filter(|state| is_selected(state.name, &filters));
     Ok(states
         .map(|state| (state.name, format!("{}\n\n    {}\n", state.doc, state.usage())))
         .collect::<Value>()
         .into())
 }
 
-fn list_state_functions(_: &Context, args: &Args) -> Outcomes {
+fn list_state_functions(_: &Context, args: &Args) -> FunctionResult {
     let filters = args.rest_texts()?;
     Ok(all_states()
         .map(|state| state.name)
-        .filter(|name| is_wanted(name, &filters))
+        .filter(|name| is_selected(name, &filters))
         .collect::<Value>()
         .into())
 }

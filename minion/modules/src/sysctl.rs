@@ -6,10 +6,10 @@
 //! **Caveat.** As in Salt, the file is written first. It therefore retains a value that the running
 //! kernel rejects, as happens while an image is being built.
 
-use crate::words::{file_of, line};
+use crate::words::{checked_line, join_lines};
 use crate::{
-    Args, ArgumentError, Found, Function, FunctionError, Host, HostMut, Looked, Outcomes, State,
-    StateResult, parameters,
+    Args, ArgumentError, CheckOutcome, CheckResult, Function, FunctionError, FunctionResult, Host,
+    HostMut, StateFunction, StateResult, parameters,
 };
 use saltern_wire::Value;
 use serde_json::json;
@@ -19,13 +19,13 @@ use std::path::{Path, PathBuf};
 const DIR: &str = "/proc/sys";
 
 /// The header that Salt writes at the start of a new configuration file.
-const HEAD: &str = "#\n# Kernel sysctl configuration\n#\n";
+const FILE_HEADER: &str = "#\n# Kernel sysctl configuration\n#\n";
 
-pub(crate) const STATES: &[State] = &[State {
+pub(crate) const STATES: &[StateFunction] = &[StateFunction {
     name: "sysctl.present",
     doc: "A setting of the kernel has this value, now and after a boot.",
     parameters: parameters!("name, value, config=None"),
-    look: present,
+    check: present,
     watch: None,
 }];
 
@@ -62,12 +62,12 @@ impl Setting {
             )));
         }
 
-        let value = line("value", args.text("value")?.unwrap_or_default().trim())?;
+        let value = checked_line("value", args.text("value")?.unwrap_or_default().trim())?;
         Ok(Self { name, path: Path::new(DIR).join(path), value })
     }
 
     /// Returns whether `value` equals the desired value, ignoring differences in white space.
-    fn is(&self, value: &str) -> bool {
+    fn has_value(&self, value: &str) -> bool {
         self.value.split_whitespace().eq(value.split_whitespace())
     }
 
@@ -89,11 +89,11 @@ impl Setting {
 
     /// Returns the configuration file `text` with this setting in it. Lines that give the setting
     /// another value are replaced, and a new line is appended if none mentions it.
-    fn kept_in(&self, text: &str) -> String {
+    fn persisted_in(&self, text: &str) -> String {
         let setting_line = format!("{} = {}", self.name, self.value);
         let mut is_listed = false;
         let spellings = [self.name.as_str(), &swap_separators(&self.name)];
-        let old_text = if text.is_empty() { HEAD } else { text };
+        let old_text = if text.is_empty() { FILE_HEADER } else { text };
 
         let mut lines = Vec::new();
         for line in old_text.lines() {
@@ -102,11 +102,11 @@ impl Setting {
                 .split_once('=')
                 .filter(|(name, _)| spellings.contains(&name.trim().trim_start_matches('-')));
             is_listed |= assignment.is_some();
-            let is_outdated = assignment.is_some_and(|(_, value)| !self.is(value));
+            let is_outdated = assignment.is_some_and(|(_, value)| !self.has_value(value));
             lines.push(if is_outdated { setting_line.as_str() } else { line });
         }
 
-        let text = file_of(lines);
+        let text = join_lines(lines);
         if is_listed { text } else { format!("{text}{setting_line}\n") }
     }
 }
@@ -117,18 +117,18 @@ fn swap_separators(name: &str) -> String {
 }
 
 /// Checks `sysctl.present`: both the running kernel and the configuration file have the value.
-fn present(host: &Host, args: &Args) -> Looked {
+fn present(host: &Host, args: &Args) -> CheckResult {
     args.required_text("value")?;
     let setting = Setting::read(args)?;
     let default =
         if host.has_systemd() { "/etc/sysctl.d/99-salt.conf" } else { "/etc/sysctl.conf" };
-    let config = PathBuf::from(args.filled_line("config")?.unwrap_or(default.into()));
+    let config = PathBuf::from(args.non_empty_line("config")?.unwrap_or(default.into()));
     let old = host.read_config(&config)?;
-    let new = setting.kept_in(&old);
-    let is_live = setting.current(host).is_ok_and(|value| setting.is(&value));
+    let new = setting.persisted_in(&old);
+    let is_live = setting.current(host).is_ok_and(|value| setting.has_value(&value));
     let Setting { name, value, .. } = &setting;
     if is_live && new.lines().eq(old.lines()) {
-        return Found::as_wanted(format!("Sysctl value {name} = {value} is already set"));
+        return CheckOutcome::in_sync(format!("Sysctl value {name} = {value} is already set"));
     }
 
     let applied =
@@ -138,7 +138,7 @@ fn present(host: &Host, args: &Args) -> Looked {
         applied.changes.clone(),
     );
 
-    Found::differs(predicted, move |host| {
+    CheckOutcome::needs_change(predicted, move |host| {
         if let Some(dir) = config.parent() {
             host.create_dirs(dir)?;
         }
@@ -150,13 +150,13 @@ fn present(host: &Host, args: &Args) -> Looked {
     })
 }
 
-fn persist(host: &HostMut, args: &Args) -> Outcomes {
-    let report = present(host, args)?.act(host)?;
+fn persist(host: &HostMut, args: &Args) -> FunctionResult {
+    let report = present(host, args)?.apply(host)?;
     Ok(json!(if report.changes == json!({}) { "Already set" } else { "Updated" }).into())
 }
 
 /// Implements `sysctl.show`: returns all settings that every user may read.
-fn show(host: &Host, _: &Args) -> Outcomes {
+fn show(host: &Host, _: &Args) -> FunctionResult {
     let public = host
         .walk(DIR, usize::MAX)?
         .into_iter()

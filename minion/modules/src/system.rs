@@ -1,9 +1,9 @@
 //! The `system.*` functions, which shut down or reboot the host, manage its name and description,
 //! and report its time. Setting the clock is left to NTP.
 
-use crate::timezone::{formatted, now};
-use crate::words::file_of;
-use crate::{Args, ArgumentError, Function, Host, HostMut, Outcomes};
+use crate::timezone::{format_time, now};
+use crate::words::join_lines;
+use crate::{Args, ArgumentError, Function, FunctionResult, Host, HostMut};
 use jiff::fmt::strtime;
 use serde_json::json;
 
@@ -26,21 +26,21 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("system.shutdown", |host, args| shutdown(host, args, "-h")),
 ];
 
-fn shutdown(host: &HostMut, args: &Args, flag: &str) -> Outcomes {
+fn shutdown(host: &HostMut, args: &Args, flag: &str) -> FunctionResult {
     let when =
         args.integer::<u32>("at_time")?.map_or("now".into(), |minutes| format!("+{minutes}"));
     Ok(json!(host.run(&host.tool("shutdown").args([flag, &when]))?.checked()?).into())
 }
 
-fn time(host: &Host, args: &Args, format: &str) -> Outcomes {
-    let Some(text) = args.text("utc_offset")? else { return formatted(&now(host)?, format) };
+fn time(host: &Host, args: &Args, format: &str) -> FunctionResult {
+    let Some(text) = args.text("utc_offset")? else { return format_time(&now(host)?, format) };
     let offset = strtime::parse("%z", &text).ok().and_then(|parsed| parsed.offset());
     let offset = offset
         .ok_or_else(|| ArgumentError(format!("utc_offset has to look like +0200, not {text}")))?;
-    formatted(&now(host)?.with_time_zone(offset.to_time_zone()), format)
+    format_time(&now(host)?.with_time_zone(offset.to_time_zone()), format)
 }
 
-fn description(host: &Host, _: &Args) -> Outcomes {
+fn description(host: &Host, _: &Args) -> FunctionResult {
     let words = host
         .read_config(MACHINE_INFO)?
         .lines()
@@ -48,18 +48,18 @@ fn description(host: &Host, _: &Args) -> Outcomes {
     Ok(words.map_or(json!(false), |words| json!(words.join(" "))).into())
 }
 
-fn set_description(host: &HostMut, args: &Args) -> Outcomes {
+fn set_description(host: &HostMut, args: &Args) -> FunctionResult {
     let escape = |text: String, special| text.replace(special, &format!("\\{special}"));
     let escaped =
         ['\\', '"', '$', '`'].into_iter().fold(args.line("desc")?.unwrap_or_default(), escape);
-    let others = file_of(
+    let others = join_lines(
         host.read_config(MACHINE_INFO)?.lines().filter(|line| !line.starts_with(DESCRIPTION)),
     );
     host.write(MACHINE_INFO, format!("{others}{DESCRIPTION}\"{escaped}\"\n"), 0o644)
         .map(|()| json!(true).into())
 }
 
-fn set_name(host: &HostMut, args: &Args) -> Outcomes {
+fn set_name(host: &HostMut, args: &Args) -> FunctionResult {
     let name = args.word("hostname", ".-")?;
     host.run(&host.tool("hostname").arg(&name))?.checked()?;
     host.write("/etc/hostname", name + "\n", 0o644).map(|()| json!(true).into())

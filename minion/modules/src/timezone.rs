@@ -5,10 +5,10 @@
 //! the kernel, which can move the clock.
 
 use crate::host::cannot;
-use crate::words::file_of;
+use crate::words::join_lines;
 use crate::{
-    Args, ArgumentError, Found, Function, FunctionError, Host, HostMut, Looked, Outcomes, State,
-    StateResult, parameters,
+    Args, ArgumentError, CheckOutcome, CheckResult, Function, FunctionError, FunctionResult, Host,
+    HostMut, StateFunction, StateResult, parameters,
 };
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
@@ -21,13 +21,13 @@ const ADJTIME: &str = "/etc/adjtime";
 
 /// The characters allowed in a zone name besides letters and digits. Without a dot, a name cannot
 /// lead out of the zoneinfo directory.
-const ZONE_SIGNS: &str = "/_+-";
+const ZONE_NAME_CHARS: &str = "/_+-";
 
-pub(crate) const STATES: &[State] = &[State {
+pub(crate) const STATES: &[StateFunction] = &[StateFunction {
     name: "timezone.system",
     doc: "The host has this time zone; with utc, its hardware clock runs in UTC.",
     parameters: parameters!("name, utc=True"),
-    look: system,
+    check: system,
     watch: None,
 }];
 
@@ -35,15 +35,15 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::reads("timezone.get_hwclock", |host, _| {
         Ok(json!(if is_clock_local(host)? { "localtime" } else { "UTC" }).into())
     }),
-    Function::reads("timezone.get_offset", |host, _| formatted(&now(host)?, "%z")),
+    Function::reads("timezone.get_offset", |host, _| format_time(&now(host)?, "%z")),
     Function::reads("timezone.get_zone", |host, _| Ok(json!(zone(host)?).into())),
-    Function::reads("timezone.get_zonecode", |host, _| formatted(&now(host)?, "%Z")),
+    Function::reads("timezone.get_zonecode", |host, _| format_time(&now(host)?, "%Z")),
     Function::writes("timezone.set_hwclock", set_hwclock),
     Function::writes("timezone.set_zone", |host, args| {
-        set_zone(host, &args.word("timezone", ZONE_SIGNS)?).map(|()| json!(true).into())
+        set_zone(host, &args.word("timezone", ZONE_NAME_CHARS)?).map(|()| json!(true).into())
     }),
     Function::reads("timezone.zone_compare", |host, args| {
-        Ok(json!(has_zone(host, &args.word("timezone", ZONE_SIGNS)?)?).into())
+        Ok(json!(has_zone(host, &args.word("timezone", ZONE_NAME_CHARS)?)?).into())
     }),
 ];
 
@@ -56,7 +56,7 @@ pub(crate) fn now(host: &Host) -> Result<Zoned, FunctionError> {
 }
 
 /// Formats `time` with a strftime(3) `format`, as the result of an execution function.
-pub(crate) fn formatted(time: &Zoned, format: &str) -> Outcomes {
+pub(crate) fn format_time(time: &Zoned, format: &str) -> FunctionResult {
     Ok(json!(
         jiff::fmt::strtime::format(format, time).map_err(cannot("write the time as", format))?
     )
@@ -64,8 +64,8 @@ pub(crate) fn formatted(time: &Zoned, format: &str) -> Outcomes {
 }
 
 /// Checks `timezone.system`: the host has the zone `name` and, with `utc`, a hardware clock in UTC.
-fn system(host: &Host, args: &Args) -> Looked {
-    let name = args.word("name", ZONE_SIGNS)?;
+fn system(host: &Host, args: &Args) -> CheckResult {
+    let name = args.word("name", ZONE_NAME_CHARS)?;
     let utc = args.flag("utc", true)?;
     let sets_zone = !has_zone(host, &name)?;
     let sets_clock = utc && is_clock_local(host)?;
@@ -85,21 +85,24 @@ fn system(host: &Host, args: &Args) -> Looked {
     }
 
     if changes.is_empty() {
-        return Found::as_wanted(format!("Timezone {name} already set"));
+        return CheckOutcome::in_sync(format!("Timezone {name} already set"));
     }
 
-    Found::differs(StateResult::new(predicted_comments.join(", "), changes.clone()), move |host| {
-        if sets_zone {
-            set_zone(host, &name)?;
-        }
-        if sets_clock {
-            set_clock_local(host, false)?;
-        }
-        Ok(StateResult::new(applied_comments.join(", "), changes))
-    })
+    CheckOutcome::needs_change(
+        StateResult::new(predicted_comments.join(", "), changes.clone()),
+        move |host| {
+            if sets_zone {
+                set_zone(host, &name)?;
+            }
+            if sets_clock {
+                set_clock_local(host, false)?;
+            }
+            Ok(StateResult::new(applied_comments.join(", "), changes))
+        },
+    )
 }
 
-fn rules(zone: &str) -> PathBuf {
+fn zoneinfo_path(zone: &str) -> PathBuf {
     format!("/usr/share/zoneinfo/{zone}").into()
 }
 
@@ -116,11 +119,13 @@ fn zone(host: &Host) -> Result<String, FunctionError> {
 /// match too, so `UTC` differs from `Etc/UTC`. If it is a copy, only the contents are compared.
 fn has_zone(host: &Host, name: &str) -> Result<bool, FunctionError> {
     let is_named = host.link(LOCALTIME).is_none() || zone(host)? == name;
-    Ok(is_named && host.is_file(rules(name)) && host.read(rules(name))? == host.read(LOCALTIME)?)
+    Ok(is_named
+        && host.is_file(zoneinfo_path(name))
+        && host.read(zoneinfo_path(name))? == host.read(LOCALTIME)?)
 }
 
 fn set_zone(host: &HostMut, zone: &str) -> Result<(), FunctionError> {
-    if !host.read(rules(zone))?.is_some_and(|rules| rules.starts_with(b"TZif")) {
+    if !host.read(zoneinfo_path(zone))?.is_some_and(|rules| rules.starts_with(b"TZif")) {
         return Err(FunctionError::Failed(format!(
             "There is no time zone {zone}: see /usr/share/zoneinfo, or install tzdata"
         )));
@@ -128,7 +133,7 @@ fn set_zone(host: &HostMut, zone: &str) -> Result<(), FunctionError> {
     if host.is_file("/etc/timezone") {
         host.write("/etc/timezone", format!("{zone}\n"), 0o644)?;
     }
-    host.symlink(Path::new(LOCALTIME), &rules(zone))
+    host.symlink(Path::new(LOCALTIME), &zoneinfo_path(zone))
 }
 
 fn is_clock_local(host: &Host) -> Result<bool, FunctionError> {
@@ -152,10 +157,10 @@ fn set_clock_local(host: &HostMut, local: bool) -> Result<(), FunctionError> {
         old.next().unwrap_or("0"),
         if local { "LOCAL" } else { "UTC" },
     ];
-    host.write(ADJTIME, file_of(lines), 0o644)
+    host.write(ADJTIME, join_lines(lines), 0o644)
 }
 
-fn set_hwclock(host: &HostMut, args: &Args) -> Outcomes {
+fn set_hwclock(host: &HostMut, args: &Args) -> FunctionResult {
     match args.required_text("clock")?.as_str() {
         clock @ ("UTC" | "localtime") => {
             set_clock_local(host, clock == "localtime").map(|()| json!(true).into())

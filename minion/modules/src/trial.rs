@@ -6,7 +6,7 @@
 
 use crate::file::content::Content;
 use crate::file::text;
-use crate::source::Origin;
+use crate::source::ContentSource;
 use crate::{Args, FunctionError, Host, cmd, pip};
 use saltern_wire::Value;
 
@@ -17,19 +17,19 @@ pub use crate::file::recurse::managed_files;
 /// already have replaced it with the chosen one.
 ///
 /// Fails if the state is certain to fail because of one of its templates or a missing pillar key.
-pub fn make_content(host: &Host, function: &str, args: &Args) -> Result<(), FunctionError> {
+pub fn check_content(host: &Host, function: &str, args: &Args) -> Result<(), FunctionError> {
     // Switch off signature checks. Each arm below also switches off arguments that would read the
     // host.
     let args = &args.clone().with("signature", Value::Null);
-    let is_set = |name: &str| args.filled(name).is_some();
+    let is_set = |name: &str| args.non_empty(name).is_some();
     let is_tree_url = |url: &Value| url.as_str().is_some_and(|url| url.starts_with("salt://"));
     let is_from_tree = |name: &str| is_set(name) && args.list(name).iter().all(is_tree_url);
 
     match function {
-        "file.managed" if is_from_tree("source") && is_set("template") => Content::of_source(
+        "file.managed" if is_from_tree("source") && is_set("template") => Content::from_source(
             host,
             args,
-            &Origin::choose(host, args)?,
+            &ContentSource::choose(host, args)?,
             &args.required_text("name")?,
         )
         .map(drop),
@@ -44,15 +44,16 @@ pub fn make_content(host: &Host, function: &str, args: &Args) -> Result<(), Func
         "file.append" | "file.prepend" | "file.blockreplace"
             if is_from_tree("source") || is_from_tree("sources") =>
         {
-            text::of_sources(host, args).map(drop)
+            text::render_sources(host, args).map(drop)
         }
         "cmd.script" | "cmd.wait_script" if is_from_tree("source") && is_set("template") => {
-            cmd::script::content(host, args).map(drop)
+            cmd::script::fetch_content(host, args).map(drop)
         }
         "pip.installed" | "pip.removed" | "virtualenv.managed"
             if args.list("requirements").iter().any(is_tree_url) =>
         {
-            pip::requirements::files(host, &args.clone().with("user", Value::Null)).map(drop)
+            pip::requirements::requirement_options(host, &args.clone().with("user", Value::Null))
+                .map(drop)
         }
         _ => Ok(()),
     }

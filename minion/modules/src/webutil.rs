@@ -8,26 +8,26 @@
 //! **Caveat.** With `runas`, `htpasswd` edits the file itself, with that user's permissions.
 
 use crate::args::check_options;
-use crate::file::absolute;
+use crate::file::absolute_path_arg;
 use crate::host::cannot;
-use crate::paths::Place;
+use crate::paths::ResolvedPath;
 use crate::{
-    Access, Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, Program, State,
-    parameters,
+    Access, Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
+    StateFunction, parameters,
 };
 use rustix::fs::OFlags;
 use serde_json::json;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-pub(crate) const STATES: &[State] = &[
-    State::new(
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction::new(
         "webutil.user_absent",
         "An htpasswd file does not have this user.",
         parameters!("name, htpasswd_file=None, runas=None"),
         absent,
     ),
-    State::new(
+    StateFunction::new(
         "webutil.user_exists",
         "An htpasswd file has this user; with update, with this password.",
         parameters!(
@@ -39,21 +39,21 @@ pub(crate) const STATES: &[State] = &[
 ];
 
 /// A user in an `htpasswd` file, as a state's arguments describe it.
-struct User {
+struct HtpasswdUser {
     name: String,
     file: String,
     runas: Option<String>,
     /// Whether the file already has this user.
-    is_known: bool,
+    exists: bool,
 }
 
-impl User {
+impl HtpasswdUser {
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let name = args.word("name", "._-@+ ")?;
-        let file = absolute(host, args, "htpasswd_file")?;
+        let file = absolute_path_arg(host, args, "htpasswd_file")?;
         let text = host.read_text(&file)?.unwrap_or_default();
         let is_known = text.lines().any(|line| line.split(':').next() == Some(&name));
-        Ok(Self { name, file, runas: args.filled_line("runas")?, is_known })
+        Ok(Self { name, file, runas: args.non_empty_line("runas")?, exists: is_known })
     }
 
     fn htpasswd(&self, host: &Host, switches: &str, file: &Path) -> Program {
@@ -82,7 +82,7 @@ impl User {
             return host.write(&self.file, edited, 0o666 & !host.umask());
         }
 
-        host.at("write", &host.follow(&self.file)?, |location| overwrite(location, &edited))
+        host.change_at("write", &host.follow(&self.file)?, |location| overwrite(location, &edited))
     }
 }
 
@@ -90,7 +90,7 @@ impl User {
 ///
 /// The bytes beyond the old end are written first. If the disk has no space for them, the file is
 /// restored to its old length and so stays unchanged.
-fn overwrite(location: &Place<'_>, content: &[u8]) -> std::io::Result<()> {
+fn overwrite(location: &ResolvedPath<'_>, content: &[u8]) -> std::io::Result<()> {
     let file = location.open(OFlags::WRONLY)?;
     let old_len = file.metadata()?.len();
     let growth =
@@ -105,20 +105,20 @@ fn overwrite(location: &Place<'_>, content: &[u8]) -> std::io::Result<()> {
 
 /// Checks `webutil.user_exists`. An existing user is only rewritten with `force`, or with `update`
 /// if the password differs.
-fn exists(host: &Host, args: &Args) -> Looked {
-    let user = User::read(host, args)?;
+fn exists(host: &Host, args: &Args) -> CheckResult {
+    let user = HtpasswdUser::read(host, args)?;
     let switches = format!("-i{}", args.text("options")?.unwrap_or_default());
     check_options(std::slice::from_ref(&switches), "imBdsp25C0134678", &[])?;
 
     // A missing password is only an error once it is needed.
     let password =
         args.line("password")?.ok_or_else(|| ArgumentError("password is missing".into()));
-    if user.is_known && !args.flag("force", false)? {
+    if user.exists && !args.flag("force", false)? {
         let verify = user.htpasswd(host, "-iv", &host.path(&user.file));
         if !args.flag("update", false)?
             || host.query(&verify.stdin(password.clone()? + "\n"))?.retcode == 0
         {
-            return Found::as_wanted("User already known");
+            return CheckOutcome::in_sync("User already known");
         }
     }
 
@@ -128,17 +128,19 @@ fn exists(host: &Host, args: &Args) -> Looked {
     let input = password? + "\n";
     let subject = format!("User '{}'", user.name);
     let verb = format!("written to {}", user.file);
-    Found::to_be(&subject, &verb, json!({&user.name: true}), move |host| {
+    CheckOutcome::known_change(&subject, &verb, json!({&user.name: true}), move |host| {
         user.edit(host, &switches, &input)
     })
 }
 
-fn absent(host: &Host, args: &Args) -> Looked {
-    let user = User::read(host, args)?;
-    if !user.is_known {
-        return Found::as_wanted("User already not in file");
+fn absent(host: &Host, args: &Args) -> CheckResult {
+    let user = HtpasswdUser::read(host, args)?;
+    if !user.exists {
+        return CheckOutcome::in_sync("User already not in file");
     }
     let subject = format!("User '{}'", user.name);
     let verb = format!("removed from {}", user.file);
-    Found::to_be(&subject, &verb, json!({&user.name: true}), move |host| user.edit(host, "-D", ""))
+    CheckOutcome::known_change(&subject, &verb, json!({&user.name: true}), move |host| {
+        user.edit(host, "-D", "")
+    })
 }

@@ -8,7 +8,7 @@ pub const USE_BRIDGE: &str = "is not built in; with `salt_bridge: true` stock Sa
 
 /// A location in an SLS tree: a file and a line in it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct SourceLocation {
     /// The file's path within the tree. Empty if the source text was passed as an argument.
     pub file: String,
     /// The line number, counted from 1.
@@ -23,14 +23,14 @@ pub struct Error {
     /// The kind of the error.
     pub kind: ErrorKind,
     /// The location of the mistake. Its file is empty if the location is unknown.
-    pub place: Place,
+    pub location: SourceLocation,
     /// The description of the mistake, which may end with advice.
     pub message: String,
     /// The message without its advice, for reports that list many errors. `None` if the message
     /// is to be shown in full.
     pub summary: Option<String>,
     /// The imports and includes that led to the location, the nearest first.
-    pub via: Vec<Place>,
+    pub via: Vec<SourceLocation>,
 }
 
 /// The kinds of [`Error`] that callers tell apart.
@@ -68,9 +68,9 @@ pub enum Feature {
     Other,
 }
 
-impl Place {
+impl SourceLocation {
     /// Creates an error of the kind [`ErrorKind::Other`] at this location.
-    pub fn refuse(&self, message: impl Into<String>) -> Error {
+    pub fn error(&self, message: impl Into<String>) -> Error {
         Error::other(message.into()).at(self)
     }
 
@@ -85,7 +85,7 @@ impl Error {
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self {
             kind,
-            place: Place::default(),
+            location: SourceLocation::default(),
             message: message.into(),
             summary: None,
             via: Vec::new(),
@@ -106,8 +106,8 @@ impl Error {
     }
 
     /// Sets the source location of the error.
-    pub(crate) fn at(self, location: &Place) -> Self {
-        Self { place: location.clone(), ..self }
+    pub(crate) fn at(self, location: &SourceLocation) -> Self {
+        Self { location: location.clone(), ..self }
     }
 
     /// Returns whether enabling the bridge to stock Salt would fix the error.
@@ -124,8 +124,8 @@ impl Error {
     /// followed by this error's full text, including its locations.
     pub(crate) fn with_context(&self, context: &str) -> Self {
         let mut prefix = context.to_owned();
-        if !self.place.file.is_empty() {
-            prefix += &format!("{}: ", self.place);
+        if !self.location.file.is_empty() {
+            prefix += &format!("{}: ", self.location);
         }
 
         // A template can compute the prefix, which therefore may contain any value.
@@ -164,7 +164,7 @@ impl ErrorKind {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for SourceLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.file, self.line)
     }
@@ -172,8 +172,8 @@ impl fmt::Display for Place {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if !self.place.file.is_empty() {
-            write!(f, "{}: ", self.place)?;
+        if !self.location.file.is_empty() {
+            write!(f, "{}: ", self.location)?;
         }
 
         f.write_str(&self.message)?;

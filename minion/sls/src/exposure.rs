@@ -7,16 +7,16 @@
 //! `grains` and `pillarenv`. That search covers top files, includes, files with encrypted values,
 //! and lines that set a key on which an external pillar source depends.
 
-use crate::data::{Value, get, items, pairs, text};
-use crate::error::{Error, Place};
+use crate::data::{Value, get, items, pairs, python_str};
+use crate::error::{Error, SourceLocation};
 use crate::jinja::{PGP_BEGIN, Renderer, include_lines};
-use crate::top::{self, TOP};
+use crate::top::{self, TOP_FILE};
 use saltern_wire::pillar::LABELS_GRAIN;
 use std::fmt;
 
 /// The maximum depth to which nested node groups are followed. A limit is needed because a group
 /// may name itself.
-const GROUPS_MAX: usize = 8;
+const NODEGROUP_DEPTH_MAX: usize = 8;
 
 /// The name of the option that lists the pillar keys from which external pillar sources build their
 /// paths.
@@ -27,7 +27,7 @@ pub const EXTERNAL_PATH_KEYS: &str = "__external_path_keys";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exposure {
     /// The file and line of the target or template tag.
-    pub place: Place,
+    pub location: SourceLocation,
     /// The target expression. For a template, this is `grains.NAME` or `opts.pillarenv`.
     pub target: String,
     /// The names of the SLS files that the grain selects, or a description such as "which include".
@@ -36,7 +36,7 @@ pub struct Exposure {
 
 impl fmt::Display for Exposure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: '{}' decides who gets {}", self.place, self.target, self.sls)
+        write!(f, "{}: '{}' decides who gets {}", self.location, self.target, self.sls)
     }
 }
 
@@ -45,45 +45,46 @@ impl fmt::Display for Exposure {
 ///
 /// Fails if the SLS files of an environment cannot be listed. Files that cannot be read, and top
 /// files that do not render, are skipped.
-pub fn exposed(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
+pub fn find_exposures(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
     let mut exposures = Vec::new();
     for environment in renderer.tree().environments() {
         // Check the targets of the top file. A broken top file is skipped, so that it does not hide
         // the exposures of other environments.
-        for document in top::documents(renderer, &environment, TOP).unwrap_or_default() {
+        for document in top::render_top_files(renderer, &environment, TOP_FILE).unwrap_or_default()
+        {
             for (name, targets) in pairs(&document.data) {
-                in_targets(
+                find_in_targets(
                     renderer,
                     &targets,
-                    &|target| document.place(&[&text(&name), target]),
+                    &|target| document.locate(&[&python_str(&name), target]),
                     &mut exposures,
                 );
             }
         }
 
         // Search the source of every SLS for template tags that read grains.
-        for sls in renderer.expand(&environment, "*", &Place::default())? {
-            let file = renderer.tree().sls(&environment, &sls);
+        for sls in renderer.expand(&environment, "*", &SourceLocation::default())? {
+            let file = renderer.tree().read_sls(&environment, &sls);
             if let Ok(Some((path, source))) = &file {
-                exposures.extend(in_path_keys(renderer, path, source));
+                exposures.extend(find_in_path_keys(renderer, path, source));
             }
 
             // In a top file or a file with encrypted values, every use of a grain counts. In other
             // files, only the lines that list includes count.
             match file {
-                Ok(Some((path, source))) if path == TOP => {
-                    exposures.extend(in_template(&path, &source, "which SLS"))
+                Ok(Some((path, source))) if path == TOP_FILE => {
+                    exposures.extend(find_in_template(&path, &source, "which SLS"))
                 }
                 Ok(Some((path, source))) if source.contains(PGP_BEGIN) => {
-                    exposures.extend(in_template(&path, &source, &sls))
+                    exposures.extend(find_in_template(&path, &source, &sls))
                 }
                 Ok(Some((path, source))) => {
-                    let grain_uses = in_template(&path, &source, "which include");
+                    let grain_uses = find_in_template(&path, &source, "which include");
                     let lines = include_lines(&source);
                     exposures.extend(
                         grain_uses
                             .into_iter()
-                            .filter(|exposure| lines.contains(&(exposure.place.line - 1))),
+                            .filter(|exposure| lines.contains(&(exposure.location.line - 1))),
                     );
                 }
                 Ok(None) | Err(_) => {}
@@ -96,15 +97,15 @@ pub fn exposed(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
 
 /// Finds the template lines in `source` that use a grain to set a pillar key from which an external
 /// pillar source builds its path.
-fn in_path_keys(renderer: &Renderer, path: &str, source: &str) -> Vec<Exposure> {
+fn find_in_path_keys(renderer: &Renderer, path: &str, source: &str) -> Vec<Exposure> {
     let keys = items(&renderer.option(EXTERNAL_PATH_KEYS));
     let sets_key = |line: &str| {
         let key = line.split_once(':').and_then(|(before, _)| words(before).last());
         key.is_some_and(|key| keys.contains(&key.into()))
     };
     let lines: Vec<&str> = source.lines().collect();
-    let mut found = in_template(path, source, "which path of ext_pillar");
-    found.retain(|exposure| sets_key(lines[exposure.place.line - 1]));
+    let mut found = find_in_template(path, source, "which path of ext_pillar");
+    found.retain(|exposure| sets_key(lines[exposure.location.line - 1]));
     found
 }
 
@@ -113,44 +114,45 @@ fn in_path_keys(renderer: &Renderer, path: &str, source: &str) -> Vec<Exposure> 
 ///
 /// `targets` maps target expressions to their SLS lists. `locate` returns the source location of a
 /// target.
-fn in_targets(
+fn find_in_targets(
     renderer: &Renderer,
     targets: &Value,
-    place: &dyn Fn(&str) -> Place,
+    place: &dyn Fn(&str) -> SourceLocation,
     exposures: &mut Vec<Exposure>,
 ) {
     for (target, entries) in pairs(targets) {
-        let target = text(&target);
+        let target = python_str(&target);
         let entries = items(&entries);
-        let kind =
-            top::option(&entries, "match").map_or_else(|| "compound".into(), |kind| text(&kind));
-        if trusts_grains(renderer, &kind, &target, 0) {
+        let kind = top::target_option(&entries, "match")
+            .map_or_else(|| "compound".into(), |kind| python_str(&kind));
+        if uses_forgeable_grain(renderer, &kind, &target, 0) {
             let sls = entries.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", ");
-            exposures.push(Exposure { place: place(&target), target, sls });
-        } else if let Some(inner) = top::option(&entries, "subfilter") {
-            in_targets(renderer, &inner, &|_| place(&target), exposures);
+            exposures.push(Exposure { location: place(&target), target, sls });
+        } else if let Some(inner) = top::target_option(&entries, "subfilter") {
+            find_in_targets(renderer, &inner, &|_| place(&target), exposures);
         }
     }
 }
 
 /// Returns whether `target`, read by Salt's matcher `kind`, depends on a grain that a minion could
 /// forge. `depth` is the number of node groups followed so far.
-fn trusts_grains(renderer: &Renderer, kind: &str, target: &str, depth: usize) -> bool {
+fn uses_forgeable_grain(renderer: &Renderer, kind: &str, target: &str, depth: usize) -> bool {
     match kind {
-        "grain" | "grain_pcre" => !is_proven(words(target).next().unwrap_or_default()),
+        "grain" | "grain_pcre" => !is_unforgeable(words(target).next().unwrap_or_default()),
         // A subnet is matched against the `ipv4` and `ipv6` grains.
         "ipcidr" => true,
-        "nodegroup" if depth < GROUPS_MAX => {
+        "nodegroup" if depth < NODEGROUP_DEPTH_MAX => {
             let group = get(&renderer.option("nodegroups"), target).unwrap_or_default();
-            items(&group)
-                .iter()
-                .any(|part| trusts_grains(renderer, "compound", &text(part), depth + 1))
+            items(&group).iter().any(|part| {
+                uses_forgeable_grain(renderer, "compound", &python_str(part), depth + 1)
+            })
         }
         "compound" => target.split_whitespace().filter_map(|word| word.split_once('@')).any(
             |(prefix, target)| {
                 let kinds = [('G', "grain"), ('P', "grain"), ('S', "ipcidr"), ('N', "nodegroup")];
                 kinds.iter().any(|(letter, kind)| {
-                    prefix.starts_with(*letter) && trusts_grains(renderer, kind, target, depth)
+                    prefix.starts_with(*letter)
+                        && uses_forgeable_grain(renderer, kind, target, depth)
                 })
             },
         ),
@@ -160,7 +162,7 @@ fn trusts_grains(renderer: &Renderer, kind: &str, target: &str, depth: usize) ->
 
 /// Finds the lines of the template `source` that have a Jinja tag and mention a forgeable grain or
 /// `pillarenv`. `sls` describes the pillar data that these lines select.
-fn in_template(path: &str, source: &str, sls: &str) -> Vec<Exposure> {
+fn find_in_template(path: &str, source: &str, sls: &str) -> Vec<Exposure> {
     let tag_lines =
         (1..).zip(source.lines()).filter(|(_, text)| text.contains("{%") || text.contains("{{"));
 
@@ -168,10 +170,14 @@ fn in_template(path: &str, source: &str, sls: &str) -> Vec<Exposure> {
         let mut grain_names =
             text.split("grains").skip(1).filter_map(|rest| words(rest).find(|word| *word != "get"));
         let grain =
-            grain_names.find(|grain| !is_proven(grain)).map(|grain| format!("grains.{grain}"));
+            grain_names.find(|grain| !is_unforgeable(grain)).map(|grain| format!("grains.{grain}"));
         let target =
             grain.or_else(|| text.contains("pillarenv").then(|| "opts.pillarenv".into()))?;
-        Some(Exposure { place: Place { file: path.into(), line }, target, sls: sls.into() })
+        Some(Exposure {
+            location: SourceLocation { file: path.into(), line },
+            target,
+            sls: sls.into(),
+        })
     };
     tag_lines.filter_map(exposure).collect()
 }
@@ -182,6 +188,6 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Returns whether `grain` is the minion's id or its labels, which a minion cannot forge.
-fn is_proven(grain: &str) -> bool {
+fn is_unforgeable(grain: &str) -> bool {
     ["id", LABELS_GRAIN].contains(&grain)
 }

@@ -31,9 +31,9 @@ pub mod secrets;
 pub mod top;
 mod tree;
 
-pub use error::{Error, ErrorKind, Feature, Place, USE_BRIDGE};
+pub use error::{Error, ErrorKind, Feature, SourceLocation, USE_BRIDGE};
 pub use jinja::{
-    Compiled, Decrypt, Document, FOREIGN_FILTERS, Foreign, Host, Minion, Renderer, check_sops_keys,
-    check_syntax,
+    Decrypt, Document, FOREIGN_FILTERS, Host, Minion, Renderer, SlsSource, TemplateCache,
+    check_sops_keys, check_syntax,
 };
 pub use tree::{BASE, Tree};

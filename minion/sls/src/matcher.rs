@@ -8,7 +8,7 @@
 //! therefore has a budget of steps, and exceeding it is an error. On a master, the worker process
 //! limits the memory.
 
-use crate::data::{Value, ValueKind, find, get, items, pairs, text};
+use crate::data::{Value, ValueKind, get, items, lookup_path, pairs, python_str};
 use fancy_regex::{Error as RegexError, RegexBuilder};
 use ipnet::IpNet;
 use saltern_wire::target::{Budget, Glob, OverBudget, TargetError};
@@ -29,15 +29,15 @@ const COMPILE_STEPS: u64 = 5_000;
 ///
 /// The regex engine does not report how often it backtracked, so each attempt is charged its full
 /// limit.
-const BACKTRACKS: [usize; 2] = [1_000, 1_000_000];
+const BACKTRACK_LIMITS: [usize; 2] = [1_000, 1_000_000];
 
 /// A function that returns whether a pattern (first argument) matches a text (second argument), and
 /// charges the work to the budget.
-type Compare = fn(&str, &str, &mut Budget) -> Result<bool, String>;
+type CompareFn = fn(&str, &str, &mut Budget) -> Result<bool, String>;
 
 /// The letters that prefix a word of a compound target, as in `G@os:Debian`, each with the name of
 /// the matcher that it selects.
-const LETTERS: [(char, &str); 8] = [
+const COMPOUND_PREFIXES: [(char, &str); 8] = [
     ('G', "grain"),
     ('P', "grain_pcre"),
     ('I', "pillar"),
@@ -71,12 +71,12 @@ impl Matcher<'_> {
         target: &str,
         delimiter: &str,
     ) -> Result<bool, String> {
-        self.nested(kind, target, delimiter, 0, &mut Budget::full())
+        self.matches_at_depth(kind, target, delimiter, 0, &mut Budget::full())
     }
 
     /// Returns whether `target`, read by Salt's matcher `kind`, matches this minion. `depth` is the
     /// current nesting of brackets and node groups.
-    fn nested(
+    fn matches_at_depth(
         &self,
         kind: &str,
         target: &str,
@@ -86,18 +86,19 @@ impl Matcher<'_> {
     ) -> Result<bool, String> {
         // A `key:pattern` target is split at each delimiter in turn. A wrong split may give a
         // pattern that does not compile, which only counts as no match.
-        let regex: Compare =
-            |pattern, text, budget| Ok(begins_with(pattern, text, budget)?.unwrap_or(false));
+        let regex: CompareFn = |pattern, text, budget| {
+            Ok(regex_matches_start(pattern, text, budget)?.unwrap_or(false))
+        };
 
         Ok(match kind {
-            "glob" => fits(target, &self.id, budget)?,
-            "pcre" => begins_with(target, &self.id, budget)??,
+            "glob" => glob_matches(target, &self.id, budget)?,
+            "pcre" => regex_matches_start(target, &self.id, budget)??,
             "list" => target.split(',').any(|id| id == self.id),
-            "grain" => holds(self.grains, target, delimiter, fits, budget)?,
-            "grain_pcre" => holds(self.grains, target, delimiter, regex, budget)?,
-            "pillar" => holds(self.pillar, target, delimiter, fits, budget)?,
-            "pillar_pcre" => holds(self.pillar, target, delimiter, regex, budget)?,
-            "pillar_exact" => holds(
+            "grain" => data_matches(self.grains, target, delimiter, glob_matches, budget)?,
+            "grain_pcre" => data_matches(self.grains, target, delimiter, regex, budget)?,
+            "pillar" => data_matches(self.pillar, target, delimiter, glob_matches, budget)?,
+            "pillar_pcre" => data_matches(self.pillar, target, delimiter, regex, budget)?,
+            "pillar_exact" => data_matches(
                 self.pillar,
                 target,
                 delimiter,
@@ -105,29 +106,29 @@ impl Matcher<'_> {
                 budget,
             )?,
             "ipcidr" => {
-                let network = network(target)
+                let network = parse_network(target)
                     .ok_or_else(|| format!("'{target}' is no address and no network"))?;
                 let address_lists =
                     ["ipv4", "ipv6"].into_iter().filter_map(|grain| get(self.grains, grain));
                 let mut addresses = address_lists
                     .flat_map(|list| items(&list))
-                    .filter_map(|address| text(&address).parse().ok());
+                    .filter_map(|address| python_str(&address).parse().ok());
                 addresses.any(|address: IpAddr| network.contains(&address))
             }
             "nodegroup" => {
                 let Some(group) = get(&self.nodegroups, target) else { return Ok(false) };
-                let words: Vec<String> = items(&group).iter().map(text).collect();
+                let words: Vec<String> = items(&group).iter().map(python_str).collect();
                 let is_id = |word: &String| {
                     !word.contains(['@', ' ']) && !["and", "or", "not"].contains(&word.as_str())
                 };
 
                 // A group is either a list of minion ids or the words of a compound target.
                 let separator = if words.iter().all(is_id) { " or " } else { " " };
-                self.nested("compound", &words.join(separator), ":", depth + 1, budget)?
+                self.matches_at_depth("compound", &words.join(separator), ":", depth + 1, budget)?
             }
             "compound" => {
                 let mut words = target.split_whitespace().peekable();
-                let matched = self.any(&mut words, depth, budget)?;
+                let matched = self.eval_expression(&mut words, depth, budget)?;
                 if let Some(word) = words.next() {
                     return Err(format!("expected 'and' or 'or' before '{word}'"));
                 }
@@ -140,7 +141,7 @@ impl Matcher<'_> {
     /// Consumes and evaluates operands of a compound target that are joined by `and` and `or`.
     ///
     /// `and` binds more tightly than `or`, and `a not b` means `a and not b`.
-    fn any(
+    fn eval_expression(
         &self,
         words: &mut Words<'_>,
         depth: usize,
@@ -148,9 +149,9 @@ impl Matcher<'_> {
     ) -> Result<bool, String> {
         let mut any = false;
         loop {
-            let mut all = self.word(words, depth, budget)?;
+            let mut all = self.eval_operand(words, depth, budget)?;
             while words.next_if_eq(&"and").is_some() || words.peek() == Some(&"not") {
-                all &= self.word(words, depth, budget)?;
+                all &= self.eval_operand(words, depth, budget)?;
             }
 
             any |= all;
@@ -162,7 +163,7 @@ impl Matcher<'_> {
 
     /// Consumes and evaluates one operand of a compound target: a negation, an expression in
     /// brackets, or a single target such as `G@os:Debian`.
-    fn word(
+    fn eval_operand(
         &self,
         words: &mut Words<'_>,
         depth: usize,
@@ -175,9 +176,9 @@ impl Matcher<'_> {
         budget.spend(VALUE_STEPS).map_err(too_expensive)?;
         match words.next() {
             None | Some("and" | "or" | ")") => Err("an operator lacks its target".into()),
-            Some("not") => Ok(!self.word(words, depth + 1, budget)?),
+            Some("not") => Ok(!self.eval_operand(words, depth + 1, budget)?),
             Some("(") => {
-                let matched = self.any(words, depth + 1, budget)?;
+                let matched = self.eval_expression(words, depth + 1, budget)?;
                 match words.next_if_eq(&")") {
                     Some(_) => Ok(matched),
                     None => Err("a bracket is not closed".into()),
@@ -191,13 +192,15 @@ impl Matcher<'_> {
                     .filter(|(prefix, _)| prefix.len() <= 2)
                     .unwrap_or_default();
 
-                match LETTERS
+                match COMPOUND_PREFIXES
                     .iter()
                     .find_map(|(letter, kind)| Some((kind, prefix.strip_prefix(*letter)?)))
                 {
-                    Some((kind, "")) => self.nested(kind, target, ":", depth, budget),
-                    Some((kind, delimiter)) => self.nested(kind, target, delimiter, depth, budget),
-                    None => fits(word, &self.id, budget),
+                    Some((kind, "")) => self.matches_at_depth(kind, target, ":", depth, budget),
+                    Some((kind, delimiter)) => {
+                        self.matches_at_depth(kind, target, delimiter, depth, budget)
+                    }
+                    None => glob_matches(word, &self.id, budget),
                 }
             }
         }
@@ -206,7 +209,7 @@ impl Matcher<'_> {
 
 /// Parses an IP address, optionally followed by `/` and a prefix length or a netmask. Returns
 /// `None` if `text` has neither form.
-pub(crate) fn network(text: &str) -> Option<IpNet> {
+pub(crate) fn parse_network(text: &str) -> Option<IpNet> {
     let Some((address, mask)) = text.split_once('/') else {
         return text.parse::<IpAddr>().ok().map(IpNet::from);
     };
@@ -217,11 +220,11 @@ pub(crate) fn network(text: &str) -> Option<IpNet> {
 
 /// Returns the error message for a target that has exceeded its matching budget.
 fn too_expensive(over: OverBudget) -> String {
-    TargetError::Cost(over).to_string()
+    TargetError::TooExpensive(over).to_string()
 }
 
 /// Returns whether `text` matches the glob `pattern`. Fails if the budget runs out.
-fn fits(pattern: &str, text: &str, budget: &mut Budget) -> Result<bool, String> {
+fn glob_matches(pattern: &str, text: &str, budget: &mut Budget) -> Result<bool, String> {
     budget.spend(pattern.len() as u64).map_err(too_expensive)?;
     Glob::new(pattern).matches_within(text, budget).map_err(too_expensive)
 }
@@ -230,7 +233,7 @@ fn fits(pattern: &str, text: &str, budget: &mut Budget) -> Result<bool, String> 
 ///
 /// The inner error means that `pattern` does not compile. The outer error means that matching was
 /// too expensive.
-fn begins_with(
+fn regex_matches_start(
     pattern: &str,
     text: &str,
     budget: &mut Budget,
@@ -239,7 +242,7 @@ fn begins_with(
     let mut last_error = String::new();
 
     // Try a small backtracking limit first, because each attempt is charged its full limit.
-    for backtracks in BACKTRACKS {
+    for backtracks in BACKTRACK_LIMITS {
         budget
             .spend(COMPILE_STEPS + (backtracks + pattern.len() + text.len()) as u64)
             .map_err(too_expensive)?;
@@ -265,11 +268,11 @@ fn begins_with(
 ///
 /// Both the path and the pattern may contain the delimiter, so the target is split at each
 /// delimiter in turn.
-fn holds(
+fn data_matches(
     data: &Value,
     target: &str,
     delimiter: &str,
-    compare: Compare,
+    compare: CompareFn,
     budget: &mut Budget,
 ) -> Result<bool, String> {
     for (at, _) in target.match_indices(delimiter) {
@@ -278,7 +281,7 @@ fn holds(
         let pattern = &target[at + delimiter.len()..];
         let values_at_path: Vec<Value> = match path {
             "*" => pairs(data).into_iter().map(|(_, value)| value).collect(),
-            path => find(data, &path.into(), delimiter).into_iter().collect(),
+            path => lookup_path(data, &path.into(), delimiter).into_iter().collect(),
         };
 
         let lower_pattern = pattern.to_lowercase();
@@ -292,7 +295,7 @@ fn holds(
             };
 
             for candidate in candidates {
-                let candidate = text(&candidate).to_lowercase();
+                let candidate = python_str(&candidate).to_lowercase();
                 budget.spend(VALUE_STEPS + candidate.len() as u64).map_err(too_expensive)?;
                 if compare(&lower_pattern, &candidate, budget)? {
                     return Ok(true);
@@ -300,7 +303,7 @@ fn holds(
             }
 
             // The pattern may also be a further `path:pattern` within the map.
-            if is_map && holds(&value, pattern, delimiter, compare, budget)? {
+            if is_map && data_matches(&value, pattern, delimiter, compare, budget)? {
                 return Ok(true);
             }
         }

@@ -4,13 +4,16 @@
 //! **Invariants.** If one file does not render, the whole pillar fails. A state could not tell a
 //! partial pillar from a complete one.
 
-pub use crate::exposure::{EXTERNAL_PATH_KEYS, Exposure, exposed};
+pub use crate::exposure::{EXTERNAL_PATH_KEYS, Exposure, find_exposures};
 pub use crate::jinja::MINE_FUNCTIONS;
 
-use crate::data::{Map, Strategy, Value, deep_copy, find, get, items, pairs, text, update};
-use crate::error::{Error, Place};
+use crate::data::{
+    Map, MergeStrategy, Value, deep_copy, get, items, lookup_path, merge_in_place, pairs,
+    python_str,
+};
+use crate::error::{Error, SourceLocation};
 use crate::jinja::{Document, Renderer, missing_sls};
-use crate::top::{self, Wanted};
+use crate::top::{self, SlsSelection};
 use crate::tree::resolve_include;
 use indexmap::IndexMap;
 use std::collections::{HashMap, HashSet};
@@ -30,51 +33,51 @@ pub const HOST_FUNCTIONS: [&str; 7] = [
 
 /// Merged pillar data, together with the files that it came from.
 #[derive(Clone)]
-pub struct Merged {
+pub struct MergedPillar {
     /// The pillar data, which is always a map.
     pub data: Value,
     /// The files that contributed to the data, in the order in which they were merged.
-    pub sources: Vec<Source>,
+    pub sources: Vec<PillarSourceFile>,
 }
 
 /// An SLS file that was merged into a pillar.
 #[derive(Clone)]
-pub struct Source {
+pub struct PillarSourceFile {
     /// The pillar environment that contains the file.
     pub environment: String,
     /// The locations of the includes and of the top file's target that led to the file, the nearest
     /// first.
-    pub via: Vec<Place>,
+    pub via: Vec<SourceLocation>,
     document: Rc<Document>,
     /// The path of keys under which the `key` options of includes have nested the file's data.
-    below: Vec<String>,
+    key_prefix: Vec<String>,
 }
 
-impl Source {
+impl PillarSourceFile {
     /// Returns the location and the value with which this file sets a pillar key such as `a:b`.
     /// Returns `None` if this file does not set the key.
-    pub fn says(&self, key: &str) -> Option<(Place, Value)> {
-        let data = nest(&self.below, own_data(&self.document).ok()?);
-        let value = find(&data, &key.into(), ":")?;
-        let keys_in_file: Vec<&str> = key.split(':').skip(self.below.len()).collect();
-        Some((self.document.deep_place(&keys_in_file), value))
+    pub fn lookup(&self, key: &str) -> Option<(SourceLocation, Value)> {
+        let data = nest(&self.key_prefix, own_data(&self.document).ok()?);
+        let value = lookup_path(&data, &key.into(), ":")?;
+        let keys_in_file: Vec<&str> = key.split(':').skip(self.key_prefix.len()).collect();
+        Some((self.document.locate_deep(&keys_in_file), value))
     }
 }
 
-impl Merged {
+impl MergedPillar {
     fn empty() -> Self {
         Self { data: Map::value(IndexMap::new(), true), sources: Vec::new() }
     }
 
     /// Merges `over` into this pillar, giving precedence to `over`.
-    fn add(&mut self, over: Self, strategy: Strategy) {
+    fn add(&mut self, over: Self, strategy: MergeStrategy) {
         strategy.apply(&self.data, &over.data);
         self.sources.extend(over.sources);
     }
 
     /// Records that all files of this pillar were reached through the include or target at
     /// `location`.
-    fn reached_from(mut self, place: &Place) -> Self {
+    fn reached_from(mut self, place: &SourceLocation) -> Self {
         self.sources.iter_mut().for_each(|source| source.via.push(place.clone()));
         self
     }
@@ -88,7 +91,7 @@ impl Merged {
 /// Fails in the same cases as [`gather`].
 pub fn render(renderer: &Renderer, only: Option<&str>) -> Result<Value, Error> {
     let merge_lists = renderer.option("pillar_merge_lists").is_true();
-    Ok(update(&gather(renderer, only)?.data, renderer.pillar(), merge_lists))
+    Ok(merge_in_place(&gather(renderer, only)?.data, renderer.pillar(), merge_lists))
 }
 
 /// Merges the map `over` into the map `under` in place, by the pillar merging strategy that
@@ -96,13 +99,13 @@ pub fn render(renderer: &Renderer, only: Option<&str>) -> Result<Value, Error> {
 ///
 /// Fails if `pillar_source_merging_strategy` names an unsupported strategy.
 pub fn merge(options: &Value, under: &Value, over: &Value) -> Result<(), Error> {
-    strategy(options).map(|strategy| strategy.apply(under, over))
+    merge_strategy(options).map(|strategy| strategy.apply(under, over))
 }
 
 /// Returns a copy of `pillar` with `overrides`, the pillar from the command line, merged over it.
 /// If `merge_lists` is set, lists are joined instead of replaced.
-pub fn with_given(pillar: &Value, overrides: &Value, merge_lists: bool) -> Value {
-    update(&deep_copy(pillar), overrides, merge_lists)
+pub fn with_overrides(pillar: &Value, overrides: &Value, merge_lists: bool) -> Value {
+    merge_in_place(&deep_copy(pillar), overrides, merge_lists)
 }
 
 /// Renders and merges the pillar files that the top file selects, in the environment `only` or else
@@ -110,19 +113,19 @@ pub fn with_given(pillar: &Value, overrides: &Value, merge_lists: bool) -> Value
 ///
 /// Fails if `only` is not a known environment, if the merging strategy is unsupported, or if a file
 /// is missing or does not render.
-pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<Merged, Error> {
+pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<MergedPillar, Error> {
     if let Some(unknown) =
         only.filter(|only| !renderer.tree().environments().iter().any(|known| known == only))
     {
-        return Err(Place::default()
-            .refuse(format!("the pillar has no environment '{unknown}': see pillar_roots")));
+        return Err(SourceLocation::default()
+            .error(format!("the pillar has no environment '{unknown}': see pillar_roots")));
     }
 
     // The minion chooses its grains, so templates must treat them as untrusted input.
     renderer.distrust_minion();
-    let strategy = strategy(&renderer.minion().options)?;
-    let mut files = Files { renderer, strategy, rendered: HashMap::new() };
-    let mut pillar = Merged::empty();
+    let strategy = merge_strategy(&renderer.minion().options)?;
+    let mut files = PillarLoader { renderer, strategy, rendered: HashMap::new() };
+    let mut pillar = MergedPillar::empty();
     let mut seen = HashSet::new();
 
     // Within each environment, merge the files in the order that the top file's `order` options
@@ -135,12 +138,15 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<Merged, Error> 
     // Merge each selected SLS once, even if several targets list it.
     for selection in selected {
         if seen.insert((selection.environment.clone(), selection.sls.clone())) {
-            for sls in renderer.expand(&selection.environment, &selection.sls, &selection.place)? {
+            for sls in
+                renderer.expand(&selection.environment, &selection.sls, &selection.location)?
+            {
                 // An include may already have rendered this file with `defaults`, which must not
                 // apply here.
                 files.rendered.remove(&(selection.environment.clone(), sls.clone()));
-                let file = files.one(&Wanted { sls, ..selection.clone() }, &Value::UNDEFINED)?;
-                pillar.add(file.reached_from(&selection.place), strategy);
+                let file = files
+                    .load_file(&SlsSelection { sls, ..selection.clone() }, &Value::UNDEFINED)?;
+                pillar.add(file.reached_from(&selection.location), strategy);
             }
         }
     }
@@ -150,11 +156,11 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<Merged, Error> 
 
 /// Returns the pillar merging strategy that `options` configures. Fails if the strategy is
 /// unsupported.
-fn strategy(options: &Value) -> Result<Strategy, Error> {
+fn merge_strategy(options: &Value) -> Result<MergeStrategy, Error> {
     let [name, merge_lists] = ["pillar_source_merging_strategy", "pillar_merge_lists"]
         .map(|key| get(options, key).unwrap_or_default());
-    let strategy = Strategy::named(name.as_str(), merge_lists.is_true());
-    strategy.map_err(|reason| Place::default().refuse(reason))
+    let strategy = MergeStrategy::from_name(name.as_str(), merge_lists.is_true());
+    strategy.map_err(|reason| SourceLocation::default().error(reason))
 }
 
 /// Returns the data of a pillar file without its `include` key.
@@ -172,52 +178,66 @@ fn nest(keys: &[String], data: Value) -> Value {
 ///
 /// Templates rely on these variables to decide which data a minion gets. A template may build an
 /// include and its `defaults` from a grain, which would let the minion forge them.
-const TRUSTED: [&str; 5] = ["grains", "opts", "pillar", "salt", "saltenv"];
+const RESERVED_VARIABLES: [&str; 5] = ["grains", "opts", "pillar", "salt", "saltenv"];
 
 /// A loader that renders pillar files, follows their includes and caches the results.
-struct Files<'a> {
+struct PillarLoader<'a> {
     renderer: &'a Renderer,
-    strategy: Strategy,
+    strategy: MergeStrategy,
     /// The files rendered so far, by environment and SLS name. Includes render each file only once,
     /// which also stops include cycles.
-    rendered: HashMap<(String, String), Merged>,
+    rendered: HashMap<(String, String), MergedPillar>,
 }
 
-impl Files<'_> {
+impl PillarLoader<'_> {
     /// Renders and merges all pillar files that match the SLS name or glob in `selection`.
     /// `defaults` are extra template variables.
-    fn all(&mut self, selection: &Wanted, defaults: &Value) -> Result<Merged, Error> {
-        let mut data = Merged::empty();
-        for sls in self.renderer.expand(&selection.environment, &selection.sls, &selection.place)? {
-            data.add(self.one(&Wanted { sls, ..selection.clone() }, defaults)?, self.strategy);
+    fn load_matching(
+        &mut self,
+        selection: &SlsSelection,
+        defaults: &Value,
+    ) -> Result<MergedPillar, Error> {
+        let mut data = MergedPillar::empty();
+        for sls in
+            self.renderer.expand(&selection.environment, &selection.sls, &selection.location)?
+        {
+            data.add(
+                self.load_file(&SlsSelection { sls, ..selection.clone() }, defaults)?,
+                self.strategy,
+            );
         }
         Ok(data)
     }
 
     /// Renders the pillar file that `selection` names, and merges it with the files that it
     /// includes. `defaults` are extra template variables.
-    fn one(&mut self, selection: &Wanted, defaults: &Value) -> Result<Merged, Error> {
+    fn load_file(
+        &mut self,
+        selection: &SlsSelection,
+        defaults: &Value,
+    ) -> Result<MergedPillar, Error> {
         let name = (selection.environment.clone(), selection.sls.clone());
         if let Some(data) = self.rendered.get(&name) {
             return Ok(data.clone());
         }
-        let Some(document) = self.renderer.sls(&selection.environment, &selection.sls, defaults)?
+        let Some(document) =
+            self.renderer.render_sls(&selection.environment, &selection.sls, defaults)?
         else {
-            let missing = missing_sls(&selection.environment, &selection.sls, &selection.place);
-            return if selection.ignore_missing { Ok(Merged::empty()) } else { Err(missing) };
+            let missing = missing_sls(&selection.environment, &selection.sls, &selection.location);
+            return if selection.ignore_missing { Ok(MergedPillar::empty()) } else { Err(missing) };
         };
 
         let document = Rc::new(document);
         let environment = selection.environment.clone();
-        let source = Source {
+        let source = PillarSourceFile {
             environment,
             via: Vec::new(),
             document: Rc::clone(&document),
-            below: Vec::new(),
+            key_prefix: Vec::new(),
         };
 
         // Cache the file's own data before following its includes, so that a cycle ends here.
-        let own = Merged { data: own_data(&document)?, sources: vec![source] };
+        let own = MergedPillar { data: own_data(&document)?, sources: vec![source] };
         self.rendered.insert(name.clone(), own.clone());
         if get(&document.data, "include").is_none() {
             return Ok(own);
@@ -225,35 +245,40 @@ impl Files<'_> {
 
         // Merge the included files. An include is either a name or a map `{name: options}`.
         document.check_includes()?;
-        let mut data = Merged::empty();
-        let place = document.place(&["include"]);
+        let mut data = MergedPillar::empty();
+        let place = document.locate(&["include"]);
         for include in document.list("include")?.iter().flat_map(items) {
             let (sls, options) =
                 pairs(&include).into_iter().next().unwrap_or((include, Value::UNDEFINED));
-            let sls = resolve_include(&document.path, &text(&sls)).unwrap_or_else(|| text(&sls));
-            let include =
-                Wanted { sls, place: place.clone(), ignore_missing: false, ..selection.clone() };
+            let sls = resolve_include(&document.path, &python_str(&sls))
+                .unwrap_or_else(|| python_str(&sls));
+            let include = SlsSelection {
+                sls,
+                location: place.clone(),
+                ignore_missing: false,
+                ..selection.clone()
+            };
 
             // The `defaults` option passes template variables to the included file.
             let include_defaults = get(&options, "defaults").unwrap_or_else(|| defaults.clone());
             if let Some(name) =
-                TRUSTED.into_iter().find(|name| get(&include_defaults, *name).is_some())
+                RESERVED_VARIABLES.into_iter().find(|name| get(&include_defaults, *name).is_some())
             {
-                return Err(place.refuse(format!(
+                return Err(place.error(format!(
                     "the defaults of an include cannot set '{name}': choose another name"
                 )));
             }
 
-            let mut included = self.all(&include, &include_defaults)?;
+            let mut included = self.load_matching(&include, &include_defaults)?;
 
             // The `key` option nests the included data under a path such as `a:b`.
             if let Some(key) =
                 get(&options, "key").filter(|key| key.is_true() && included.data.is_true())
             {
-                let keys: Vec<String> = text(&key).split(':').map(str::to_owned).collect();
+                let keys: Vec<String> = python_str(&key).split(':').map(str::to_owned).collect();
                 included.data = nest(&keys, included.data);
                 for source in &mut included.sources {
-                    source.below = [&keys[..], &source.below].concat();
+                    source.key_prefix = [&keys[..], &source.key_prefix].concat();
                 }
             }
 
@@ -267,7 +292,7 @@ impl Files<'_> {
         // The including file takes precedence over its includes, unless an option reverses that.
         let includes_win = self.renderer.option("pillar_includes_override_sls").is_true();
         let (mut under, over) = if includes_win {
-            (Merged { data: deep_copy(&own.data), ..own }, data)
+            (MergedPillar { data: deep_copy(&own.data), ..own }, data)
         } else {
             (data, own)
         };

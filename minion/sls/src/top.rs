@@ -4,14 +4,14 @@
 //! `base` may define targets for any environment. Another top file may define targets only for its
 //! own environment, and only if the top file of `base` defined none for it.
 
-use crate::data::{Value, ValueKind, get, items, pairs, text};
-use crate::error::{Error, ErrorKind, Place};
+use crate::data::{Value, ValueKind, get, items, pairs, python_str};
+use crate::error::{Error, ErrorKind, SourceLocation};
 use crate::jinja::{Document, Renderer};
 use crate::tree::BASE;
 use indexmap::IndexMap;
 
 /// The default file name of the top file.
-pub const TOP: &str = "top.sls";
+pub const TOP_FILE: &str = "top.sls";
 
 /// The name of the option that lists the pillar environments whose top files are not merged with
 /// the top file of `base`.
@@ -25,13 +25,13 @@ pub const PILLARENV_NARROWS: &str = "__pillarenv_narrows";
 
 /// An SLS name, or a glob of names, that a top file, an include or a job has selected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct SlsSelection {
     /// The environment that contains the SLS.
     pub environment: String,
     /// The dotted name of the SLS, such as `nginx.config`, or a glob of such names.
     pub sls: String,
     /// The location of the target or include that selects the SLS.
-    pub place: Place,
+    pub location: SourceLocation,
     /// Whether a missing pillar file is skipped instead of being an error.
     pub ignore_missing: bool,
     /// The merge order of a pillar file. Files with a higher number are merged later.
@@ -40,18 +40,22 @@ pub struct Wanted {
 
 /// The targets that top files define for one environment. Each target expression maps to its
 /// location and its entries (SLS names and options).
-type Targets = IndexMap<String, (Place, Vec<Value>)>;
+type Targets = IndexMap<String, (SourceLocation, Vec<Value>)>;
 
 /// Returns the SLS files that the top files at `path` assign to the renderer's minion, in the
 /// environment `only` or else in all environments.
 ///
 /// Fails if a top file cannot be read or rendered, has the wrong structure, or contains an invalid
 /// target.
-pub fn select(renderer: &Renderer, path: &str, only: Option<&str>) -> Result<Vec<Wanted>, Error> {
+pub fn select(
+    renderer: &Renderer,
+    path: &str,
+    only: Option<&str>,
+) -> Result<Vec<SlsSelection>, Error> {
     let environments =
         only.map_or_else(|| renderer.tree().environments(), |only| vec![only.into()]);
     let merged = merge_tops(environments, only.is_none(), |environment| {
-        documents(renderer, environment, path)
+        render_top_files(renderer, environment, path)
     })?;
     match_targets(renderer, merged)
 }
@@ -61,9 +65,12 @@ pub fn select(renderer: &Renderer, path: &str, only: Option<&str>) -> Result<Vec
 ///
 /// These top files decide which confidential data a minion gets. Each is therefore checked for
 /// targets that the minion could have injected through a grain.
-pub(crate) fn select_pillar(renderer: &Renderer, only: Option<&str>) -> Result<Vec<Wanted>, Error> {
+pub(crate) fn select_pillar(
+    renderer: &Renderer,
+    only: Option<&str>,
+) -> Result<Vec<SlsSelection>, Error> {
     let checked_documents = |environment: &str| -> Result<Vec<Document>, Error> {
-        let documents = documents(renderer, environment, TOP)?;
+        let documents = render_top_files(renderer, environment, TOP_FILE)?;
         documents.iter().try_for_each(Document::check_targets)?;
         Ok(documents)
     };
@@ -89,7 +96,7 @@ pub(crate) fn select_pillar(renderer: &Renderer, only: Option<&str>) -> Result<V
         // Fail instead of returning an empty pillar, which would look as if the environment had no
         // data for this minion.
         if merged.is_empty() && !is_merged(only) {
-            return Err(Place::default().refuse(format!(
+            return Err(SourceLocation::default().error(format!(
                 "the top.sls of base does not name the environment '{only}', \
                  so only a job of an admin can choose it: name it there, \
                  or see pillar_trust_pillarenv"
@@ -120,7 +127,7 @@ fn merge_tops(
         for document in documents_of(&top_environment)? {
             // Each top-level key except `include` names an environment.
             for (environment, targets) in document.entries()? {
-                let environment = text(&environment);
+                let environment = python_str(&environment);
                 if environment == "include"
                     || (environment != top_environment
                         && (top_environment != BASE || !base_defines_others))
@@ -129,16 +136,16 @@ fn merge_tops(
                 }
                 if targets.kind() != ValueKind::Map {
                     return Err(document
-                        .place(&[&environment])
-                        .refuse("an environment has to be a map of targets"));
+                        .locate(&[&environment])
+                        .error("an environment has to be a map of targets"));
                 }
 
                 for (target, entries) in pairs(&targets) {
-                    let location = document.place(&[&environment, &text(&target)]);
+                    let location = document.locate(&[&environment, &python_str(&target)]);
                     merged
                         .entry(environment.clone())
                         .or_default()
-                        .insert(text(&target), (location, items(&entries)));
+                        .insert(python_str(&target), (location, items(&entries)));
                 }
             }
         }
@@ -151,18 +158,19 @@ fn merge_tops(
 fn match_targets(
     renderer: &Renderer,
     merged: IndexMap<String, Targets>,
-) -> Result<Vec<Wanted>, Error> {
+) -> Result<Vec<SlsSelection>, Error> {
     let mut selected = Vec::new();
     for (environment, targets) in merged {
         for (target, (location, entries)) in targets {
-            let order = option(&entries, "order").and_then(|order| order.as_i64()).unwrap_or(0);
-            let template = Wanted {
+            let order =
+                target_option(&entries, "order").and_then(|order| order.as_i64()).unwrap_or(0);
+            let template = SlsSelection {
                 environment: environment.clone(),
-                place: location,
+                location,
                 order,
-                ..Wanted::default()
+                ..SlsSelection::default()
             };
-            selected.extend(matching(renderer, &target, &entries, &template)?);
+            selected.extend(select_for_target(renderer, &target, &entries, &template)?);
         }
     }
     Ok(selected)
@@ -170,24 +178,24 @@ fn match_targets(
 
 /// Renders the top file at `path` in one environment, followed by the files that it includes.
 /// Returns an empty list if the top file does not exist.
-pub(crate) fn documents(
+pub(crate) fn render_top_files(
     renderer: &Renderer,
     environment: &str,
     path: &str,
 ) -> Result<Vec<Document>, Error> {
     let source = renderer
         .tree()
-        .text(environment, path)
-        .map_err(|error| Place::default().refuse(error.to_string()))?;
+        .read_text(environment, path)
+        .map_err(|error| SourceLocation::default().error(error.to_string()))?;
     let Some(source) = source else { return Ok(Vec::new()) };
-    let top = renderer.document(environment, "", path, &source, &Value::UNDEFINED)?;
+    let top = renderer.render_document(environment, "", path, &source, &Value::UNDEFINED)?;
 
     let includes = get(&top.data, "include");
-    let location = top.place(&["include"]);
+    let location = top.locate(&["include"]);
     let mut documents = vec![top];
     for pattern in includes.iter().flat_map(items) {
-        for sls in renderer.expand(environment, &text(&pattern), &location)? {
-            documents.extend(renderer.sls(environment, &sls, &Value::UNDEFINED)?);
+        for sls in renderer.expand(environment, &python_str(&pattern), &location)? {
+            documents.extend(renderer.render_sls(environment, &sls, &Value::UNDEFINED)?);
         }
     }
 
@@ -196,7 +204,7 @@ pub(crate) fn documents(
 
 /// Returns the value of the option `name`, such as `match` or `order`, among the entries of a
 /// target in a top file.
-pub(crate) fn option(entries: &[Value], name: &str) -> Option<Value> {
+pub(crate) fn target_option(entries: &[Value], name: &str) -> Option<Value> {
     entries.iter().find_map(|entry| get(entry, name))
 }
 
@@ -204,43 +212,45 @@ pub(crate) fn option(entries: &[Value], name: &str) -> Option<Value> {
 /// nothing otherwise.
 ///
 /// `template` supplies the environment, location and order of each result.
-fn matching(
+fn select_for_target(
     renderer: &Renderer,
     target: &str,
     entries: &[Value],
-    template: &Wanted,
-) -> Result<Vec<Wanted>, Error> {
-    let kind = option(entries, "match").map_or_else(|| "compound".into(), |kind| text(&kind));
+    template: &SlsSelection,
+) -> Result<Vec<SlsSelection>, Error> {
+    let kind =
+        target_option(entries, "match").map_or_else(|| "compound".into(), |kind| python_str(&kind));
     let matches = renderer.matcher().matches(&kind, target, ":").map_err(|reason| {
         let message = format!("the target '{target}' is wrong: {reason}");
-        Error::new(ErrorKind::InvalidTarget, message).at(&template.place)
+        Error::new(ErrorKind::InvalidTarget, message).at(&template.location)
     })?;
     if !matches {
         return Ok(Vec::new());
     }
 
-    let ignore_missing = option(entries, "ignore_missing").is_some_and(|ignore| ignore.is_true());
+    let ignore_missing =
+        target_option(entries, "ignore_missing").is_some_and(|ignore| ignore.is_true());
     let mut selected = Vec::new();
     for entry in entries {
         if let Some(sls) = entry.as_str() {
-            selected.push(Wanted { sls: sls.into(), ignore_missing, ..template.clone() });
+            selected.push(SlsSelection { sls: sls.into(), ignore_missing, ..template.clone() });
         }
 
         // An entry that is a map holds nested targets, or has the form `environment: sls`.
         for (key, value) in pairs(entry) {
             if key.as_str() == Some("subfilter") {
                 for (target, entries) in pairs(&value) {
-                    selected.extend(matching(
+                    selected.extend(select_for_target(
                         renderer,
-                        &text(&target),
+                        &python_str(&target),
                         &items(&entries),
                         template,
                     )?);
                 }
-            } else if renderer.tree().environments().contains(&text(&key)) {
-                selected.push(Wanted {
-                    environment: text(&key),
-                    sls: text(&value),
+            } else if renderer.tree().environments().contains(&python_str(&key)) {
+                selected.push(SlsSelection {
+                    environment: python_str(&key),
+                    sls: python_str(&value),
                     ..template.clone()
                 });
             }

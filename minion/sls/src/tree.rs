@@ -1,6 +1,6 @@
 //! Access to the files of a state or pillar tree, and the mapping between SLS names and file paths.
 
-use crate::data::{fits, is_pattern};
+use crate::data::{fnmatch, is_glob};
 use std::collections::BTreeSet;
 use std::io;
 
@@ -27,7 +27,7 @@ pub trait Tree: Send + Sync {
 impl dyn Tree {
     /// Reads a file as text and converts CRLF line breaks to LF. Returns `None` if the file does
     /// not exist, and fails if it is not UTF-8.
-    pub(crate) fn text(&self, environment: &str, path: &str) -> io::Result<Option<String>> {
+    pub(crate) fn read_text(&self, environment: &str, path: &str) -> io::Result<Option<String>> {
         let Some(bytes) = self.read(environment, path)? else { return Ok(None) };
         let text = String::from_utf8(bytes)
             .map_err(|_| io::Error::other(format!("{path} is not UTF-8")))?;
@@ -38,13 +38,13 @@ impl dyn Tree {
     /// means `a/b.sls`, or else `a/b/init.sls`.
     ///
     /// Fails if the file cannot be read or is not UTF-8.
-    pub fn sls(&self, environment: &str, name: &str) -> io::Result<Option<(String, String)>> {
+    pub fn read_sls(&self, environment: &str, name: &str) -> io::Result<Option<(String, String)>> {
         let stem = name.replace('.', "/");
         for path in [[stem.as_str(), ".sls"], [stem.trim_end_matches('/'), "/init.sls"]]
             .iter()
             .map(|parts| parts.concat())
         {
-            if let Some(text) = self.text(environment, &path)? {
+            if let Some(text) = self.read_text(environment, &path)? {
                 return Ok(Some((path, text)));
             }
         }
@@ -65,8 +65,8 @@ impl dyn Tree {
     /// Returns the names of the SLS files that match the glob `pattern`. If none matches, returns
     /// the pattern itself, so that the caller reports it as a missing SLS.
     pub(crate) fn expand(&self, environment: &str, pattern: &str) -> io::Result<Vec<String>> {
-        let all = if is_pattern(pattern) { self.sls_names(environment)? } else { BTreeSet::new() };
-        let found: Vec<String> = all.into_iter().filter(|name| fits(pattern, name)).collect();
+        let all = if is_glob(pattern) { self.sls_names(environment)? } else { BTreeSet::new() };
+        let found: Vec<String> = all.into_iter().filter(|name| fnmatch(pattern, name)).collect();
         Ok(if found.is_empty() { vec![pattern.into()] } else { found })
     }
 }

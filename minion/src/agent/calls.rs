@@ -5,18 +5,18 @@
 //! out, is refused temporarily, or loses its session. After a refusal, the minion backs off
 //! exponentially, with full jitter.
 
-use super::core::Core;
-use super::relay::{Relayed, Waiting};
+use super::core::AgentCore;
+use super::relay::{RelayQueue, RelayedCall};
 use crate::attach::jittered;
-use crate::credit::{Credit, InFlight};
-use crate::delivery::{Flight, Loaded};
+use crate::credit::{Credit, CreditCharge};
+use crate::delivery::{LoadedOutcome, ReturnsInFlight};
 use saltern_states::masters::READS_MAX;
 use saltern_wire::batch::SlotVerdict;
 use saltern_wire::cast;
 use saltern_wire::io::draw;
 use saltern_wire::limits::{RETURN_PART_BYTES_MAX, RETURN_PART_OVERHEAD_BYTES};
 use saltern_wire::mine::{MineReport, MineStamp};
-use saltern_wire::session::{Answer, Call, CallError, KeyStatus, ToMaster};
+use saltern_wire::session::{Call, CallError, CallResponse, KeyStatus, ToMaster};
 use saltern_wire::{JobId, fault_point};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,43 +42,43 @@ const CLAIM_CALLS_MAX: usize = 4;
 
 /// The pause before the minion claims a batch slot again, after a response that it could not act
 /// on. Each claim costs an entry in the Raft log.
-const CLAIM_AGAIN: Duration = Duration::from_secs(2);
+const CLAIM_RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// The upper limit of the random backoff after the master refuses a call.
-const WAIT_MAX: Duration = Duration::from_secs(5);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// The base of the backoff after the master refuses a call. The backoff doubles with each
 /// consecutive refusal.
-const WAIT_FIRST: Duration = Duration::from_millis(100);
+const BACKOFF_BASE: Duration = Duration::from_millis(100);
 
 /// The time for which a master may refuse or ignore every call before the minion tries another
 /// master. It is long enough for several Raft elections. Each minion adds up to 50 % at random, so
 /// that they do not all leave at once.
-const REFUSED_PATIENCE: Duration = Duration::from_secs(20);
+const REFUSING_MASTER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The minimum number of consecutive refused calls before the minion considers its master unusable.
 /// A single call that times out counts as this many refusals.
 const REFUSALS_MIN: u32 = 3;
 
 /// The kind of a call to the master, with the data needed to handle its response or to retry it.
-enum Purpose {
+enum CallPurpose {
     /// A report that the minion has accepted these jobs.
     Accept(Vec<JobId>),
     /// A claim for a slot in this batched job.
     Claim(JobId),
     /// A delivery of job returns, and the flow-control allowance that it was charged to.
-    Return(Flight, InFlight),
+    Return(ReturnsInFlight, CreditCharge),
     /// A report of the grains that have this digest.
     Facts([u8; 32]),
     /// A report of mine values, identified by function name and stamp.
     Mine(Vec<(String, MineStamp)>),
     /// A call that the agent relays for a running function.
-    Relayed(Relayed),
+    Relayed(RelayedCall),
 }
 
 /// A call that has been sent to the master and awaits its response.
-struct OnTheWay {
-    purpose: Purpose,
+struct CallInFlight {
+    purpose: CallPurpose,
     expires: Duration,
 }
 
@@ -88,11 +88,11 @@ pub(super) struct Calls {
     /// The sequence number of the latest call.
     sequence: u64,
     /// The calls that await a response, by sequence number.
-    on_the_way: BTreeMap<u64, OnTheWay>,
+    in_flight: BTreeMap<u64, CallInFlight>,
     /// The flow control that limits how many bytes of job returns may be sent.
     credit: Credit,
     /// The calls of running functions that have not been sent yet.
-    pub(super) relayed: Waiting,
+    pub(super) relayed: RelayQueue,
     /// The end of the current backoff. No call is sent before this time.
     not_before: Duration,
     /// The earliest time at which batch slots may be claimed again.
@@ -101,18 +101,18 @@ pub(super) struct Calls {
     refusals: u32,
     /// The time since which the master has refused every call, and the time at which the minion
     /// gives up on that master. `None` if the master is accepting calls.
-    refused: Option<(Duration, Duration)>,
+    refusal_period: Option<(Duration, Duration)>,
 }
 
 impl Calls {
     /// Returns the next time at which a call times out, a backoff ends, or the minion should give
     /// up on a master that refuses its calls.
     pub(super) fn deadline(&self, now: Duration) -> Option<Duration> {
-        let first_timeout = self.on_the_way.values().map(|call| call.expires).min();
+        let first_timeout = self.in_flight.values().map(|call| call.expires).min();
         let backoff_end = (self.not_before > now).then_some(self.not_before);
         let claim_pause_end = (self.claims_not_before > now).then_some(self.claims_not_before);
         let give_up_at =
-            self.refused.filter(|_| self.refusals >= REFUSALS_MIN).map(|(_, until)| until);
+            self.refusal_period.filter(|_| self.refusals >= REFUSALS_MIN).map(|(_, until)| until);
         first_timeout
             .into_iter()
             .chain(self.relayed.deadline())
@@ -129,16 +129,17 @@ impl Calls {
     /// the slot's confirmation on the session. That confirmation would start the job after the kill
     /// had found nothing to stop. The response to a new claim takes the kill into account.
     pub(super) fn abandon_claim(&mut self, jid: JobId) {
-        self.on_the_way
-            .retain(|_, call| !matches!(call.purpose, Purpose::Claim(claimed) if claimed == jid));
+        self.in_flight.retain(
+            |_, call| !matches!(call.purpose, CallPurpose::Claim(claimed) if claimed == jid),
+        );
     }
 
     /// Restarts the timeout of every call, because a long message is making slow progress on the
     /// link. Any call or its response may be that message, or be queued behind it.
     pub(super) fn handle_congestion(&mut self, now: Duration) {
-        for call in self.on_the_way.values_mut() {
+        for call in self.in_flight.values_mut() {
             call.expires = now + CALL_DEADLINE;
-            if let Purpose::Relayed(relayed) = &mut call.purpose {
+            if let CallPurpose::Relayed(relayed) = &mut call.purpose {
                 relayed.renew(now);
             }
         }
@@ -147,11 +148,13 @@ impl Calls {
 
     /// Takes the oldest queued call of a running function that may be sent now. File reads and
     /// other calls have separate limits on how many may be in flight.
-    fn next_relayed(&mut self) -> Option<Relayed> {
-        let reads =
-            self.has(|purpose| matches!(purpose, Purpose::Relayed(relayed) if relayed.is_read()));
-        let others =
-            self.has(|purpose| matches!(purpose, Purpose::Relayed(relayed) if !relayed.is_read()));
+    fn next_relayed(&mut self) -> Option<RelayedCall> {
+        let reads = self.count_in_flight(
+            |purpose| matches!(purpose, CallPurpose::Relayed(relayed) if relayed.is_read()),
+        );
+        let others = self.count_in_flight(
+            |purpose| matches!(purpose, CallPurpose::Relayed(relayed) if !relayed.is_read()),
+        );
 
         self.relayed.next_call(|relayed| {
             if relayed.is_read() { reads < READS_MAX } else { others < RELAYED_CALLS_MAX }
@@ -159,12 +162,12 @@ impl Calls {
     }
 
     /// Returns the number of calls in flight whose purpose satisfies `predicate`.
-    fn has(&self, predicate: impl Fn(&Purpose) -> bool) -> usize {
-        self.on_the_way.values().filter(|call| predicate(&call.purpose)).count()
+    fn count_in_flight(&self, predicate: impl Fn(&CallPurpose) -> bool) -> usize {
+        self.in_flight.values().filter(|call| predicate(&call.purpose)).count()
     }
 }
 
-impl Core {
+impl AgentCore {
     /// Returns the messages with all calls that may be sent to the master now. Must be called only
     /// while attached to a trusted master.
     ///
@@ -173,37 +176,49 @@ impl Core {
     /// subscription's handshake time out.
     pub(super) fn next_calls(&mut self, subscribed: bool, now: Duration) -> Vec<ToMaster> {
         let mut messages = Vec::new();
-        let Some(KeyStatus::Accepted { ordinal }) = self.standing else { return messages };
+        let Some(KeyStatus::Accepted { ordinal }) = self.key_status else { return messages };
         if now < self.calls.not_before {
             return messages;
         }
 
         // Report newly accepted jobs, with one such call in flight at a time.
         if !self.to_accept.is_empty()
-            && self.calls.has(|purpose| matches!(purpose, Purpose::Accept(_))) == 0
+            && self.calls.count_in_flight(|purpose| matches!(purpose, CallPurpose::Accept(_))) == 0
         {
             let jids: Vec<JobId> = self.to_accept.iter().copied().take(ACCEPT_JOBS_MAX).collect();
-            messages.push(self.call(Call::Accept(jids.clone()), Purpose::Accept(jids), now));
+            messages.push(self.begin_call(
+                Call::Accept(jids.clone()),
+                CallPurpose::Accept(jids),
+                now,
+            ));
         }
 
         self.next_claims(&mut messages, now);
         if let Some((grains, digest)) = self.facts.next_call(ordinal) {
-            messages.push(self.call(Call::Facts(grains), Purpose::Facts(digest), now));
+            messages.push(self.begin_call(Call::Facts(grains), CallPurpose::Facts(digest), now));
         }
 
         self.next_returns(&mut messages, subscribed, now);
 
         // Report mine values, also with one call in flight at a time.
-        if self.calls.has(|purpose| matches!(purpose, Purpose::Mine(_))) == 0
+        if self.calls.count_in_flight(|purpose| matches!(purpose, CallPurpose::Mine(_))) == 0
             && let Some(reports) = self.mine.next_call()
         {
             let stamp = |report: &MineReport| (report.function.clone(), report.stamp);
             let stamps = reports.iter().map(stamp).collect();
-            messages.push(self.call(Call::MineReport(reports), Purpose::Mine(stamps), now));
+            messages.push(self.begin_call(
+                Call::MineReport(reports),
+                CallPurpose::Mine(stamps),
+                now,
+            ));
         }
 
         while subscribed && let Some(relayed) = self.calls.next_relayed() {
-            messages.push(self.call(relayed.call.clone(), Purpose::Relayed(relayed), now));
+            messages.push(self.begin_call(
+                relayed.call.clone(),
+                CallPurpose::Relayed(relayed),
+                now,
+            ));
         }
 
         messages
@@ -216,16 +231,18 @@ impl Core {
             return;
         }
 
-        let in_flight = self.calls.has(|purpose| matches!(purpose, Purpose::Claim(_)));
+        let in_flight =
+            self.calls.count_in_flight(|purpose| matches!(purpose, CallPurpose::Claim(_)));
         let is_unclaimed = |jid: &JobId| {
-            self.calls.has(|purpose| matches!(purpose, Purpose::Claim(claimed) if claimed == jid))
-                == 0
+            self.calls.count_in_flight(
+                |purpose| matches!(purpose, CallPurpose::Claim(claimed) if claimed == jid),
+            ) == 0
         };
         let unclaimed = self.to_claim.iter().copied().filter(is_unclaimed);
         let jids: Vec<JobId> = unclaimed.take(CLAIM_CALLS_MAX.saturating_sub(in_flight)).collect();
 
         for jid in jids {
-            messages.push(self.call(Call::ClaimSlot(jid), Purpose::Claim(jid), now));
+            messages.push(self.begin_call(Call::ClaimSlot(jid), CallPurpose::Claim(jid), now));
         }
     }
 
@@ -250,29 +267,33 @@ impl Core {
     }
 
     fn delay_claims(&mut self) {
-        self.calls.claims_not_before = self.io.clock.monotonic() + CLAIM_AGAIN;
+        self.calls.claims_not_before = self.io.clock.monotonic() + CLAIM_RETRY_PAUSE;
     }
 
     /// Adds calls with job returns to `messages`, as far as flow control allows. If some returns do
     /// not fit, requests more credit from the master.
     fn next_returns(&mut self, messages: &mut Vec<ToMaster>, subscribed: bool, now: Duration) {
-        while self.calls.has(|purpose| matches!(purpose, Purpose::Return(..))) < RETURN_CALLS_MAX {
+        while self.calls.count_in_flight(|purpose| matches!(purpose, CallPurpose::Return(..)))
+            < RETURN_CALLS_MAX
+        {
             let delivery = &mut self.delivery;
             let outbox = &mut self.outbox;
             let load = |jid, bytes_max| {
-                if !outbox.fits(jid, bytes_max) {
-                    return Loaded::Large;
+                if !outbox.first_part_fits(jid, bytes_max) {
+                    return LoadedOutcome::TooLarge;
                 }
-                outbox.load(jid).map(Loaded::Parts).unwrap_or_else(|error| {
+                outbox.load(jid).map(LoadedOutcome::Parts).unwrap_or_else(|error| {
                     tracing::error!(%jid, %error, "an outcome cannot be read");
-                    Loaded::Unreadable
+                    LoadedOutcome::Unreadable
                 })
             };
 
-            let Some((parts, flight)) = delivery.next_call(self.calls.credit.room(), load) else {
-                if subscribed && self.delivery.is_short() {
+            let Some((parts, flight)) =
+                delivery.next_call(self.calls.credit.available_bytes(), load)
+            else {
+                if subscribed && self.delivery.has_backlog() {
                     let bytes = self.waiting_bytes();
-                    if let Some(bytes) = self.calls.credit.want(bytes) {
+                    if let Some(bytes) = self.calls.credit.request_credit(bytes) {
                         messages.push(ToMaster::Want { bytes });
                     }
                 }
@@ -281,7 +302,11 @@ impl Core {
 
             fault_point!("outbox.send.before");
             let charge = self.calls.credit.charge(flight.bytes);
-            messages.push(self.call(Call::Return(parts), Purpose::Return(flight, charge), now));
+            messages.push(self.begin_call(
+                Call::Return(parts),
+                CallPurpose::Return(flight, charge),
+                now,
+            ));
         }
     }
 
@@ -291,13 +316,13 @@ impl Core {
         let bytes = self.outbox.bytes().saturating_add(self.delivery.memory_bytes() as u64);
         let parts = self.delivery.len() as u64 + bytes / RETURN_PART_BYTES_MAX as u64;
 
-        let in_flight = self.calls.on_the_way.values().filter_map(|call| match &call.purpose {
-            Purpose::Return(flight, _) => Some(flight.bytes as u64),
-            Purpose::Accept(_)
-            | Purpose::Claim(_)
-            | Purpose::Facts(_)
-            | Purpose::Mine(_)
-            | Purpose::Relayed(_) => None,
+        let in_flight = self.calls.in_flight.values().filter_map(|call| match &call.purpose {
+            CallPurpose::Return(flight, _) => Some(flight.bytes as u64),
+            CallPurpose::Accept(_)
+            | CallPurpose::Claim(_)
+            | CallPurpose::Facts(_)
+            | CallPurpose::Mine(_)
+            | CallPurpose::Relayed(_) => None,
         });
         (bytes + parts * RETURN_PART_OVERHEAD_BYTES as u64).saturating_sub(in_flight.sum())
     }
@@ -314,10 +339,12 @@ impl Core {
     }
 
     /// Registers `call` as in flight under a new sequence number, and returns the message to send.
-    fn call(&mut self, call: Call, purpose: Purpose, now: Duration) -> ToMaster {
+    fn begin_call(&mut self, call: Call, purpose: CallPurpose, now: Duration) -> ToMaster {
         self.calls.sequence += 1;
         let sequence = self.calls.sequence;
-        self.calls.on_the_way.insert(sequence, OnTheWay { purpose, expires: now + CALL_DEADLINE });
+        self.calls
+            .in_flight
+            .insert(sequence, CallInFlight { purpose, expires: now + CALL_DEADLINE });
         ToMaster::Call { sequence, deadline_ms: cast::millis(CALL_DEADLINE), call }
     }
 
@@ -326,24 +353,24 @@ impl Core {
     pub(super) fn handle_session_over(&mut self) {
         // Go from newest to oldest, because each call is put at the front of its queue. This keeps
         // the parts of a file in order.
-        for call in std::mem::take(&mut self.calls.on_the_way).into_values().rev() {
+        for call in std::mem::take(&mut self.calls.in_flight).into_values().rev() {
             self.handle_unanswered(call.purpose);
         }
 
         self.calls.not_before = Duration::ZERO;
         self.calls.refusals = 0;
-        self.calls.refused = None;
+        self.calls.refusal_period = None;
         self.calls.credit = Credit::default();
     }
 
     /// Checks whether the master has refused or ignored all calls for too long. If so, returns for
     /// how long, and postpones the next such report by another timeout period.
     pub(super) fn poll_refused(&mut self, now: Duration) -> Option<Duration> {
-        let (since, until) = self.calls.refused?;
+        let (since, until) = self.calls.refusal_period?;
         if now < until || self.calls.refusals < REFUSALS_MIN {
             return None;
         }
-        self.calls.refused = Some((since, now + REFUSED_PATIENCE));
+        self.calls.refusal_period = Some((since, now + REFUSING_MASTER_TIMEOUT));
         Some(now.saturating_sub(since))
     }
 
@@ -351,20 +378,20 @@ impl Core {
     pub(super) fn poll_calls(&mut self, now: Duration) {
         let expired: Vec<u64> = self
             .calls
-            .on_the_way
+            .in_flight
             .iter()
             .filter(|(_, call)| now >= call.expires)
             .map(|(sequence, _)| *sequence)
             .collect();
 
         for sequence in expired {
-            if let Some(call) = self.calls.on_the_way.remove(&sequence) {
+            if let Some(call) = self.calls.in_flight.remove(&sequence) {
                 self.handle_unanswered(call.purpose);
-                self.wait(now, None);
+                self.back_off(now, None);
                 self.calls.refusals = self.calls.refusals.max(REFUSALS_MIN);
                 // The call's timeout is as long as the time allowed to a refusing master, so give
                 // up on this master now.
-                self.calls.refused = Some((call.expires.saturating_sub(CALL_DEADLINE), now));
+                self.calls.refusal_period = Some((call.expires.saturating_sub(CALL_DEADLINE), now));
             }
         }
 
@@ -372,37 +399,40 @@ impl Core {
     }
 
     /// Queues the payload of a failed call again.
-    fn handle_unanswered(&mut self, purpose: Purpose) {
+    fn handle_unanswered(&mut self, purpose: CallPurpose) {
         match purpose {
             // The jobs are still in `to_accept` or `to_claim`.
-            Purpose::Accept(_) | Purpose::Claim(_) => {}
-            Purpose::Return(flight, charge) => {
-                self.calls.credit.handle_over(charge);
+            CallPurpose::Accept(_) | CallPurpose::Claim(_) => {}
+            CallPurpose::Return(flight, charge) => {
+                self.calls.credit.release(charge);
                 self.delivery.handle_failed(&flight);
             }
-            Purpose::Facts(_) => self.facts.handle_failed(),
-            Purpose::Mine(stamps) => self.mine.handle_failed(&stamps),
-            Purpose::Relayed(relayed) => self.calls.relayed.handle_unanswered(relayed),
+            CallPurpose::Facts(_) => self.facts.handle_failed(),
+            CallPurpose::Mine(stamps) => self.mine.handle_failed(&stamps),
+            CallPurpose::Relayed(relayed) => self.calls.relayed.handle_unanswered(relayed),
         }
     }
 
     /// Records a refused call and pauses all calls. The pause is a random time that grows with each
     /// consecutive refusal, or the master's `retry_after` if that is longer.
-    fn wait(&mut self, now: Duration, retry_after: Option<Duration>) {
+    fn back_off(&mut self, now: Duration, retry_after: Option<Duration>) {
         self.calls.refusals = self.calls.refusals.saturating_add(1);
 
         // The first refusal starts the timer for giving up on this master.
-        if self.calls.refused.is_none() {
+        if self.calls.refusal_period.is_none() {
             let random = u64::from_be_bytes(draw(self.io.entropy.as_ref()));
-            self.calls.refused =
-                Some((now, now + REFUSED_PATIENCE + jittered(REFUSED_PATIENCE / 2, random)));
+            self.calls.refusal_period = Some((
+                now,
+                now + REFUSING_MASTER_TIMEOUT + jittered(REFUSING_MASTER_TIMEOUT / 2, random),
+            ));
         }
 
-        let jitter_max = WAIT_FIRST.saturating_mul(1 << self.calls.refusals.min(10)).min(WAIT_MAX);
+        let jitter_max =
+            BACKOFF_BASE.saturating_mul(1 << self.calls.refusals.min(10)).min(BACKOFF_MAX);
         let random = u64::from_be_bytes(draw(self.io.entropy.as_ref()));
 
         // Always wait a minimum time. Otherwise an immediate refusal could cause a tight loop.
-        let backoff = WAIT_FIRST / 2 + jittered(jitter_max, random);
+        let backoff = BACKOFF_BASE / 2 + jittered(jitter_max, random);
         self.calls.not_before =
             now + retry_after.map_or(backoff, |retry_after| retry_after.max(backoff));
     }
@@ -411,60 +441,62 @@ impl Core {
     pub(super) fn handle_reply(
         &mut self,
         sequence: u64,
-        result: Result<Answer, CallError>,
+        result: Result<CallResponse, CallError>,
         now: Duration,
     ) {
         // Ignore a reply to a call that has timed out. Its payload has already been queued again.
-        let Some(OnTheWay { purpose, .. }) = self.calls.on_the_way.remove(&sequence) else {
+        let Some(CallInFlight { purpose, .. }) = self.calls.in_flight.remove(&sequence) else {
             return;
         };
 
         match result {
             Ok(answer) => {
                 self.calls.refusals = 0;
-                self.calls.refused = None;
+                self.calls.refusal_period = None;
                 self.handle_answer(purpose, answer);
             }
             Err(CallError::Invalid(reason)) => {
-                self.calls.refused = None;
+                self.calls.refusal_period = None;
                 self.handle_invalid(purpose, &reason);
             }
             Err(refusal @ (CallError::NoQuorum | CallError::Unknown | CallError::NotAccepted)) => {
                 tracing::debug!(%refusal, "a call was refused");
                 self.handle_unanswered(purpose);
-                self.wait(now, None);
+                self.back_off(now, None);
             }
             Err(CallError::Busy { retry_after_ms }) => {
                 self.handle_unanswered(purpose);
-                self.wait(now, Some(Duration::from_millis(retry_after_ms.min(60_000))));
+                self.back_off(now, Some(Duration::from_millis(retry_after_ms.min(60_000))));
             }
         }
     }
 
     /// Applies the master's successful response to a call. If the response has the wrong type,
     /// queues the call's payload again.
-    fn handle_answer(&mut self, purpose: Purpose, answer: Answer) {
+    fn handle_answer(&mut self, purpose: CallPurpose, answer: CallResponse) {
         match (purpose, answer) {
-            (Purpose::Accept(jids), Answer::Done) => {
+            (CallPurpose::Accept(jids), CallResponse::Done) => {
                 self.to_accept.retain(|jid| !jids.contains(jid));
                 fault_point!("job.accept.after");
             }
-            (Purpose::Claim(jid), Answer::Slot(verdict)) => self.handle_slot(jid, &verdict),
-            (Purpose::Return(flight, charge), Answer::Recorded(verdicts)) => {
-                self.calls.credit.handle_over(charge);
+            (CallPurpose::Claim(jid), CallResponse::Slot(verdict)) => {
+                self.handle_slot(jid, &verdict)
+            }
+            (CallPurpose::Return(flight, charge), CallResponse::Recorded(verdicts)) => {
+                self.calls.credit.release(charge);
                 let settled = self.delivery.handle_recorded(&flight, &verdicts);
                 self.settle(settled);
             }
-            (Purpose::Facts(digest), Answer::Done) => {
-                if let Some(KeyStatus::Accepted { ordinal }) = self.standing {
-                    self.facts.handle_done(ordinal, digest);
-                    self.ask_for_startup_states();
+            (CallPurpose::Facts(digest), CallResponse::Done) => {
+                if let Some(KeyStatus::Accepted { ordinal }) = self.key_status {
+                    self.facts.handle_committed(ordinal, digest);
+                    self.request_startup_states();
                 } else {
                     self.facts.handle_failed();
                 }
             }
-            (Purpose::Mine(stamps), Answer::Done) => self.mine.handle_done(&stamps),
-            (Purpose::Relayed(relayed), answer) => relayed.answer(Ok(answer)),
+            (CallPurpose::Mine(stamps), CallResponse::Done) => self.mine.handle_committed(&stamps),
+            (CallPurpose::Relayed(relayed), answer) => relayed.answer(Ok(answer)),
             (purpose, _) => {
                 tracing::error!("the master gave an answer to another question");
                 self.handle_unanswered(purpose);
@@ -473,26 +505,26 @@ impl Core {
     }
 
     /// Handles a call that the master has rejected permanently, for the given `reason`.
-    fn handle_invalid(&mut self, purpose: Purpose, reason: &str) {
+    fn handle_invalid(&mut self, purpose: CallPurpose, reason: &str) {
         match purpose {
-            Purpose::Accept(jids) => {
+            CallPurpose::Accept(jids) => {
                 tracing::warn!(reason, "the master refused the report of accepted jobs");
                 self.to_accept.retain(|jid| !jids.contains(jid));
             }
             // An earlier claim may have been committed, so the minion must keep claiming until it
             // gets a verdict.
-            Purpose::Claim(jid) => {
+            CallPurpose::Claim(jid) => {
                 tracing::warn!(%jid, reason, "the master refused the claim of a slot");
                 self.delay_claims();
             }
-            Purpose::Return(flight, charge) => {
-                self.calls.credit.handle_over(charge);
+            CallPurpose::Return(flight, charge) => {
+                self.calls.credit.release(charge);
                 let settled = self.delivery.handle_invalid(&flight, reason);
                 self.settle(settled);
             }
-            Purpose::Facts(digest) => self.facts.handle_invalid(digest, reason),
-            Purpose::Mine(stamps) => self.mine.handle_invalid(&stamps, reason),
-            Purpose::Relayed(relayed) => relayed.answer(Err(reason.to_owned())),
+            CallPurpose::Facts(digest) => self.facts.handle_invalid(digest, reason),
+            CallPurpose::Mine(stamps) => self.mine.handle_invalid(&stamps, reason),
+            CallPurpose::Relayed(relayed) => relayed.answer(Err(reason.to_owned())),
         }
     }
 }

@@ -10,7 +10,7 @@
 //! rest of the agent sees the same events in both cases.
 
 use super::subscription::Subscription;
-use crate::attach::{Patience, Vitals};
+use crate::attach::{LivenessTimeouts, Vitals};
 use crate::config::publish_port::PublishPort;
 use futures::future::BoxFuture;
 use saltern_pubsub::call::{Session, SessionReceiver, SessionSender};
@@ -21,7 +21,7 @@ use saltern_wire::crypto::{PublicKey, Verified};
 use saltern_wire::fanout::{Broadcast, FanoutKey};
 use saltern_wire::io::{Address, Io, TransportError};
 use saltern_wire::master::Certificate;
-use saltern_wire::session::{Grant, ToMaster, ToMinion};
+use saltern_wire::session::{FanoutGrant, ToMaster, ToMinion};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -40,7 +40,7 @@ const HELD_MAX: usize = OFFERS_HELD_MAX + 64;
 const OFFERS_HELD_MAX: usize = 128;
 
 /// An event on the minion's connection to a master.
-pub(super) enum Event {
+pub(super) enum ConnectionEvent {
     /// A message for this minion has arrived on the session.
     Session(Box<ToMinion>),
     /// Another chunk of a long message has arrived on the session.
@@ -81,14 +81,14 @@ pub(super) struct Connection {
     receiver: SessionReceiver,
     outgoing: mpsc::Sender<ToMaster>,
     /// The channel on which the sending task reports why the session broke.
-    broken: oneshot::Receiver<String>,
+    send_error: oneshot::Receiver<String>,
     fanout: FanoutState,
     /// The attempts to subscribe, until one succeeds.
     subscription: Option<Subscription>,
     /// Whether the master has confirmed that it sends its broadcasts through the session.
     session_delivery: bool,
     /// The fan-out keys that arrived while the subscription was still being opened.
-    rekeys: Vec<FanoutKey>,
+    pending_keys: Vec<FanoutKey>,
     _writer: DropGuard,
 }
 
@@ -97,14 +97,14 @@ impl Connection {
     pub(super) fn new(
         session: Session,
         address: Address,
-        patience: Patience,
+        patience: LivenessTimeouts,
         now: Duration,
         tasks: &TaskTracker,
     ) -> Self {
         let (outgoing, queue) = mpsc::channel(OUTGOING_MAX);
         let (error_sender, broken) = oneshot::channel();
         let token = CancellationToken::new();
-        tasks.spawn(write(session.sender, queue, error_sender, token.clone()));
+        tasks.spawn(send_queued_messages(session.sender, queue, error_sender, token.clone()));
 
         Self {
             address,
@@ -116,11 +116,11 @@ impl Connection {
             held: Vec::new(),
             receiver: session.receiver,
             outgoing,
-            broken,
+            send_error: broken,
             fanout: FanoutState::None,
             subscription: None,
             session_delivery: false,
-            rekeys: Vec::new(),
+            pending_keys: Vec::new(),
             _writer: token.drop_guard(),
         }
     }
@@ -158,11 +158,16 @@ impl Connection {
 
     /// Starts subscribing to the master's fan-out with the access in `grant`. Replaces any earlier
     /// subscription.
-    pub(super) fn subscribe(&mut self, mut grant: Grant, publish_port: &PublishPort, io: &Io) {
+    pub(super) fn subscribe(
+        &mut self,
+        mut grant: FanoutGrant,
+        publish_port: &PublishPort,
+        io: &Io,
+    ) {
         grant.address = publish_port.fanout_address(&self.address, grant.address.port());
         let subscription = Subscription::new(grant, self.certificate.public_key, io.clone());
 
-        self.rekeys.clear();
+        self.pending_keys.clear();
         self.fanout = FanoutState::Opening(subscription.attempt());
         self.subscription = Some(subscription);
     }
@@ -179,7 +184,7 @@ impl Connection {
         self.fanout = FanoutState::None;
         let Some(subscription) = &mut self.subscription else { return };
 
-        let newest_key = std::mem::take(&mut self.rekeys).pop();
+        let newest_key = std::mem::take(&mut self.pending_keys).pop();
         subscription.handle_failure(error, newest_key);
         self.fanout = FanoutState::Opening(subscription.attempt());
 
@@ -192,7 +197,7 @@ impl Connection {
     ///
     /// While the fan-out is unreachable, keepalives arrive through the session. The first one
     /// confirms this fallback and yields `Subscribed`. Later ones are treated as broadcasts.
-    fn event_of(&mut self, message: ToMinion) -> Event {
+    fn event_of(&mut self, message: ToMinion) -> ConnectionEvent {
         #[expect(
             clippy::wildcard_enum_match_arm,
             reason = "every message other than a keepalive is passed on unchanged"
@@ -200,12 +205,12 @@ impl Connection {
         match message {
             ToMinion::Keepalive(keepalive) if self.fanout_error().is_some() => {
                 if std::mem::replace(&mut self.session_delivery, true) {
-                    Event::Broadcast(Box::new(Broadcast::Keepalive(keepalive)))
+                    ConnectionEvent::Broadcast(Box::new(Broadcast::Keepalive(keepalive)))
                 } else {
-                    Event::Subscribed
+                    ConnectionEvent::Subscribed
                 }
             }
-            message => Event::Session(Box::new(message)),
+            message => ConnectionEvent::Session(Box::new(message)),
         }
     }
 
@@ -214,7 +219,7 @@ impl Connection {
     pub(super) fn rekey(&mut self, key: FanoutKey) {
         match &mut self.fanout {
             FanoutState::Open(subscriber) => subscriber.rekey(key),
-            FanoutState::Opening(_) => self.rekeys.push(key),
+            FanoutState::Opening(_) => self.pending_keys.push(key),
             FanoutState::None => {}
         }
     }
@@ -236,7 +241,7 @@ impl Connection {
     }
 
     /// Waits for the next event on the connection. Cancel safe.
-    pub(super) async fn next(&mut self) -> Event {
+    pub(super) async fn next(&mut self) -> ConnectionEvent {
         if self.session_delivery {
             self.vitals.waive_keepalive();
         }
@@ -250,7 +255,7 @@ impl Connection {
 
     /// Waits for activity on the session or the fan-out. Returns `None` after a failed attempt to
     /// subscribe, which the connection handles by itself. Cancel safe.
-    async fn step(&mut self) -> Option<Event> {
+    async fn step(&mut self) -> Option<ConnectionEvent> {
         /// The result of waiting on the fan-out.
         enum FanoutActivity<B> {
             /// An attempt to subscribe has finished.
@@ -272,20 +277,20 @@ impl Connection {
 
         let event = tokio::select! {
             biased;
-            reason = &mut self.broken => {
-                Event::Lost(reason.unwrap_or_else(|_| "the sending task is gone".into()))
+            reason = &mut self.send_error => {
+                ConnectionEvent::Lost(reason.unwrap_or_else(|_| "the sending task is gone".into()))
             }
             message = self.receiver.recv_or_progress() => match message {
                 Ok(Received::Message(message)) => self.event_of(message),
-                Ok(Received::Progress) => Event::Progress,
-                Err(error) => Event::Lost(error.to_string()),
+                Ok(Received::Progress) => ConnectionEvent::Progress,
+                Err(error) => ConnectionEvent::Lost(error.to_string()),
             },
             activity = fanout_activity => match activity {
-                FanoutActivity::Received(Ok(broadcast)) => Event::Broadcast(Box::new(broadcast)),
-                FanoutActivity::Received(Err(error)) => Event::Lost(format!("fan-out: {error}")),
+                FanoutActivity::Received(Ok(broadcast)) => ConnectionEvent::Broadcast(Box::new(broadcast)),
+                FanoutActivity::Received(Err(error)) => ConnectionEvent::Lost(format!("fan-out: {error}")),
                 FanoutActivity::Opened(Ok(mut subscriber)) => {
                     // Install the keys that arrived while the subscription was being opened.
-                    for key in self.rekeys.drain(..) {
+                    for key in self.pending_keys.drain(..) {
                         subscriber.rekey(key);
                     }
                     self.fanout = FanoutState::Open(subscriber);
@@ -293,7 +298,7 @@ impl Connection {
                     if let Some(subscription) = self.subscription.take() {
                         subscription.handle_success();
                     }
-                    Event::Subscribed
+                    ConnectionEvent::Subscribed
                 }
                 FanoutActivity::Opened(Err(error)) => {
                     self.handle_subscribe_error(&error);
@@ -308,7 +313,7 @@ impl Connection {
 
 /// Sends the messages from `queue` over the session, until `token` is cancelled or the session
 /// breaks. Reports the reason for a break to `error_sender`.
-async fn write(
+async fn send_queued_messages(
     mut sender: SessionSender,
     mut queue: mpsc::Receiver<ToMaster>,
     error_sender: oneshot::Sender<String>,

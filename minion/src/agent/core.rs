@@ -6,25 +6,27 @@
 //! duration of an fsync. That is acceptable, because a minion journals only a few jobs per second.
 
 use super::calls::Calls;
-use super::facts::Facts;
-use super::loop_handle::{Ask, LoopHandle};
-use super::outcomes::Settling;
-use super::standstill::Standstill;
+use super::facts::GrainStore;
+use super::loop_handle::{LoopHandle, LoopRequest};
+use super::outcomes::PendingCleanup;
+use super::standstill::StallDetector;
 use super::{StartError, inside};
-use crate::attach::{Candidates, Home, NO_QUORUM_PATIENCE, NO_QUORUM_SPREAD, Patience, jittered};
+use crate::attach::{
+    Candidates, LivenessTimeouts, MinionLocation, NO_QUORUM_SPREAD, NO_QUORUM_TIMEOUT, jittered,
+};
 use crate::config::Config;
-use crate::delivery::{Delivery, Source};
-use crate::dir::Directory;
-use crate::executor::{Executor, Work, killed};
+use crate::delivery::{Delivery, OutcomeLocation};
+use crate::dir::MinionDataDir;
+use crate::executor::{Executor, JobSpec, killed_outcome};
 use crate::freshness::Freshness;
-use crate::journal::{Health, Journal};
-use crate::ledger::Known;
+use crate::journal::{Journal, JournalHealth};
+use crate::ledger::LedgerStatus;
 use crate::mine::MineValues;
 use crate::modules::{self, Context};
 use crate::outbox::Outbox;
-use crate::refusals::{Frames, Refusals, reason_of_job};
-use crate::reserve::Trouble;
-use crate::rules::{Action, Room, Rules};
+use crate::refusals::{Refusals, RefusedFrameTotals, reason_of_job};
+use crate::reserve::DataDirProblem;
+use crate::rules::{Action, JobCapacity, Rules};
 use crate::trust::Trust;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -66,34 +68,34 @@ const PING_SPREAD: u32 = 4;
 const MEMORY_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The result of a future that the agent's loop has run to completion.
-pub(super) enum Done {
+pub(super) enum FinishedWork {
     /// The outcome of a pure job, which has no side effects and is not in the journal.
     Pure(JobId, Outcome),
     /// The outcome of a journalled job that ran inside the agent's process.
-    Inside(JobId, Outcome),
+    InAgent(JobId, Outcome),
     /// The end of a background operation that reports its own result, such as a mine update.
     Nothing,
 }
 
 /// A job that is in the journal and has no outcome on disk yet.
 #[derive(Default)]
-pub(super) struct Running {
+pub(super) struct RunningJob {
     /// The job's description and pid, for `saltutil.running` and similar functions.
-    pub(super) work: Option<Work>,
+    pub(super) spec: Option<JobSpec>,
     /// Whether the agent must poll the job, because it gets no notification when the job ends.
-    pub(super) adopted: bool,
+    pub(super) needs_polling: bool,
     /// The outcome of a finished job that could not be written to disk. The write is retried.
-    pub(super) outcome: Option<Box<Outcome>>,
+    pub(super) unwritten_outcome: Option<Box<Outcome>>,
     /// The token that cancels the job, if the job runs inside the agent's process.
     pub(super) token: Option<CancellationToken>,
 }
 
 /// The complete state of the minion's agent, which its event loop owns.
-pub(super) struct Core {
+pub(super) struct AgentCore {
     pub(super) config: Config,
     pub(super) io: Io,
     pub(super) executor: Arc<dyn Executor>,
-    pub(super) dir: Directory,
+    pub(super) dir: MinionDataDir,
     pub(super) identity: Identity,
     pub(super) incarnation: u64,
     /// The status report that the agent sends to its masters.
@@ -104,9 +106,9 @@ pub(super) struct Core {
     pub(super) journal: Journal,
     pub(super) outbox: Outbox,
     pub(super) delivery: Delivery,
-    pub(super) settling: Settling,
+    pub(super) settling: PendingCleanup,
     pub(super) refusals: Refusals,
-    pub(super) frames_refused: Frames,
+    pub(super) frames_refused: RefusedFrameTotals,
     /// The accepted jobs whose acceptance the masters may not have committed yet.
     pub(super) to_accept: BTreeSet<JobId>,
     /// The batched jobs that are waiting for the masters to confirm or deny their slots.
@@ -116,20 +118,20 @@ pub(super) struct Core {
     pub(super) mine: MineValues,
     /// The time of the next periodic mine update, if any.
     mine_due: Option<Duration>,
-    pub(super) facts: Facts,
-    pub(super) running: BTreeMap<JobId, Running>,
+    pub(super) facts: GrainStore,
+    pub(super) running: BTreeMap<JobId, RunningJob>,
     /// The time at which the jobs that need polling are next checked.
-    next_look: Duration,
+    next_job_poll: Duration,
     /// The time at which the progress of a state run is next reported to the masters.
     next_progress: Option<Duration>,
     /// The time at which the data directory is next checked.
-    next_check: Duration,
+    next_dir_check: Duration,
     /// The detector for pauses of the agent, after which buffered messages may be stale.
-    pub(super) standstill: Standstill,
+    pub(super) stall: StallDetector,
     /// The status of the minion's key, as last reported by a master.
-    pub(super) standing: Option<KeyStatus>,
+    pub(super) key_status: Option<KeyStatus>,
     /// The jobs and background operations that run as futures inside the agent's loop.
-    pub(super) work: FuturesUnordered<BoxFuture<'static, Done>>,
+    pub(super) futures: FuturesUnordered<BoxFuture<'static, FinishedWork>>,
     pub(super) loop_handle: LoopHandle,
     /// The channel on which the executor reports jobs that have ended.
     pub(super) ended: mpsc::UnboundedSender<JobId>,
@@ -137,12 +139,12 @@ pub(super) struct Core {
 
 /// The channels on which the agent's loop receives requests from running functions and the IDs of
 /// jobs that have ended.
-pub(super) struct Inlets {
-    pub(super) asks: mpsc::Receiver<Ask>,
+pub(super) struct LoopReceivers {
+    pub(super) requests: mpsc::Receiver<LoopRequest>,
     pub(super) ended: mpsc::UnboundedReceiver<JobId>,
 }
 
-impl Core {
+impl AgentCore {
     /// Builds the agent's state from the data directory, and recovers the jobs that an earlier
     /// agent process left unfinished.
     ///
@@ -152,15 +154,16 @@ impl Core {
         config: Config,
         io: Io,
         executor: Arc<dyn Executor>,
-    ) -> Result<(Self, Inlets), StartError> {
-        let pinned = config.ca_fingerprint.ok_or(StartError::NoPin)?;
+    ) -> Result<(Self, LoopReceivers), StartError> {
+        let pinned = config.ca_fingerprint.ok_or(StartError::NoCaFingerprint)?;
         if config.masters.is_empty() {
             return Err(StartError::NoMaster);
         }
 
-        let dir = Directory::open(io.disk.clone(), &config.data_dir)?;
+        let dir = MinionDataDir::open(io.disk.clone(), &config.data_dir)?;
         let identity = dir.identity(io.entropy.as_ref())?;
-        let (mut birth_record, is_new_dir) = dir.born(io.clock.as_ref(), io.entropy.as_ref())?;
+        let (mut birth_record, is_new_dir) =
+            dir.load_or_create_incarnation(io.clock.as_ref(), io.entropy.as_ref())?;
         let (mut journal, ledger, health) = Journal::open(io.disk.clone(), dir.journal())?;
 
         // Start from the master list that was stored on disk, if there is one.
@@ -178,23 +181,23 @@ impl Core {
 
         // Without a complete journal, the minion cannot tell which jobs have already run. Become a
         // new incarnation, and refuse all older jobs.
-        if health == Health::Damaged || (health == Health::New && !is_new_dir) {
+        if health == JournalHealth::Damaged || (health == JournalHealth::New && !is_new_dir) {
             tracing::error!(
                 "the journal is damaged or gone; jobs opened before the next keepalive are not run"
             );
             birth_record =
-                dir.be_born(Some(birth_record), io.clock.as_ref(), io.entropy.as_ref())?;
+                dir.create_incarnation(Some(birth_record), io.clock.as_ref(), io.entropy.as_ref())?;
             let entries = rules.handle_journal_lost();
             journal.append(&entries, rules.ledger())?;
         }
 
         // Collect the masters to dial, from the configuration, the master list and the addresses
         // that worked before.
-        let home = Home { region: config.region.clone(), zone: config.zone.clone() };
+        let home = MinionLocation { region: config.region.clone(), zone: config.zone.clone() };
         let mut candidates = Candidates::new(config.id.clone(), home, &config.masters);
         candidates.handle_master_list(rules.trust.masters());
 
-        match dir.record(ROUTES_FILE).map(Option::unwrap_or_default) {
+        match dir.load_record(ROUTES_FILE).map(Option::unwrap_or_default) {
             Ok(routes) => candidates.restore_routes(routes),
             Err(error) => {
                 tracing::warn!(
@@ -211,13 +214,13 @@ impl Core {
         let mut core = Self {
             outbox: Outbox::open(io.disk.clone(), dir.outbox())?,
             mine: MineValues::open(dir.clone(), birth_record.incarnation)?,
-            facts: Facts::open(
+            facts: GrainStore::open(
                 dir.clone(),
                 config.id.clone(),
                 config.grains.clone(),
                 executor.facts(),
             )?,
-            loop_handle: LoopHandle { asks, executor: executor.clone(), mine_functions },
+            loop_handle: LoopHandle { requests: asks, executor: executor.clone(), mine_functions },
             mine_due: (!config.mine_functions.is_empty()).then_some(now),
             incarnation: birth_record.incarnation,
             report: AgentReport {
@@ -226,19 +229,19 @@ impl Core {
             },
             freshness: Freshness::default(),
             delivery: Delivery::default(),
-            settling: Settling::default(),
+            settling: PendingCleanup::default(),
             refusals: Refusals::default(),
-            frames_refused: Frames::default(),
+            frames_refused: RefusedFrameTotals::default(),
             to_accept: BTreeSet::new(),
             to_claim: BTreeSet::new(),
             calls: Calls::default(),
             running: BTreeMap::new(),
-            next_look: now,
+            next_job_poll: now,
             next_progress: None,
-            next_check: now,
-            standstill: Standstill::default(),
-            standing: None,
-            work: FuturesUnordered::new(),
+            next_dir_check: now,
+            stall: StallDetector::default(),
+            key_status: None,
+            futures: FuturesUnordered::new(),
             config,
             io,
             executor,
@@ -251,7 +254,7 @@ impl Core {
         };
 
         core.recover()?;
-        Ok((core, Inlets { asks: request_receiver, ended: ended_receiver }))
+        Ok((core, LoopReceivers { requests: request_receiver, ended: ended_receiver }))
     }
 
     /// Resumes the work of an earlier agent process: queues its uncommitted outcomes, and adopts
@@ -260,11 +263,11 @@ impl Core {
     fn recover(&mut self) -> Result<(), StartError> {
         // Queue the stored outcomes, except committed ones that were not deleted in time.
         for jid in self.outbox.jobs().collect::<Vec<_>>() {
-            if matches!(self.rules.ledger().get(jid), Some(Known::Settled { .. })) {
+            if matches!(self.rules.ledger().get(jid), Some(LedgerStatus::Settled { .. })) {
                 self.outbox.remove(jid)?;
-                self.dir.forget_job(jid)?;
+                self.dir.remove_job_markers(jid)?;
             } else {
-                self.delivery.add(jid, Source::Disk);
+                self.delivery.add(jid, OutcomeLocation::Disk);
             }
         }
 
@@ -276,10 +279,13 @@ impl Core {
                 continue;
             }
 
-            let running =
-                Running { work: self.executor.started(jid), adopted: true, ..Running::default() };
+            let running = RunningJob {
+                spec: self.executor.started_job(jid),
+                needs_polling: true,
+                ..RunningJob::default()
+            };
             self.running.insert(jid, running);
-            self.look_after(jid);
+            self.check_job(jid);
         }
 
         self.to_claim = self
@@ -303,11 +309,11 @@ impl Core {
     }
 
     /// Returns the timeouts for judging whether a master is alive, with fresh random jitter.
-    pub(super) fn patience(&self) -> Patience {
+    pub(super) fn liveness_timeouts(&self) -> LivenessTimeouts {
         let random = u64::from_be_bytes(draw(self.io.entropy.as_ref()));
         let interval = self.config.ping_interval;
-        Patience {
-            no_quorum: NO_QUORUM_PATIENCE + jittered(NO_QUORUM_SPREAD, random),
+        LivenessTimeouts {
+            no_quorum: NO_QUORUM_TIMEOUT + jittered(NO_QUORUM_SPREAD, random),
             // All minions of a master receive its keepalives at the same moment. The jitter keeps
             // them from all pinging it at the same moment too.
             ping_interval: interval - jittered(interval / PING_SPREAD, random.rotate_left(32)),
@@ -319,9 +325,9 @@ impl Core {
     /// Checks whether the minion can accept another job. The result holds a reason for refusal if
     /// the data directory is unwritable, the outbox is too large or too old, or too many jobs are
     /// running.
-    pub(super) fn room(&mut self) -> Room {
-        if let Some(Trouble { text, refuses_jobs: true }) = self.check_dir() {
-            return Room { refuse: Some(text) };
+    pub(super) fn check_capacity(&mut self) -> JobCapacity {
+        if let Some(DataDirProblem { text, refuses_jobs: true }) = self.check_dir() {
+            return JobCapacity { refusal_reason: Some(text) };
         }
 
         let config = &self.config;
@@ -352,12 +358,12 @@ impl Core {
             None
         };
 
-        Room { refuse }
+        JobCapacity { refusal_reason: refuse }
     }
 
     /// Checks and repairs the data directory, and returns any remaining problem. Logs each change
     /// of the problem, and puts it in the status report for the masters.
-    fn check_dir(&mut self) -> Option<Trouble> {
+    fn check_dir(&mut self) -> Option<DataDirProblem> {
         let trouble = self.executor.check_dir();
         let text = trouble.as_ref().map(|trouble| trouble.text.clone());
         match &text {
@@ -377,7 +383,7 @@ impl Core {
             match action {
                 Action::Journal(entries) => {
                     if let Err(error) = self.journal.append(&entries, self.rules.ledger()) {
-                        self.complain("journal_unwritable", &error);
+                        self.log_refusal("journal_unwritable", &error);
                         let refusals = self.rules.handle_unwritable(&entries, &error.to_string());
                         self.perform(refusals);
                         return;
@@ -388,26 +394,26 @@ impl Core {
                     self.start(&job);
                     fault_point!("job.start.after");
                 }
-                Action::Inside(job) => {
+                Action::RunInAgent(job) => {
                     fault_point!("job.start.before");
-                    self.start_inside(&job);
+                    self.start_in_agent(&job);
                     fault_point!("job.start.after");
                 }
                 Action::RunPure(job) => self.run_pure(&job),
                 Action::Accept(jid) => drop(self.to_accept.insert(jid)),
                 Action::Claim(jid) => drop(self.to_claim.insert(jid)),
-                Action::Conclude(jid, outcome) => self.put(jid, *outcome),
-                Action::Answer(jid, outcome) => {
+                Action::Conclude(jid, outcome) => self.store_outcome(jid, *outcome),
+                Action::SendOutcome(jid, outcome) => {
                     tracing::warn!(%jid, reason = %outcome.value, "refused a job");
-                    self.answer_from_memory(jid, &outcome);
+                    self.deliver_from_memory(jid, &outcome);
                 }
-                Action::Ignore(jid, reason) => self.note_ignored(jid, &reason),
+                Action::Ignore(jid, reason) => self.log_ignored(jid, &reason),
             }
         }
     }
 
     /// Logs an ignored job. Unless ignoring it is routine, also counts it as a refusal.
-    fn note_ignored(&mut self, jid: Option<JobId>, ignored: &crate::rules::Ignored) {
+    fn log_ignored(&mut self, jid: Option<JobId>, ignored: &crate::rules::IgnoreReason) {
         let jid = jid.map_or_else(|| "?".to_owned(), |jid| jid.to_string());
         match reason_of_job(ignored) {
             None => tracing::debug!(jid, reason = %ignored, "did not run a job"),
@@ -421,7 +427,7 @@ impl Core {
 
     /// Counts a refusal under the counter name `reason`, and logs `cause` as an error, subject to a
     /// rate limit.
-    pub(super) fn complain(&mut self, reason: &'static str, cause: &dyn std::fmt::Display) {
+    pub(super) fn log_refusal(&mut self, reason: &'static str, cause: &dyn std::fmt::Display) {
         if let Some(more) = self.refusals.count(reason, self.io.clock.monotonic()) {
             tracing::error!(reason, %cause, more, "refused");
         }
@@ -430,8 +436,8 @@ impl Core {
     /// Starts a journalled job in the executor. If that fails, stores the failure as the job's
     /// outcome.
     fn start(&mut self, job: &Job) {
-        let work = Work::of(job, &self.config.id, self.config.output_bytes_max);
-        let trace = job.trace.as_ref().map(|trace| trace.trace());
+        let work = JobSpec::from_job(job, &self.config.id, self.config.output_bytes_max);
+        let trace = job.trace.as_ref().map(|trace| trace.trace_id());
         tracing::info!(
             jid = %job.jid,
             function = %job.function,
@@ -442,38 +448,39 @@ impl Core {
 
         let context = self.context();
         let host = Some((context.grains.clone(), self.config.states.clone()));
-        match self.executor.start(Work { host, ..work.clone() }, context, self.ended.clone()) {
+        match self.executor.start(JobSpec { host, ..work.clone() }, context, self.ended.clone()) {
             Ok(()) => {
-                self.running.insert(job.jid, Running { work: Some(work), ..Running::default() });
+                self.running
+                    .insert(job.jid, RunningJob { spec: Some(work), ..RunningJob::default() });
             }
             Err(error) => {
                 let text = format!("the minion could not start a process for the job: {error}");
                 let result = Err(modules::FunctionError::Failed(text));
-                self.put(job.jid, modules::outcome(&job.function, result, 0));
+                self.store_outcome(job.jid, modules::outcome(&job.function, result, 0));
             }
         }
     }
 
     /// Starts a journalled job as a cancellable future in the agent's loop. This is for functions
     /// that need the agent's state.
-    fn start_inside(&mut self, job: &Job) {
-        let mut work = Work::of(job, &self.config.id, self.config.output_bytes_max);
+    fn start_in_agent(&mut self, job: &Job) {
+        let mut work = JobSpec::from_job(job, &self.config.id, self.config.output_bytes_max);
         work.pid = std::process::id();
         let token = CancellationToken::new();
         let jid = job.jid;
         let call = work.invocation();
         let function = call.function.clone();
-        let future = inside::carry_out(self.loop_handle.clone(), self.context(), call);
+        let future = inside::run_agent_function(self.loop_handle.clone(), self.context(), call);
         let running =
-            Running { work: Some(work), token: Some(token.clone()), ..Running::default() };
+            RunningJob { spec: Some(work), token: Some(token.clone()), ..RunningJob::default() };
         self.running.insert(jid, running);
 
-        self.work.push(
+        self.futures.push(
             async move {
                 tokio::select! {
                     biased;
-                    () = token.cancelled() => Done::Inside(jid, killed(&function, "")),
-                    outcome = future => Done::Inside(jid, outcome),
+                    () = token.cancelled() => FinishedWork::InAgent(jid, killed_outcome(&function, "")),
+                    outcome = future => FinishedWork::InAgent(jid, outcome),
                 }
             }
             .boxed(),
@@ -487,23 +494,23 @@ impl Core {
         if self.delivery.memory_bytes() > MEMORY_BYTES_MAX {
             self.rules.handle_pure_done(jid);
             let text = "too many results wait in memory to be committed";
-            self.answer_from_memory(jid, &crate::rules::refused(text));
+            self.deliver_from_memory(jid, &crate::rules::refused_outcome(text));
             return;
         }
 
         let call = job.invocation();
         let inside = catalog::runner_of(&call.function) == Some(Runner::Agent);
         let outcome = if inside {
-            inside::carry_out(self.loop_handle.clone(), self.context(), call).boxed()
+            inside::run_agent_function(self.loop_handle.clone(), self.context(), call).boxed()
         } else {
             self.executor.call(self.context(), call)
         };
-        self.work.push(outcome.map(move |outcome| Done::Pure(jid, outcome)).boxed());
+        self.futures.push(outcome.map(move |outcome| FinishedWork::Pure(jid, outcome)).boxed());
     }
 
     /// Queues `outcome` for delivery without writing it to disk. An outcome that is too large is
     /// replaced by a failure.
-    fn answer_from_memory(&mut self, jid: JobId, outcome: &Outcome) {
+    fn deliver_from_memory(&mut self, jid: JobId, outcome: &Outcome) {
         let parts = ReturnPart::split(jid, outcome).or_else(|error| {
             let value = saltern_wire::Value::String(error.to_string());
             let failure = Outcome {
@@ -515,35 +522,35 @@ impl Core {
             };
             ReturnPart::split(jid, &failure)
         });
-        self.delivery.add(jid, Source::Memory(Arc::new(parts.unwrap_or_default())));
+        self.delivery.add(jid, OutcomeLocation::Memory(Arc::new(parts.unwrap_or_default())));
     }
 
     /// Stores or queues the outcome of a future that has finished in the agent's loop.
-    pub(super) fn handle_done(&mut self, done: Done) {
+    pub(super) fn handle_done(&mut self, done: FinishedWork) {
         match done {
-            Done::Pure(jid, outcome) => {
+            FinishedWork::Pure(jid, outcome) => {
                 self.rules.handle_pure_done(jid);
-                self.answer_from_memory(jid, &outcome);
+                self.deliver_from_memory(jid, &outcome);
             }
-            Done::Inside(jid, outcome) => self.put(jid, outcome),
-            Done::Nothing => {}
+            FinishedWork::InAgent(jid, outcome) => self.store_outcome(jid, outcome),
+            FinishedWork::Nothing => {}
         }
     }
 
     /// Runs the agent's periodic tasks that are due at `now`.
     pub(super) fn poll(&mut self, now: Duration) {
         if let Some(routes) = self.candidates.take_changed_routes()
-            && let Err(error) = self.dir.keep_record(ROUTES_FILE, &routes)
+            && let Err(error) = self.dir.store_record(ROUTES_FILE, &routes)
         {
             tracing::warn!(%error, "the addresses of masters could not be saved");
         }
 
         // Check on the jobs whose end the agent would not be notified of.
-        if self.running.values().any(|running| running.adopted) && now >= self.next_look {
-            self.next_look = now + ADOPTED_POLL;
-            let adopted = self.running.iter().filter(|(_, running)| running.adopted);
+        if self.running.values().any(|running| running.needs_polling) && now >= self.next_job_poll {
+            self.next_job_poll = now + ADOPTED_POLL;
+            let adopted = self.running.iter().filter(|(_, running)| running.needs_polling);
             for jid in adopted.map(|(jid, _)| *jid).collect::<Vec<_>>() {
-                self.look_after(jid);
+                self.check_job(jid);
             }
         }
 
@@ -558,8 +565,8 @@ impl Core {
             self.next_progress = Some(now + PROGRESS_EVERY);
         }
 
-        if now >= self.next_check {
-            self.next_check = now + CHECK_DIR_EVERY;
+        if now >= self.next_dir_check {
+            self.next_dir_check = now + CHECK_DIR_EVERY;
             self.check_dir();
         }
 
@@ -571,22 +578,25 @@ impl Core {
         // Start the periodic mine update.
         if self.is_accepted() && self.mine_due.is_some_and(|due| now >= due) {
             self.mine_due = self.config.mine_interval.map(|interval| now + interval);
-            let update = inside::update_by_itself(self.loop_handle.clone(), self.context());
-            self.work.push(update.map(|()| Done::Nothing).boxed());
+            let update = inside::periodic_mine_update(self.loop_handle.clone(), self.context());
+            self.futures.push(update.map(|()| FinishedWork::Nothing).boxed());
         }
     }
 
     /// Returns the running jobs whose function is in the `state` module.
     fn state_runs(&self) -> impl Iterator<Item = JobId> {
-        let specs = self.running.values().filter_map(|running| running.work.as_ref());
+        let specs = self.running.values().filter_map(|running| running.spec.as_ref());
         specs.filter(|work| catalog::is_in_state_module(&work.function)).map(|work| work.jid)
     }
 
     /// Returns the next time at which [`Self::poll`] has work to do, or `None` if nothing is
     /// scheduled.
     pub(super) fn deadline(&self) -> Option<Duration> {
-        let job_poll =
-            self.running.values().any(|running| running.adopted).then_some(self.next_look);
+        let job_poll = self
+            .running
+            .values()
+            .any(|running| running.needs_polling)
+            .then_some(self.next_job_poll);
         let mine = self.mine_due.filter(|_| self.is_accepted());
         job_poll
             .into_iter()
@@ -598,6 +608,6 @@ impl Core {
 
     /// Returns whether the minion's key is accepted, according to the last report from a master.
     pub(super) fn is_accepted(&self) -> bool {
-        matches!(self.standing, Some(KeyStatus::Accepted { .. }))
+        matches!(self.key_status, Some(KeyStatus::Accepted { .. }))
     }
 }

@@ -2,9 +2,9 @@
 //! `grains.setval`, and reported to the masters whenever they change.
 
 use super::inside::AgentLoopError;
-use crate::dir::{Directory, DirectoryError, ReportedFacts};
+use crate::dir::{DataDirError, MinionDataDir, ReportedFacts};
 use crate::grains;
-use crate::mine::facts_len;
+use crate::mine::grains_report_len;
 use saltern_wire::id::Ordinal;
 use saltern_wire::limits::FACTS_BYTES_MAX;
 use saltern_wire::pillar::{Labels, set_labels};
@@ -16,18 +16,18 @@ use tokio::sync::oneshot;
 type Waiter = oneshot::Sender<Result<(), AgentLoopError>>;
 
 /// The minion's grains, and the status of reporting them to the masters.
-pub(super) struct Facts {
+pub(super) struct GrainStore {
     /// The labels that the masters have assigned to this minion. Functions see them among the
     /// grains, but they are not reported back.
     pub labels: Labels,
-    dir: Directory,
+    dir: MinionDataDir,
     id: MinionId,
     /// The grains from the minion's configuration.
     configured: Map,
     /// The grains detected on the host.
     host: Map,
     /// The grains assigned with `grains.setval`, which are stored in the data directory.
-    set: Map,
+    assigned: Map,
     /// The merged grains, without labels.
     current: Arc<Map>,
     /// The digest of `current`.
@@ -46,18 +46,18 @@ pub(super) struct Facts {
     waiters: Vec<Waiter>,
 }
 
-impl Facts {
+impl GrainStore {
     /// Loads the stored grains from the data directory, and merges them with the `configured`
     /// grains and the `host` facts.
     pub(super) fn open(
-        dir: Directory,
+        dir: MinionDataDir,
         id: MinionId,
         configured: Map,
         host: Map,
-    ) -> Result<Self, DirectoryError> {
+    ) -> Result<Self, DataDirError> {
         let set = dir.grains()?;
         let reported = dir.reported_facts()?;
-        let current = Arc::new(grains::merged(&id, &host, &configured, &set));
+        let current = Arc::new(grains::merge_layers(&id, &host, &configured, &set));
         let digest = grains::digest(&current);
 
         Ok(Self {
@@ -66,7 +66,7 @@ impl Facts {
             id,
             configured,
             host,
-            set,
+            assigned: set,
             current,
             digest,
             reported,
@@ -99,7 +99,7 @@ impl Facts {
 
     /// Replaces the grains detected on the host. `waiter` is notified when the masters have
     /// committed the result.
-    pub(super) fn handle_host(&mut self, host: Map, waiter: Waiter) {
+    pub(super) fn update_host_facts(&mut self, host: Map, waiter: Waiter) {
         self.host = host;
         self.merge();
         self.waiters.push(waiter);
@@ -109,19 +109,19 @@ impl Facts {
     ///
     /// `waiter` is notified when the masters have committed the change. It gets an error if the
     /// grains would be too large or cannot be stored.
-    pub(super) fn handle_set(&mut self, key: &str, value: Option<Value>, waiter: Waiter) {
-        let mut assigned = self.set.clone();
+    pub(super) fn set_grain(&mut self, key: &str, value: Option<Value>, waiter: Waiter) {
+        let mut assigned = self.assigned.clone();
         match value {
             Some(value) => drop(assigned.insert(key.to_owned(), value)),
             None => drop(assigned.shift_remove(key)),
         }
 
-        let merged = grains::merged(&self.id, &self.host, &self.configured, &assigned);
-        let len = facts_len(&merged);
+        let merged = grains::merge_layers(&self.id, &self.host, &self.configured, &assigned);
+        let len = grains_report_len(&merged);
         let stored = if len > FACTS_BYTES_MAX {
             Err(format!("the grains would have {len} bytes, the limit is {FACTS_BYTES_MAX}"))
         } else {
-            self.dir.keep_grains(&assigned).map_err(|error| error.to_string())
+            self.dir.store_grains(&assigned).map_err(|error| error.to_string())
         };
         if let Err(error) = stored {
             // The caller may have stopped waiting.
@@ -129,13 +129,14 @@ impl Facts {
             return;
         }
 
-        self.set = assigned;
+        self.assigned = assigned;
         self.merge();
         self.waiters.push(waiter);
     }
 
     fn merge(&mut self) {
-        self.current = Arc::new(grains::merged(&self.id, &self.host, &self.configured, &self.set));
+        self.current =
+            Arc::new(grains::merge_layers(&self.id, &self.host, &self.configured, &self.assigned));
         self.digest = grains::digest(&self.current);
     }
 
@@ -146,14 +147,14 @@ impl Facts {
     /// grains were rejected or are too large.
     pub(super) fn next_call(&mut self, ordinal: Ordinal) -> Option<(Map, [u8; 32])> {
         if self.confirmed && self.reported == (ReportedFacts { ordinal, digest: self.digest }) {
-            self.answer(&Ok(()));
+            self.notify_waiters(&Ok(()));
             return None;
         }
         if self.in_flight || self.refused == Some(self.digest) {
             return None;
         }
 
-        let len = facts_len(&self.current);
+        let len = grains_report_len(&self.current);
         if len > FACTS_BYTES_MAX {
             self.handle_invalid(
                 self.digest,
@@ -168,17 +169,17 @@ impl Facts {
 
     /// Records that the masters have committed the grains with `digest`. Notifies the waiting
     /// callers if these are still the current grains.
-    pub(super) fn handle_done(&mut self, ordinal: Ordinal, digest: [u8; 32]) {
+    pub(super) fn handle_committed(&mut self, ordinal: Ordinal, digest: [u8; 32]) {
         self.in_flight = false;
         self.confirmed = true;
         let before = std::mem::replace(&mut self.reported, ReportedFacts { ordinal, digest });
         if before != self.reported
-            && let Err(error) = self.dir.keep_reported_facts(&self.reported)
+            && let Err(error) = self.dir.store_reported_facts(&self.reported)
         {
             tracing::warn!(%error, "the grains will be reported again after a restart");
         }
         if digest == self.digest {
-            self.answer(&Ok(()));
+            self.notify_waiters(&Ok(()));
         }
     }
 
@@ -193,10 +194,10 @@ impl Facts {
         tracing::error!(reason, "the grains were refused");
         self.in_flight = false;
         self.refused = Some(digest);
-        self.answer(&Err(format!("the grains were refused: {reason}")));
+        self.notify_waiters(&Err(format!("the grains were refused: {reason}")));
     }
 
-    fn answer(&mut self, result: &Result<(), AgentLoopError>) {
+    fn notify_waiters(&mut self, result: &Result<(), AgentLoopError>) {
         for waiter in self.waiters.drain(..) {
             // The caller may have stopped waiting.
             let _ = waiter.send(result.clone());

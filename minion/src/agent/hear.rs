@@ -5,9 +5,9 @@
 //! newest. Until then, the master's other messages are held back.
 
 use super::connection::Connection;
-use super::core::Core;
+use super::core::AgentCore;
 use crate::refusals::reason_of_master_list;
-use crate::trust::Place;
+use crate::trust::MasterListing;
 use saltern_wire::MasterId;
 use saltern_wire::crypto::Signed;
 use saltern_wire::fanout::{Broadcast, Keepalive, Offer};
@@ -20,13 +20,13 @@ use std::time::Duration;
 
 /// The time that a master with a valid certificate has to prove that it is in the newest master
 /// list.
-const ADMIT_WITHIN: Duration = Duration::from_secs(5);
+const ADMIT_TIME: Duration = Duration::from_secs(5);
 
 /// The maximum time that the minion spends on one request to move to another master.
 const MOVE_WITHIN_MAX: Duration = Duration::from_secs(60);
 
 /// The decision on a connection to a master, after one of its events has been handled.
-pub(super) enum Fate {
+pub(super) enum ConnectionAction {
     /// Keep the connection.
     Stay,
     /// Close the connection, for the given reason.
@@ -35,23 +35,23 @@ pub(super) enum Fate {
     /// master again for the given time.
     Bye(String, Duration),
     /// Move to another master, and keep this connection until the move is complete.
-    Move(Wish),
+    Move(RequestedMove),
 }
 
 /// A master's request that this minion move its primary session to another master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Wish {
+pub(super) struct RequestedMove {
     /// The master to move to, or `None` to let the minion choose.
     pub(super) to: Option<MasterId>,
     /// The reason for the move.
     pub(super) reason: MoveReason,
     /// The time by which the move must be complete.
-    pub(super) by: Duration,
+    pub(super) deadline: Duration,
 }
 
-impl Core {
+impl AgentCore {
     /// Returns the `Attach` message that opens a session with a master.
-    pub(super) fn attach(&self, role: SessionRole) -> ToMaster {
+    pub(super) fn attach_message(&self, role: SessionRole) -> ToMaster {
         ToMaster::Attach(Attach {
             version: env!("CARGO_PKG_VERSION").into(),
             incarnation: self.incarnation,
@@ -72,28 +72,32 @@ impl Core {
     ///
     /// Unless the master is in a master list that is proven to be the newest, gives it a deadline
     /// to prove that. The minion does not obey the master until then.
-    pub(super) fn handle_session(&mut self, connection: &mut Connection, now: Duration) {
+    pub(super) fn handle_new_session(&mut self, connection: &mut Connection, now: Duration) {
         connection.reported = self.report.clone();
         self.candidates.handle_answer(&connection.address, connection.certificate.master);
-        let listing = self.rules.trust.place(&connection.certificate);
-        if listing == Place::Absent {
+        let listing = self.rules.trust.listing_of(&connection.certificate);
+        if listing == MasterListing::Absent {
             self.refusals.count("master_not_in_master_list", now);
         }
-        if listing != Place::Listed || !self.holds_newest(now) {
-            connection.admit_by = Some(now + ADMIT_WITHIN);
+        if listing != MasterListing::Listed || !self.has_newest_master_list(now) {
+            connection.admit_by = Some(now + ADMIT_TIME);
         }
     }
 
     /// Returns a request for proof of the newest master list, if one is due. A session that has
     /// just begun (`is_new_session`) repeats an unanswered request without waiting.
-    pub(super) fn ask_newest(&mut self, is_new_session: bool, now: Duration) -> Option<ToMaster> {
+    pub(super) fn freshness_request(
+        &mut self,
+        is_new_session: bool,
+        now: Duration,
+    ) -> Option<ToMaster> {
         let entropy = self.io.entropy.as_ref();
-        let nonce = self.freshness.question(is_new_session, now, || draw(entropy))?;
+        let nonce = self.freshness.next_request(is_new_session, now, || draw(entropy))?;
         Some(ToMaster::AskNewest { nonce })
     }
 
     /// Returns whether the minion's master list is proven to be the newest one.
-    pub(super) fn holds_newest(&self, now: Duration) -> bool {
+    pub(super) fn has_newest_master_list(&self, now: Duration) -> bool {
         let held = self
             .rules
             .trust
@@ -104,11 +108,11 @@ impl Core {
 
     /// Returns the reason for leaving a master that did not prove in time that it is in the newest
     /// master list.
-    pub(super) fn not_admitted(&self, connection: &Connection) -> String {
-        match self.rules.trust.place(&connection.certificate) {
-            Place::Absent => "it is not in the master list and brought no newer one".into(),
-            Place::FirstContact => "it brought no master list".into(),
-            Place::Listed => {
+    pub(super) fn not_admitted_reason(&self, connection: &Connection) -> String {
+        match self.rules.trust.listing_of(&connection.certificate) {
+            MasterListing::Absent => "it is not in the master list and brought no newer one".into(),
+            MasterListing::FirstContact => "it brought no master list".into(),
+            MasterListing::Listed => {
                 "it brought no proof from a majority that its master list is the newest".into()
             }
         }
@@ -120,8 +124,8 @@ impl Core {
         connection: &mut Connection,
         message: ToMinion,
         now: Duration,
-    ) -> Fate {
-        connection.vitals.handle_heard(now);
+    ) -> ConnectionAction {
+        connection.vitals.handle_session_message(now);
         match message {
             // These messages are handled even if the master is not trusted yet.
             ToMinion::MasterList(signed) => self.handle_master_list(connection, &signed, now),
@@ -129,7 +133,7 @@ impl Core {
                 Ok(()) => self.admit(connection, now),
                 Err(error) => {
                     self.refusals.count("newest_master_list_unproven", now);
-                    Fate::Leave(error.to_string())
+                    ConnectionAction::Leave(error.to_string())
                 }
             },
             ToMinion::Pong { sequence, quorum } => {
@@ -140,24 +144,24 @@ impl Core {
                         now,
                     );
                 }
-                Fate::Stay
+                ConnectionAction::Stay
             }
-            ToMinion::Receiving => Fate::Stay,
+            ToMinion::Receiving => ConnectionAction::Stay,
             ToMinion::OtherAgent { number } => {
-                self.report.note_other(number);
-                Fate::Stay
+                self.report.record_other_agent(number);
+                ConnectionAction::Stay
             }
             ToMinion::Bye { reason, retry_after_ms } => {
-                Fate::Bye(reason, Duration::from_millis(retry_after_ms))
+                ConnectionAction::Bye(reason, Duration::from_millis(retry_after_ms))
             }
 
             // All other messages wait until the master has proven that it is in the newest master
             // list.
             other if connection.admit_by.is_some() => {
                 if connection.hold(other) {
-                    Fate::Stay
+                    ConnectionAction::Stay
                 } else {
-                    Fate::Leave(
+                    ConnectionAction::Leave(
                         "it sent too many messages before proving that it is in the newest master \
                          list"
                             .into(),
@@ -171,7 +175,7 @@ impl Core {
 
                 // An enrolment token or autosign grain may get a pending key accepted.
                 if key_status == KeyStatus::Pending
-                    && let Some(enrolment) = self.enrolment()
+                    && let Some(enrolment) = self.enrolment_message()
                 {
                     connection.send(enrolment);
                 }
@@ -182,39 +186,42 @@ impl Core {
             }
             ToMinion::Grant(grant) if grant.key.master != connection.certificate.master => {
                 self.refusals.count("grant_of_other_master", now);
-                Fate::Leave(format!("it grants the fan-out of master {}", grant.key.master))
+                ConnectionAction::Leave(format!(
+                    "it grants the fan-out of master {}",
+                    grant.key.master
+                ))
             }
             ToMinion::Grant(grant) => {
                 self.handle_grant();
                 connection.subscribe(grant, &self.config.publish_port, &self.io);
-                Fate::Stay
+                ConnectionAction::Stay
             }
             ToMinion::Labels(labels) => {
                 self.facts.labels = labels;
-                Fate::Stay
+                ConnectionAction::Stay
             }
             ToMinion::Rekey(key) => {
                 connection.rekey(key);
-                Fate::Stay
+                ConnectionAction::Stay
             }
             ToMinion::Offer(offer) => self.handle_offer(offer, now),
             ToMinion::Credit { bytes } => {
                 self.handle_credit(bytes);
-                Fate::Stay
+                ConnectionAction::Stay
             }
             ToMinion::Reply { sequence, result, .. } => {
                 self.handle_reply(sequence, result, now);
-                Fate::Stay
+                ConnectionAction::Stay
             }
             ToMinion::Move { to, reason, within_ms } => {
                 let within = Duration::from_millis(within_ms).min(MOVE_WITHIN_MAX);
-                Fate::Move(Wish { to, reason, by: now + within })
+                ConnectionAction::Move(RequestedMove { to, reason, deadline: now + within })
             }
             // `Promote` is meaningful only on a standby session, which handles it separately.
-            ToMinion::Promote { .. } => Fate::Stay,
+            ToMinion::Promote { .. } => ConnectionAction::Stay,
             // The master sent this keepalive before it learned that the minion has reached the
             // fan-out.
-            ToMinion::Keepalive(_) => Fate::Stay,
+            ToMinion::Keepalive(_) => ConnectionAction::Stay,
         }
     }
 
@@ -225,12 +232,12 @@ impl Core {
         connection: &mut Connection,
         signed: &Signed<MasterList>,
         now: Duration,
-    ) -> Fate {
+    ) -> ConnectionAction {
         let generation = self.rules.trust.generation();
         match self.rules.trust.handle_master_list(connection.ca, signed) {
             Err(error) => {
                 self.refusals.count(reason_of_master_list(&error), now);
-                return Fate::Leave(format!("its master list is refused: {error}"));
+                return ConnectionAction::Leave(format!("its master list is refused: {error}"));
             }
             Ok(None) => {
                 // The list is valid but not newer. Count it as refused only if it is older, not if
@@ -242,7 +249,7 @@ impl Core {
                 }
             }
             Ok(Some(newer)) => {
-                if let Err(error) = self.dir.keep_master_list(&newer) {
+                if let Err(error) = self.dir.store_master_list(&newer) {
                     tracing::error!(%error, "the master list could not be saved");
                 }
                 if self.rules.trust.generation() != generation {
@@ -261,37 +268,39 @@ impl Core {
     /// newest. Then handles the master's messages that were held back.
     ///
     /// Returns `Leave` if the master is not in the list.
-    fn admit(&mut self, connection: &mut Connection, now: Duration) -> Fate {
-        match self.rules.trust.place(&connection.certificate) {
-            Place::Absent => Fate::Leave("it is not in the master list".into()),
-            Place::FirstContact => Fate::Stay,
-            Place::Listed if !self.holds_newest(now) => Fate::Stay,
-            Place::Listed => {
+    fn admit(&mut self, connection: &mut Connection, now: Duration) -> ConnectionAction {
+        match self.rules.trust.listing_of(&connection.certificate) {
+            MasterListing::Absent => ConnectionAction::Leave("it is not in the master list".into()),
+            MasterListing::FirstContact => ConnectionAction::Stay,
+            MasterListing::Listed if !self.has_newest_master_list(now) => ConnectionAction::Stay,
+            MasterListing::Listed => {
                 for message in connection.admit() {
                     match self.handle_message(connection, message, now) {
-                        Fate::Stay => {}
-                        action @ (Fate::Leave(_) | Fate::Bye(..) | Fate::Move(_)) => return action,
+                        ConnectionAction::Stay => {}
+                        action @ (ConnectionAction::Leave(_)
+                        | ConnectionAction::Bye(..)
+                        | ConnectionAction::Move(_)) => return action,
                     }
                 }
-                Fate::Stay
+                ConnectionAction::Stay
             }
         }
     }
 
     /// Accepts, refuses or ignores a job offer. The offer's remaining time is first reduced by the
     /// time that it may have spent in a buffer while the agent was stalled.
-    fn handle_offer(&mut self, mut offer: Offer, now: Duration) -> Fate {
-        offer.remaining_ms = offer.remaining_ms.saturating_sub(self.standstill.age_ms(now));
-        let capacity = self.room();
+    fn handle_offer(&mut self, mut offer: Offer, now: Duration) -> ConnectionAction {
+        offer.remaining_ms = offer.remaining_ms.saturating_sub(self.stall.age_ms(now));
+        let capacity = self.check_capacity();
         let actions = self.rules.handle_offer(&offer, &capacity);
         self.perform(actions);
-        Fate::Stay
+        ConnectionAction::Stay
     }
 
     /// Records the status of the minion's key that a master has reported, and logs it if it has
     /// changed.
-    fn handle_key_status(&mut self, key_status: KeyStatus) -> Fate {
-        let previous = self.standing.replace(key_status);
+    fn handle_key_status(&mut self, key_status: KeyStatus) -> ConnectionAction {
+        let previous = self.key_status.replace(key_status);
         let fingerprint = self.identity.public_key().fingerprint();
         let id = &self.config.id;
 
@@ -307,7 +316,7 @@ impl Core {
 
         self.rules.handle_ordinal(ordinal);
         if previous == Some(key_status) {
-            return Fate::Stay;
+            return ConnectionAction::Stay;
         }
 
         match key_status {
@@ -337,7 +346,7 @@ impl Core {
             }
         }
 
-        Fate::Stay
+        ConnectionAction::Stay
     }
 
     /// Handles an authenticated broadcast from the master, which is a job offer or a keepalive.
@@ -346,10 +355,10 @@ impl Core {
         connection: &mut Connection,
         broadcast: Broadcast,
         now: Duration,
-    ) -> Fate {
+    ) -> ConnectionAction {
         match broadcast {
             Broadcast::Job(offer) => {
-                connection.vitals.handle_fanout_heard(now);
+                connection.vitals.handle_fanout_activity(now);
                 self.handle_offer(offer, now)
             }
             Broadcast::Keepalive(keepalive) => self.handle_keepalive(connection, &keepalive, now),
@@ -363,16 +372,19 @@ impl Core {
         connection: &mut Connection,
         keepalive: &Keepalive,
         now: Duration,
-    ) -> Fate {
+    ) -> ConnectionAction {
         if keepalive.cluster != connection.certificate.cluster {
             self.refusals.count("keepalive_of_other_cluster", now);
-            return Fate::Leave(format!("its keepalive is of cluster {}", keepalive.cluster));
+            return ConnectionAction::Leave(format!(
+                "its keepalive is of cluster {}",
+                keepalive.cluster
+            ));
         }
 
         let generation = self.rules.trust.generation();
         if keepalive.master_list.0 < generation {
             self.refusals.count("keepalive_of_old_generation", now);
-            return Fate::Leave(format!(
+            return ConnectionAction::Leave(format!(
                 "it is of generation {}, which generation {generation} fenced",
                 keepalive.master_list.0
             ));
@@ -381,6 +393,6 @@ impl Core {
         connection.vitals.handle_keepalive(keepalive, now);
         let actions = self.rules.handle_time(keepalive.time);
         self.perform(actions);
-        Fate::Stay
+        ConnectionAction::Stay
     }
 }

@@ -4,18 +4,18 @@
 //! These functions never access the agent's state directly. They send requests to the agent's loop
 //! through a [`LoopHandle`].
 
-use super::loop_handle::{Ask, LoopHandle};
+use super::loop_handle::{LoopHandle, LoopRequest};
 use crate::config::MineFunction;
-use crate::executor::Work;
+use crate::executor::JobSpec;
 use crate::modules::{
-    Args, ArgumentError, Context, FunctionError, Invocation, Outcomes, outcome, unavailable,
+    Args, ArgumentError, Context, FunctionError, FunctionResult, Invocation, outcome, unavailable,
 };
 use futures::FutureExt;
 use saltern_states::masters::{Relay, Request, Response};
 use saltern_wire::cast;
 use saltern_wire::catalog::{self, Runner};
 use saltern_wire::job::Outcome;
-use saltern_wire::session::{Answer, Call};
+use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, Value, function, mine};
 use serde_json::json;
@@ -36,13 +36,13 @@ pub(super) fn relay(loop_handle: LoopHandle) -> Relay {
 /// Handles one request from a running function. Returns `None` if the agent is stopping.
 async fn respond(loop_handle: LoopHandle, request: Request) -> Option<Response> {
     let response = match request {
-        Request::Master(call) => {
-            Response::Master(loop_handle.ask(|reply| Ask::Master(call, reply)).await.ok()?)
-        }
+        Request::Master(call) => Response::Master(
+            loop_handle.request(|reply| LoopRequest::Master(call, reply)).await.ok()?,
+        ),
         Request::Agent(call) => {
-            let context = loop_handle.ask(Ask::Context).await.ok()?;
+            let context = loop_handle.request(LoopRequest::Context).await.ok()?;
             let Outcome { success, value, .. } =
-                carry_out(loop_handle.clone(), context, call).await;
+                run_agent_function(loop_handle.clone(), context, call).await;
             Response::Agent(if success {
                 Ok(value)
             } else {
@@ -50,11 +50,11 @@ async fn respond(loop_handle: LoopHandle, request: Request) -> Option<Response> 
             })
         }
     };
-    (!loop_handle.asks.is_closed()).then_some(response)
+    (!loop_handle.requests.is_closed()).then_some(response)
 }
 
 /// Runs a function that the agent implements itself, such as `mine.send`, and returns its outcome.
-pub(super) async fn carry_out(
+pub(super) async fn run_agent_function(
     loop_handle: LoopHandle,
     context: Context,
     call: Invocation,
@@ -77,7 +77,7 @@ async fn dispatch(
     context: &Context,
     call: &Invocation,
     args: &Args,
-) -> Outcomes {
+) -> FunctionResult {
     match name {
         function::MINE_SEND => mine_send(loop_handle, context, call, args).await,
         "mine.update" => mine_update(loop_handle, context, args).await,
@@ -86,7 +86,9 @@ async fn dispatch(
         "mine.get" => mine_get(loop_handle, args).await,
         "mine.valid" => Ok(mine_valid(loop_handle).into()),
         "saltutil.running" => running(loop_handle).await,
-        "status.refusals" => Ok(Value::Object(loop_handle.ask(Ask::Refusals).await?).into()),
+        "status.refusals" => {
+            Ok(Value::Object(loop_handle.request(LoopRequest::Refusals).await?).into())
+        }
         "saltutil.find_job" => find_job(loop_handle, args).await,
         function::KILL_JOB => kill_job(loop_handle, call).await,
         "saltutil.refresh_grains" => refresh_grains(loop_handle).await,
@@ -172,16 +174,19 @@ async fn evaluate_all(
 
 /// Runs the periodic mine update: evaluates all configured mine functions and reports the values
 /// that have changed.
-pub(super) async fn update_by_itself(loop_handle: LoopHandle, context: Context) {
+pub(super) async fn periodic_mine_update(loop_handle: LoopHandle, context: Context) {
     let (values, _) = evaluate_all(&loop_handle, &context).await;
     // Sending fails only if the agent is stopping, and then the report is not needed.
-    let _ = loop_handle.tell(Ask::ReportChanged(values)).await;
+    let _ = loop_handle.send(LoopRequest::ReportChanged(values)).await;
 }
 
 /// Reports mine values, and waits until the masters have committed them. A value of `None` deletes
 /// the function's entry.
-async fn report(loop_handle: &LoopHandle, values: Vec<(String, Option<Value>)>) -> Outcomes {
-    match loop_handle.ask(|reply| Ask::Report(values, reply)).await? {
+async fn report_mine_values(
+    loop_handle: &LoopHandle,
+    values: Vec<(String, Option<Value>)>,
+) -> FunctionResult {
+    match loop_handle.request(|reply| LoopRequest::Report(values, reply)).await? {
         Ok(()) => Ok(json!(true).into()),
         Err(error) => Err(FunctionError::Failed(error.to_string())),
     }
@@ -192,26 +197,26 @@ async fn mine_send(
     context: &Context,
     call: &Invocation,
     args: &Args,
-) -> Outcomes {
+) -> FunctionResult {
     let name = args.required_text("name")?;
     let Invocation { function, arguments, keywords } = call
-        .sent_to_mine()
+        .mine_send_inner_call()
         .ok_or_else(|| ArgumentError("mine_function is no name of a function".into()))?;
     let readers =
         MineFunction::take_readers(&mut args.keywords().clone()).map_err(ArgumentError)?;
     let entry = MineFunction { name: name.clone(), function, arguments, keywords, readers };
     let value = evaluate(loop_handle, context, &entry).await?;
-    report(loop_handle, vec![(name, Some(value))]).await
+    report_mine_values(loop_handle, vec![(name, Some(value))]).await
 }
 
 /// Implements `mine.update`: evaluates and reports all configured mine functions. With `clear`,
 /// also deletes the values of all other functions.
 ///
 /// Fails if any function fails. The other values are still reported.
-async fn mine_update(loop_handle: &LoopHandle, context: &Context, args: &Args) -> Outcomes {
+async fn mine_update(loop_handle: &LoopHandle, context: &Context, args: &Args) -> FunctionResult {
     let (mut values, failures) = evaluate_all(loop_handle, context).await;
     if args.flag("clear", false)? {
-        let names = loop_handle.ask(Ask::MineNames).await?;
+        let names = loop_handle.request(LoopRequest::MineNames).await?;
         let unconfigured = names
             .into_iter()
             .filter(|name| !loop_handle.mine_functions.iter().any(|entry| entry.name == *name));
@@ -220,7 +225,7 @@ async fn mine_update(loop_handle: &LoopHandle, context: &Context, args: &Args) -
         values.extend(unconfigured);
     }
 
-    let reported = report(loop_handle, values).await?;
+    let reported = report_mine_values(loop_handle, values).await?;
     if failures.is_empty() {
         return Ok(reported);
     }
@@ -231,34 +236,37 @@ async fn mine_update(loop_handle: &LoopHandle, context: &Context, args: &Args) -
     )))
 }
 
-async fn mine_delete(loop_handle: &LoopHandle, args: &Args) -> Outcomes {
-    report(loop_handle, vec![(args.required_text("fun")?, None)]).await
+async fn mine_delete(loop_handle: &LoopHandle, args: &Args) -> FunctionResult {
+    report_mine_values(loop_handle, vec![(args.required_text("fun")?, None)]).await
 }
 
-async fn mine_flush(loop_handle: &LoopHandle) -> Outcomes {
-    let names = loop_handle.ask(Ask::MineNames).await?;
-    report(loop_handle, names.into_iter().map(|name| (name, None)).collect()).await
+async fn mine_flush(loop_handle: &LoopHandle) -> FunctionResult {
+    let names = loop_handle.request(LoopRequest::MineNames).await?;
+    report_mine_values(loop_handle, names.into_iter().map(|name| (name, None)).collect()).await
 }
 
 /// Implements `mine.get`: fetches the mine values of one function for all targeted minions from a
 /// master.
-async fn mine_get(loop_handle: &LoopHandle, args: &Args) -> Outcomes {
+async fn mine_get(loop_handle: &LoopHandle, args: &Args) -> FunctionResult {
     let expression = args.required_text("tgt")?;
     let function = args.required_text("fun")?;
 
     let type_name = args.text("tgt_type")?;
-    let kind = type_name.as_deref().map_or(Some(TargetKind::Glob), TargetKind::named).ok_or_else(
-        || {
+    let kind = type_name
+        .as_deref()
+        .map_or(Some(TargetKind::Glob), TargetKind::from_name)
+        .ok_or_else(|| {
             ArgumentError(format!(
                 "tgt_type {:?} is none of glob, pcre, list, grain, compound",
                 type_name.unwrap_or_default()
             ))
-        },
-    )?;
+        })?;
 
     let call = Call::MineGet { target: Target { kind, expression }, function };
-    let Answer::Mine(entries) =
-        loop_handle.ask(|reply| Ask::Master(call, reply)).await?.map_err(FunctionError::Failed)?
+    let CallResponse::Mine(entries) = loop_handle
+        .request(|reply| LoopRequest::Master(call, reply))
+        .await?
+        .map_err(FunctionError::Failed)?
     else {
         return Err(FunctionError::Failed("the master gave an answer to another question".into()));
     };
@@ -285,7 +293,7 @@ fn mine_valid(loop_handle: &LoopHandle) -> Value {
 }
 
 /// Describes a running job in the format of Salt's `saltutil.running`.
-fn describe(work: &Work) -> Value {
+fn describe(work: &JobSpec) -> Value {
     let mut arguments = work.arguments.clone();
     if !work.keywords.is_empty() {
         arguments.push(Value::Object(work.keywords.clone()));
@@ -306,45 +314,48 @@ fn jid(args: &Args) -> Result<JobId, FunctionError> {
     args.required_text("jid")?.parse().map_err(|error| ArgumentError(format!("{error}")).into())
 }
 
-async fn running(loop_handle: &LoopHandle) -> Outcomes {
-    let jobs = loop_handle.ask(Ask::Running).await?;
+async fn running(loop_handle: &LoopHandle) -> FunctionResult {
+    let jobs = loop_handle.request(LoopRequest::Running).await?;
     Ok(Value::Array(jobs.iter().map(describe).collect()).into())
 }
 
-async fn find_job(loop_handle: &LoopHandle, args: &Args) -> Outcomes {
+async fn find_job(loop_handle: &LoopHandle, args: &Args) -> FunctionResult {
     let wanted_jid = jid(args)?;
-    let jobs = loop_handle.ask(Ask::Running).await?;
+    let jobs = loop_handle.request(LoopRequest::Running).await?;
     let found = jobs.iter().find(|work| work.jid == wanted_jid);
     Ok(found.map_or_else(|| json!({}), describe).into())
 }
 
-async fn kill_job(loop_handle: &LoopHandle, call: &Invocation) -> Outcomes {
+async fn kill_job(loop_handle: &LoopHandle, call: &Invocation) -> FunctionResult {
     let wanted = call.killed_job().unwrap_or_default();
     let wanted: JobId = wanted.parse().map_err(|error| ArgumentError(format!("{error}")))?;
-    match loop_handle.ask(|reply| Ask::Kill(wanted, reply)).await? {
+    match loop_handle.request(|reply| LoopRequest::Kill(wanted, reply)).await? {
         Ok(Some(pid)) => Ok(json!(format!("Signal 15 sent to job {wanted} at pid {pid}")).into()),
         Ok(None) => Ok(json!(format!("Job {wanted} does not run here")).into()),
         Err(failed) => Err(FunctionError::Failed(failed)),
     }
 }
 
-async fn refresh_grains(loop_handle: &LoopHandle) -> Outcomes {
+async fn refresh_grains(loop_handle: &LoopHandle) -> FunctionResult {
     let facts = loop_handle.executor.facts();
-    loop_handle.ask(|reply| Ask::NewFacts(facts, reply)).await?.map_err(FunctionError::Failed)?;
+    loop_handle
+        .request(|reply| LoopRequest::NewFacts(facts, reply))
+        .await?
+        .map_err(FunctionError::Failed)?;
     Ok(json!(true).into())
 }
 
 /// Implements `grains.setval` if `is_setval` is true, and `grains.delval` otherwise. Returns when
 /// the masters have committed the change.
-async fn set_grain(loop_handle: &LoopHandle, args: &Args, is_setval: bool) -> Outcomes {
+async fn set_grain(loop_handle: &LoopHandle, args: &Args, is_setval: bool) -> FunctionResult {
     let key = args.required_text("key")?;
-    if key.is_empty() || crate::grains::FIXED.contains(&key.as_str()) {
+    if key.is_empty() || crate::grains::RESERVED_GRAINS.contains(&key.as_str()) {
         return Err(ArgumentError(format!("the grain {key:?} cannot be set")).into());
     }
 
     let value = if is_setval { Some(args.get("val").cloned().unwrap_or_default()) } else { None };
     loop_handle
-        .ask(|reply| Ask::SetGrain(key.clone(), value.clone(), reply))
+        .request(|reply| LoopRequest::SetGrain(key.clone(), value.clone(), reply))
         .await?
         .map_err(FunctionError::Failed)?;
     let mut result = Map::new();
@@ -360,13 +371,16 @@ mod tests {
     use saltern_pubsub::disk::SystemDisk;
 
     #[tokio::test]
-    async fn the_agent_implements_exactly_the_rows_that_name_it_as_their_runner() {
+    async fn the_agent_implements_exactly_the_functions_that_the_catalog_assigns_to_it() {
         // The agent's loop is gone, so each function returns at once and has no effect.
         let (asks, receiver) = tokio::sync::mpsc::channel(1);
         drop(receiver);
         let executor = InProcess::new(Arc::new(SystemDisk), "unused".into(), Map::new());
-        let loop_handle =
-            LoopHandle { asks, executor: Arc::new(executor), mine_functions: Arc::default() };
+        let loop_handle = LoopHandle {
+            requests: asks,
+            executor: Arc::new(executor),
+            mine_functions: Arc::default(),
+        };
 
         let context = Context {
             id: "web-1".parse().expect("a minion id"),

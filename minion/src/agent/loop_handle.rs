@@ -2,10 +2,10 @@
 
 use super::inside::AgentLoopError;
 use crate::config::MineFunction;
-use crate::executor::{Executor, Work};
+use crate::executor::{Executor, JobSpec};
 use crate::mine::Waiter;
 use crate::modules::{Context, FunctionError};
-use saltern_states::masters::Answered;
+use saltern_states::masters::MasterResult;
 use saltern_wire::session::Call;
 use saltern_wire::{JobId, Map, Value};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 
 /// A request from a running function to the agent's loop. Most variants carry a channel for the
 /// reply.
-pub(super) enum Ask {
+pub(super) enum LoopRequest {
     /// Report these mine values, and reply when the masters have committed them.
     Report(Vec<(String, Option<Value>)>, Waiter),
     /// Report only the mine values that have changed. There is no reply.
@@ -21,15 +21,15 @@ pub(super) enum Ask {
     /// List the functions that have values in the mine.
     MineNames(oneshot::Sender<Vec<String>>),
     /// Relay a call to the master, and reply with the master's response.
-    Master(Call, oneshot::Sender<Answered>),
+    Master(Call, oneshot::Sender<MasterResult>),
     /// Get the context for running a function, such as the minion's ID and grains.
     Context(oneshot::Sender<Context>),
     /// Get the counts of refused jobs and messages, by reason.
     Refusals(oneshot::Sender<Map>),
     /// Reply immediately, to show that the loop is responsive.
-    Pulse(oneshot::Sender<()>),
+    Ping(oneshot::Sender<()>),
     /// List the running jobs.
-    Running(oneshot::Sender<Vec<Work>>),
+    Running(oneshot::Sender<Vec<JobSpec>>),
     /// Kill a job. The reply is the pid of the job's process, or `None` if the job is not running.
     Kill(JobId, oneshot::Sender<Result<Option<u32>, AgentLoopError>>),
     /// Set a grain, or remove it if the value is `None`. Reply when the masters have committed the
@@ -43,7 +43,7 @@ pub(super) enum Ask {
 /// loop.
 #[derive(Clone)]
 pub(super) struct LoopHandle {
-    pub(super) asks: mpsc::Sender<Ask>,
+    pub(super) requests: mpsc::Sender<LoopRequest>,
     pub(super) executor: Arc<dyn Executor>,
     pub(super) mine_functions: Arc<Vec<MineFunction>>,
 }
@@ -53,20 +53,20 @@ impl LoopHandle {
     /// request around the reply channel.
     ///
     /// Fails if the agent is stopping.
-    pub(super) async fn ask<T>(
+    pub(super) async fn request<T>(
         &self,
-        make_request: impl FnOnce(oneshot::Sender<T>) -> Ask,
+        make_request: impl FnOnce(oneshot::Sender<T>) -> LoopRequest,
     ) -> Result<T, FunctionError> {
         let (reply, response) = oneshot::channel();
-        self.tell(make_request(reply)).await?;
+        self.send(make_request(reply)).await?;
         response.await.map_err(|_| FunctionError::Failed("the minion is stopping".into()))
     }
 
     /// Sends a request to the agent's loop without waiting for a reply.
     ///
     /// Fails if the agent is stopping.
-    pub(super) async fn tell(&self, request: Ask) -> Result<(), FunctionError> {
-        self.asks
+    pub(super) async fn send(&self, request: LoopRequest) -> Result<(), FunctionError> {
+        self.requests
             .send(request)
             .await
             .map_err(|_| FunctionError::Failed("the minion is stopping".into()))

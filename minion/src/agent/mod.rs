@@ -36,7 +36,7 @@ mod startup;
 mod subscription;
 
 use crate::config::Config;
-use crate::dir::DirectoryError;
+use crate::dir::DataDirError;
 use crate::executor::Executor;
 use crate::journal::JournalError;
 use crate::outbox::OutboxError;
@@ -60,7 +60,7 @@ pub enum StartError {
         "ca_fingerprint is not set: put the fingerprint that `saltern cluster status` shows into \
          the configuration"
     )]
-    NoPin,
+    NoCaFingerprint,
     /// The configuration names no master.
     #[error(
         "no master is configured: set `master: [HOST, …]` in the configuration or give --master"
@@ -68,7 +68,7 @@ pub enum StartError {
     NoMaster,
     /// The data directory could not be read or written.
     #[error(transparent)]
-    Directory(#[from] DirectoryError),
+    Directory(#[from] DataDirError),
     /// The journal of jobs could not be read or written.
     #[error(transparent)]
     Journal(#[from] JournalError),
@@ -86,7 +86,7 @@ pub struct Status {
     pub attached: Option<Attached>,
     /// The status of the minion's key, as last reported by a master. `None` if no master has
     /// reported it.
-    pub standing: Option<KeyStatus>,
+    pub key_status: Option<KeyStatus>,
     /// Whether the minion receives its master's broadcasts. They arrive over the fan-out, or
     /// through the session if the fan-out is unreachable.
     pub subscribed: bool,
@@ -128,24 +128,24 @@ impl Agent {
         io: Io,
         executor: Arc<dyn Executor>,
     ) -> Result<AgentHandle, StartError> {
-        Self::start_inside(config, io, executor, |agent| agent)
+        Self::start_wrapped(config, io, executor, |agent| agent)
     }
 
     /// Starts the agent like [`Agent::start`], but passes the loop's future through `wrap` before
     /// spawning it. The wrapper controls when the loop is polled.
     ///
     /// Fails in the same cases as [`Agent::start`].
-    pub fn start_inside(
+    pub fn start_wrapped(
         config: Config,
         io: Io,
         executor: Arc<dyn Executor>,
         wrap: impl FnOnce(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>,
     ) -> Result<AgentHandle, StartError> {
-        let (core, receivers) = core::Core::open(config, io, executor)?;
+        let (core, receivers) = core::AgentCore::open(config, io, executor)?;
         let (status_sender, status) = watch::channel(Status {
             fingerprint: core.identity.public_key().fingerprint(),
             attached: None,
-            standing: None,
+            key_status: None,
             subscribed: false,
             standby: None,
             attempts: 0,
@@ -181,8 +181,8 @@ impl AgentHandle {
 
     /// Checks that the agent's loop is responsive, by waiting for its reply to an empty request.
     /// Never returns if the loop has ended or is stuck.
-    pub async fn pulse(&self) {
-        if self.loop_handle.ask(loop_handle::Ask::Pulse).await.is_err() {
+    pub async fn ping_loop(&self) {
+        if self.loop_handle.request(loop_handle::LoopRequest::Ping).await.is_err() {
             std::future::pending::<()>().await;
         }
     }

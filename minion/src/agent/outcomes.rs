@@ -6,55 +6,55 @@
 //! retried until they succeed. So a disk that is temporarily full or read-only causes only a delay,
 //! and needs no restart. A job is reported as interrupted only when none of its processes is left.
 
-use super::core::{Core, Running};
-use crate::delivery::{Settled, Source};
-use crate::ledger::{Entry, Known};
+use super::core::{AgentCore, RunningJob};
+use crate::delivery::{DeliveryResult, OutcomeLocation};
+use crate::ledger::{Entry, LedgerStatus};
 use crate::outbox::OutboxError;
-use crate::rules::interrupted;
-use saltern_wire::job::{Outcome, Recorded};
+use crate::rules::interrupted_outcome;
+use saltern_wire::job::{Outcome, ReturnVerdict};
 use saltern_wire::{JobId, fault_point};
 use std::time::Duration;
 
 /// The pause before the cleanup of committed outcomes is retried after a disk error.
-const SETTLE_AGAIN: Duration = Duration::from_secs(1);
+const CLEANUP_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The cleanup that remains to be done on disk for job outcomes whose delivery is finished.
 #[derive(Default)]
-pub(super) struct Settling {
+pub(super) struct PendingCleanup {
     /// The `Settled` entries that are in the in-memory ledger but not yet written to the journal.
     entries: Vec<Entry>,
     /// The delivered outcomes whose files have not been removed yet.
-    waiting: Vec<Settled>,
+    waiting: Vec<DeliveryResult>,
     /// The time of the next attempt, if the last one failed.
-    again: Option<Duration>,
+    retry_at: Option<Duration>,
 }
 
-impl Settling {
+impl PendingCleanup {
     /// Returns the time at which a failed cleanup is retried, or `None` if no retry is needed.
     pub(super) fn deadline(&self) -> Option<Duration> {
-        self.again
+        self.retry_at
     }
 
     pub(super) fn is_due(&self, now: Duration) -> bool {
-        self.again.is_some_and(|again| now >= again)
+        self.retry_at.is_some_and(|again| now >= again)
     }
 }
 
-impl Core {
+impl AgentCore {
     /// Writes an outcome that the agent has produced to the outbox, and queues it for delivery. If
     /// the write fails, holds the outcome in memory and retries later.
-    pub(super) fn put(&mut self, jid: JobId, outcome: Outcome) {
+    pub(super) fn store_outcome(&mut self, jid: JobId, outcome: Outcome) {
         match self.outbox.put(jid, &outcome) {
             Ok(()) => {
                 self.running.remove(&jid);
-                self.delivery.add(jid, Source::Disk);
+                self.delivery.add(jid, OutcomeLocation::Disk);
             }
             Err(error) => {
-                self.complain("outbox_unwritable", &error);
-                let running = Running {
-                    adopted: true,
-                    outcome: Some(Box::new(outcome)),
-                    ..Running::default()
+                self.log_refusal("outbox_unwritable", &error);
+                let running = RunningJob {
+                    needs_polling: true,
+                    unwritten_outcome: Some(Box::new(outcome)),
+                    ..RunningJob::default()
                 };
                 self.running.insert(jid, running);
             }
@@ -64,28 +64,28 @@ impl Core {
     /// Checks whether job `jid` has finished, and queues its outcome if so. A job that is no longer
     /// running and has no outcome is reported as interrupted. An unfinished job is polled from now
     /// on.
-    pub(super) fn look_after(&mut self, jid: JobId) {
+    pub(super) fn check_job(&mut self, jid: JobId) {
         let Some(running) = self.running.get_mut(&jid) else { return };
-        running.adopted = true;
+        running.needs_polling = true;
 
         // Retry writing an outcome that could not be written before.
-        if let Some(outcome) = running.outcome.take() {
-            self.put(jid, *outcome);
+        if let Some(outcome) = running.unwritten_outcome.take() {
+            self.store_outcome(jid, *outcome);
             return;
         }
 
         // A job with an outcome is finished, even if its supervisor still holds the lock.
-        if self.notice(jid) {
+        if self.collect_outcome(jid) {
             return;
         }
 
         // If the job is dead, look for its outcome once more. The supervisor may have written it
         // and exited since the first check.
-        match self.executor.is_living(jid) {
+        match self.executor.is_running(jid) {
             Ok(true) => {}
-            Ok(false) if self.notice(jid) => {}
+            Ok(false) if self.collect_outcome(jid) => {}
             Ok(false) => self.interrupt(jid),
-            Err(error) => self.complain(
+            Err(error) => self.log_refusal(
                 "jobs_unreadable",
                 &format!("cannot tell whether job {jid} runs: {error}"),
             ),
@@ -96,16 +96,16 @@ impl Core {
     ///
     /// Returns `false` only if there is certainly no outcome. A read error is logged and returns
     /// `true`, so that the caller does not report the job as interrupted.
-    fn notice(&mut self, jid: JobId) -> bool {
-        match self.outbox.notice(jid) {
+    fn collect_outcome(&mut self, jid: JobId) -> bool {
+        match self.outbox.discover(jid) {
             Ok(false) => false,
             Ok(true) => {
                 self.running.remove(&jid);
-                self.delivery.add(jid, Source::Disk);
+                self.delivery.add(jid, OutcomeLocation::Disk);
                 true
             }
             Err(error) => {
-                self.complain("outbox_unreadable", &error);
+                self.log_refusal("outbox_unreadable", &error);
                 true
             }
         }
@@ -116,7 +116,7 @@ impl Core {
     /// If the job has left processes behind, only kills them. The report then waits until a later
     /// poll finds none.
     fn interrupt(&mut self, jid: JobId) {
-        match self.executor.end_remains(jid) {
+        match self.executor.kill_leftover_processes(jid) {
             Ok(0) => {}
             // The next poll checks whether they are gone.
             Ok(count) => {
@@ -124,7 +124,7 @@ impl Core {
                 return;
             }
             Err(error) => {
-                self.complain(
+                self.log_refusal(
                     "remains_unreadable",
                     &format!("cannot look for processes of job {jid}: {error}"),
                 );
@@ -133,19 +133,21 @@ impl Core {
         }
 
         let function = match self.rules.ledger().get(jid) {
-            Some(Known::Accepted { function, .. } | Known::Claimed { function, .. }) => {
-                function.clone()
+            Some(
+                LedgerStatus::Accepted { function, .. } | LedgerStatus::Claimed { function, .. },
+            ) => function.clone(),
+            Some(LedgerStatus::Refused { .. } | LedgerStatus::Settled { .. }) | None => {
+                "the function".into()
             }
-            Some(Known::Refused { .. } | Known::Settled { .. }) | None => "the function".into(),
         };
 
         tracing::warn!(%jid, function, "a job was interrupted by a crash");
-        self.put(jid, interrupted(&function));
+        self.store_outcome(jid, interrupted_outcome(&function));
     }
 
     /// Records that the delivery of these outcomes is finished, because the masters have committed
     /// or permanently rejected them. Then cleans up their files.
-    pub(super) fn settle(&mut self, settled: Vec<Settled>) {
+    pub(super) fn settle(&mut self, settled: Vec<DeliveryResult>) {
         let jids: Vec<JobId> = settled.iter().map(jid_of).collect();
         self.to_accept.retain(|jid| !jids.contains(jid));
         self.settling.entries.extend(self.rules.handle_settled(&jids));
@@ -156,20 +158,20 @@ impl Core {
     /// Writes finished deliveries to the journal, and then removes their files. Schedules a retry
     /// for any step that fails.
     pub(super) fn finish_settled(&mut self, now: Duration) {
-        self.settling.again = None;
+        self.settling.retry_at = None;
         if !self.settling.entries.is_empty() {
             if let Err(error) = self.journal.append(&self.settling.entries, self.rules.ledger()) {
-                self.complain("journal_unwritable", &error);
-                self.settling.again = Some(now + SETTLE_AGAIN);
+                self.log_refusal("journal_unwritable", &error);
+                self.settling.retry_at = Some(now + CLEANUP_RETRY_PAUSE);
                 return;
             }
             self.settling.entries.clear();
         }
 
         for settled in std::mem::take(&mut self.settling.waiting) {
-            if let Err(error) = self.let_go(&settled) {
-                self.complain("outbox_unwritable", &error);
-                self.settling.again = Some(now + SETTLE_AGAIN);
+            if let Err(error) = self.remove_job_files(&settled) {
+                self.log_refusal("outbox_unwritable", &error);
+                self.settling.retry_at = Some(now + CLEANUP_RETRY_PAUSE);
                 self.settling.waiting.push(settled);
             }
         }
@@ -177,18 +179,18 @@ impl Core {
 
     /// Deletes a committed outcome, or sets aside one that the masters have rejected permanently.
     /// Then deletes the job's marker files.
-    fn let_go(&mut self, settled: &Settled) -> Result<(), OutboxError> {
+    fn remove_job_files(&mut self, settled: &DeliveryResult) -> Result<(), OutboxError> {
         match settled {
-            Settled::Done(jid, location, verdict) => {
-                if *location == Source::Disk {
+            DeliveryResult::Done(jid, location, verdict) => {
+                if *location == OutcomeLocation::Disk {
                     fault_point!("outbox.remove.before");
                     self.outbox.remove(*jid)?;
                     fault_point!("outbox.remove.after");
                 }
-                note_verdict(*jid, *verdict);
+                log_verdict(*jid, *verdict);
             }
-            Settled::Invalid(jid, location, reason) => {
-                if *location == Source::Disk {
+            DeliveryResult::Invalid(jid, location, reason) => {
+                if *location == OutcomeLocation::Disk {
                     self.outbox.set_aside(*jid)?;
                 }
                 tracing::error!(%jid, reason, "the masters refuse an outcome; it is kept aside");
@@ -199,8 +201,8 @@ impl Core {
 
         // Only journalled jobs have marker files. Trying to remove them for a pure job would cost
         // two syncs.
-        if matches!(self.rules.ledger().get(jid), Some(Known::Settled { .. }))
-            && let Err(error) = self.dir.forget_job(jid)
+        if matches!(self.rules.ledger().get(jid), Some(LedgerStatus::Settled { .. }))
+            && let Err(error) = self.dir.remove_job_markers(jid)
         {
             tracing::warn!(%jid, %error, "the marker files of a job could not be removed");
         }
@@ -209,22 +211,22 @@ impl Core {
     }
 }
 
-fn jid_of(settled: &Settled) -> JobId {
+fn jid_of(settled: &DeliveryResult) -> JobId {
     match settled {
-        Settled::Done(jid, _, _) | Settled::Invalid(jid, _, _) => *jid,
+        DeliveryResult::Done(jid, _, _) | DeliveryResult::Invalid(jid, _, _) => *jid,
     }
 }
 
 /// Logs the masters' verdict on the outcome of job `jid`.
-fn note_verdict(jid: JobId, verdict: Recorded) {
+fn log_verdict(jid: JobId, verdict: ReturnVerdict) {
     match verdict {
-        Recorded::Committed | Recorded::Duplicate | Recorded::Part => {
+        ReturnVerdict::Committed | ReturnVerdict::Duplicate | ReturnVerdict::Part => {
             tracing::debug!(%jid, ?verdict, "outcome committed")
         }
-        Recorded::Conflict => {
+        ReturnVerdict::Conflict => {
             tracing::error!(%jid, "another outcome of this job was committed before this one")
         }
-        Recorded::Orphan | Recorded::Untargeted => {
+        ReturnVerdict::Orphan | ReturnVerdict::Untargeted => {
             tracing::warn!(%jid, ?verdict, "the outcome was kept, but its job does not expect it");
         }
     }

@@ -1,8 +1,8 @@
 //! The queue of calls that the agent relays to a master for running functions, such as file reads
 //! and `mine.get`.
 
-use saltern_states::masters::{Answered, PATIENCE};
-use saltern_wire::fetch::FileCall;
+use saltern_states::masters::{MASTER_CALL_TIMEOUT, MasterResult};
+use saltern_wire::fetch::FileRequest;
 use saltern_wire::session::Call;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,47 +12,47 @@ use tokio::sync::oneshot;
 const WAITING_MAX: usize = 256;
 
 /// The time for which a `mine.get` call waits for a master, long enough for several Raft elections.
-const MINE_PATIENCE: Duration = Duration::from_secs(20);
+const MINE_GET_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A call that the agent relays to a master for a running function.
-pub(super) struct Relayed {
+pub(super) struct RelayedCall {
     pub call: Call,
-    reply: oneshot::Sender<Answered>,
+    reply: oneshot::Sender<MasterResult>,
     /// The time at which the call fails if it is still queued.
-    give_up: Duration,
+    deadline: Duration,
 }
 
-impl Relayed {
+impl RelayedCall {
     /// Returns whether the call reads files.
     pub(super) fn is_read(&self) -> bool {
-        matches!(self.call, Call::Files(FileCall::Read(_)))
+        matches!(self.call, Call::Files(FileRequest::Read(_)))
     }
 
     /// Restarts the call's timeout from `now`.
     pub(super) fn renew(&mut self, now: Duration) {
-        self.give_up = now + patience(&self.call);
+        self.deadline = now + timeout_for(&self.call);
     }
 
     /// Sends the result to the function that made the call, unless that function has ended.
-    pub(super) fn answer(self, answered: Answered) {
+    pub(super) fn answer(self, answered: MasterResult) {
         let _ = self.reply.send(answered);
     }
 }
 
 /// The queue of calls from running functions that have not been sent to the master yet.
 #[derive(Default)]
-pub(super) struct Waiting(VecDeque<Relayed>);
+pub(super) struct RelayQueue(VecDeque<RelayedCall>);
 
-impl Waiting {
+impl RelayQueue {
     /// Queues a call from a running function. Replies with an error instead if the queue is full,
     /// or if only the agent itself may make this kind of call.
-    pub(super) fn handle_call(
+    pub(super) fn enqueue(
         &mut self,
         call: Call,
-        reply: oneshot::Sender<Answered>,
+        reply: oneshot::Sender<MasterResult>,
         now: Duration,
     ) {
-        let relayed = Relayed { give_up: now + patience(&call), call, reply };
+        let relayed = RelayedCall { deadline: now + timeout_for(&call), call, reply };
         if matches!(
             relayed.call,
             Call::Accept(_)
@@ -70,12 +70,15 @@ impl Waiting {
     }
 
     /// Puts a call back at the front of the queue, after it timed out or was refused temporarily.
-    pub(super) fn handle_unanswered(&mut self, relayed: Relayed) {
+    pub(super) fn handle_unanswered(&mut self, relayed: RelayedCall) {
         self.0.push_front(relayed);
     }
 
     /// Removes and returns the first queued call that satisfies `may_send`.
-    pub(super) fn next_call(&mut self, may_send: impl Fn(&Relayed) -> bool) -> Option<Relayed> {
+    pub(super) fn next_call(
+        &mut self,
+        may_send: impl Fn(&RelayedCall) -> bool,
+    ) -> Option<RelayedCall> {
         let position = self.0.iter().position(may_send)?;
         self.0.remove(position)
     }
@@ -90,7 +93,7 @@ impl Waiting {
     /// Fails the queued calls whose timeout has passed.
     pub(super) fn poll(&mut self, now: Duration) {
         for relayed in std::mem::take(&mut self.0) {
-            if now >= relayed.give_up {
+            if now >= relayed.deadline {
                 relayed.answer(Err("no master answered in time".into()));
             } else {
                 self.0.push_back(relayed);
@@ -99,11 +102,11 @@ impl Waiting {
     }
 
     pub(super) fn deadline(&self) -> Option<Duration> {
-        self.0.iter().map(|relayed| relayed.give_up).min()
+        self.0.iter().map(|relayed| relayed.deadline).min()
     }
 }
 
 /// Returns the time for which `call` may wait for a master.
-fn patience(call: &Call) -> Duration {
-    if matches!(call, Call::MineGet { .. }) { MINE_PATIENCE } else { PATIENCE }
+fn timeout_for(call: &Call) -> Duration {
+    if matches!(call, Call::MineGet { .. }) { MINE_GET_TIMEOUT } else { MASTER_CALL_TIMEOUT }
 }

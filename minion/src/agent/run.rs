@@ -4,13 +4,13 @@
 //! the master is lost, it switches to the standby session ([`super::standby`]) or dials the next
 //! master.
 
-use super::connection::{Connection, Event};
-use super::core::{Core, Inlets};
-use super::hear::Fate;
-use super::loop_handle::Ask;
+use super::connection::{Connection, ConnectionEvent};
+use super::core::{AgentCore, LoopReceivers};
+use super::hear::ConnectionAction;
+use super::loop_handle::LoopRequest;
 use super::standby::{Standby, StandbyEvent, next_standby};
 use super::{Attached, Status};
-use crate::attach::{Pulse, jittered};
+use crate::attach::{LivenessAction, jittered};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use saltern_pubsub::call::{MinionCredentials, Session};
@@ -30,11 +30,11 @@ const TICK_MAX: Duration = Duration::from_secs(30);
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 
 /// The status of the minion's primary session with a master.
-pub(super) enum Phase {
+pub(super) enum PrimarySession {
     /// There is no session. The minion tries to dial a master at the time `at`.
-    Away { at: Duration },
+    Disconnected { at: Duration },
     /// The minion is dialling the master at `address`.
-    Dialling { address: Address, attempt: BoxFuture<'static, Result<Session, Missed>> },
+    Dialling { address: Address, attempt: BoxFuture<'static, Result<Session, DialError>> },
     /// The minion has an open session with a master.
     Attached(Box<Connection>),
 }
@@ -46,49 +46,49 @@ enum Wake {
     /// A timer has expired.
     Clock,
     /// An attempt to open the primary session has finished.
-    Dialled(Box<Result<Session, Missed>>),
-    Connection(Event),
+    Dialled(Box<Result<Session, DialError>>),
+    Connection(ConnectionEvent),
     Standby(StandbyEvent),
     /// The executor has reported the end of a job.
     Ended(saltern_wire::JobId),
     /// A running function has sent a request.
-    Asked(Ask),
+    Request(LoopRequest),
     /// A future inside the agent has finished.
-    Done(super::core::Done),
+    Done(super::core::FinishedWork),
 }
 
 /// The reason why dialling a master did not produce a session.
-pub(super) enum Missed {
+pub(super) enum DialError {
     /// The master is busy, and has given the minion a time slot in which to dial again.
     Slot(Slot),
     /// The connection or the handshake failed, with this message.
     Failed(String),
 }
 
-impl Missed {
+impl DialError {
     fn failed(error: impl std::fmt::Display) -> Self {
         Self::Failed(error.to_string())
     }
 }
 
 /// The agent's event loop: the agent's state, and its primary and standby sessions.
-pub(super) struct Loop {
-    pub(super) core: Core,
-    pub(super) phase: Phase,
+pub(super) struct AgentLoop {
+    pub(super) core: AgentCore,
+    pub(super) primary: PrimarySession,
     pub(super) standby: Standby,
     /// Whether the minion receives the broadcasts of its primary master.
     pub(super) subscribed: bool,
     /// Whether an operator has moved the minion to its current master, in which case the minion
     /// does not look for a better one.
-    pub(super) stay: bool,
+    pub(super) is_pinned: bool,
     pub(super) tasks: TaskTracker,
     /// The earliest time at which the minion may dial again, after a refused key or a lost master.
     pause_until: Duration,
     /// The reason for leaving the previous master, to be reported to the next one.
-    moved: Option<MoveReason>,
+    move_reason: Option<MoveReason>,
     /// The credit for job returns, in bytes, that the standby session has received while taking
     /// over.
-    pub(super) credit_standby: Option<u64>,
+    pub(super) standby_credit: Option<u64>,
     /// The number of times that the minion has dialled a master for its primary session.
     pub(super) attempts: u64,
 }
@@ -96,47 +96,47 @@ pub(super) struct Loop {
 /// Runs the agent's event loop until `token` is cancelled, and publishes each change of its status
 /// to `status`.
 pub(super) async fn run(
-    core: Core,
-    mut receivers: Inlets,
+    core: AgentCore,
+    mut receivers: LoopReceivers,
     status: watch::Sender<Status>,
     token: CancellationToken,
     tasks: TaskTracker,
 ) {
-    let phase = Phase::Away { at: core.io.clock.monotonic() };
-    let mut agent = Loop {
+    let phase = PrimarySession::Disconnected { at: core.io.clock.monotonic() };
+    let mut agent = AgentLoop {
         core,
-        phase,
+        primary: phase,
         standby: Standby::none(),
         subscribed: false,
-        stay: false,
+        is_pinned: false,
         tasks,
         pause_until: Duration::ZERO,
-        moved: None,
-        credit_standby: None,
+        move_reason: None,
+        standby_credit: None,
         attempts: 0,
     };
 
     let mut now = agent.core.io.clock.monotonic();
     loop {
         // Do the work that is due.
-        now = agent.note_time(now);
+        now = agent.read_clock(now);
         agent.poll(now);
-        agent.publish(&status);
+        agent.publish_status(&status);
 
         // Sleep until the next event or deadline.
         let wait = agent.deadline(now).saturating_sub(now).min(TICK_MAX);
-        let wake = agent.wake(&mut receivers, &token, wait).await;
-        now = agent.note_time(now + wait);
+        let wake = agent.next_event(&mut receivers, &token, wait).await;
+        now = agent.read_clock(now + wait);
 
         match wake {
             Wake::Stop => break,
             Wake::Clock => {}
             Wake::Dialled(result) => agent.handle_dialled(*result),
             Wake::Connection(event) => agent.handle_event(event),
-            Wake::Standby(StandbyEvent::Dialled(result)) => agent.handle_dialled_standby(*result),
-            Wake::Standby(StandbyEvent::Connection(event)) => agent.handle_event_standby(event),
-            Wake::Ended(jid) => agent.core.look_after(jid),
-            Wake::Asked(request) => agent.core.handle_ask(request),
+            Wake::Standby(StandbyEvent::Dialled(result)) => agent.handle_standby_dialled(*result),
+            Wake::Standby(StandbyEvent::Connection(event)) => agent.handle_standby_event(event),
+            Wake::Ended(jid) => agent.core.check_job(jid),
+            Wake::Request(request) => agent.core.handle_loop_request(request),
             Wake::Done(done) => agent.core.handle_done(done),
         }
     }
@@ -149,12 +149,12 @@ pub(super) async fn run(
     tracing::info!(running = agent.core.running.len(), "stopped; supervised jobs go on");
 }
 
-impl Loop {
+impl AgentLoop {
     /// Returns the current time. If that is much later than `due`, the latest time expected,
     /// records and logs that the process was stalled.
-    fn note_time(&mut self, due: Duration) -> Duration {
+    fn read_clock(&mut self, due: Duration) -> Duration {
         let now = self.core.io.clock.monotonic();
-        if let Some(lasted) = self.core.standstill.handle_awake(due, now) {
+        if let Some(lasted) = self.core.stall.handle_awake(due, now) {
             tracing::warn!(
                 lasted_ms = lasted.as_millis(),
                 "the process stood still: offers sent meanwhile may have expired"
@@ -164,28 +164,28 @@ impl Loop {
     }
 
     /// Waits for the next event from any source, for at most `wait`.
-    async fn wake(
+    async fn next_event(
         &mut self,
-        receivers: &mut Inlets,
+        receivers: &mut LoopReceivers,
         token: &CancellationToken,
         wait: Duration,
     ) -> Wake {
-        let phase = &mut self.phase;
+        let phase = &mut self.primary;
         let master_event = async {
             match phase {
-                Phase::Away { .. } => std::future::pending().await,
-                Phase::Dialling { attempt, .. } => Wake::Dialled(Box::new(attempt.await)),
-                Phase::Attached(connection) => Wake::Connection(connection.next().await),
+                PrimarySession::Disconnected { .. } => std::future::pending().await,
+                PrimarySession::Dialling { attempt, .. } => Wake::Dialled(Box::new(attempt.await)),
+                PrimarySession::Attached(connection) => Wake::Connection(connection.next().await),
             }
         };
 
-        let work = &mut self.core.work;
+        let work = &mut self.core.futures;
         let standby = &mut self.standby;
         tokio::select! {
             biased;
             () = token.cancelled() => Wake::Stop,
             Some(jid) = receivers.ended.recv() => Wake::Ended(jid),
-            Some(request) = receivers.asks.recv() => Wake::Asked(request),
+            Some(request) = receivers.requests.recv() => Wake::Request(request),
             Some(done) = work.next() => Wake::Done(done),
             wake = master_event => wake,
             event = next_standby(standby) => Wake::Standby(event),
@@ -197,22 +197,22 @@ impl Loop {
     /// health of both sessions, and sends pending calls.
     fn poll(&mut self, now: Duration) {
         // A long broadcast that is still arriving shows that the master is alive on a slow link.
-        if let Phase::Attached(connection) = &mut self.phase
+        if let PrimarySession::Attached(connection) = &mut self.primary
             && connection.poll_fanout_progress()
         {
-            connection.vitals.handle_fanout_heard(now);
+            connection.vitals.handle_fanout_activity(now);
             self.handle_congestion(now);
         }
 
         self.core.poll(now);
         self.core.poll_calls(now);
-        if let Phase::Away { at } = self.phase
+        if let PrimarySession::Disconnected { at } = self.primary
             && now >= at
         {
             self.dial(now);
         }
 
-        if let Phase::Attached(connection) = &mut self.phase {
+        if let PrimarySession::Attached(connection) = &mut self.primary {
             let mut leave_reason = None;
             let mut unusable_reason = None;
             let mut move_reason = MoveReason::Lost;
@@ -224,13 +224,13 @@ impl Loop {
 
             // The master must be in a master list that is, and stays, proven to be the newest.
             if connection.admit_by.is_some_and(|deadline| now >= deadline) {
-                leave_reason = Some(self.core.not_admitted(connection));
+                leave_reason = Some(self.core.not_admitted_reason(connection));
             }
-            if let Some(request) = self.core.ask_newest(false, now) {
+            if let Some(request) = self.core.freshness_request(false, now) {
                 connection.send(request);
             }
 
-            if connection.admit_by.is_none() && !self.core.holds_newest(now) {
+            if connection.admit_by.is_none() && !self.core.has_newest_master_list(now) {
                 leave_reason = Some(
                     "no majority of the masters has confirmed the master list within \
                      auth_max_stale_seconds"
@@ -240,8 +240,8 @@ impl Loop {
 
             // Check the master's signs of life, and ping it if necessary.
             match connection.vitals.poll(now) {
-                Pulse::Fine => {}
-                Pulse::Ping(sequence) => {
+                LivenessAction::Fine => {}
+                LivenessAction::Ping(sequence) => {
                     let round_trip = self.core.candidates.round_trip(connection.certificate.master);
                     let round_trip_us =
                         round_trip.and_then(|shortest| u64::try_from(shortest.as_micros()).ok());
@@ -249,8 +249,8 @@ impl Loop {
                         leave_reason = Some("it does not drain its queue".to_owned());
                     }
                 }
-                Pulse::Gone(reason) => leave_reason = Some(reason),
-                Pulse::NoQuorum(since) => {
+                LivenessAction::Gone(reason) => leave_reason = Some(reason),
+                LivenessAction::NoQuorum(since) => {
                     unusable_reason =
                         Some(format!("no quorum for {} s, another may have one", since.as_secs()));
                 }
@@ -266,7 +266,7 @@ impl Loop {
                 // A standby master that reports a quorum always counts as an alternative.
                 let standby_has_quorum =
                     self.standby.ready().is_some_and(|standby| standby.vitals.has_quorum());
-                if self.core.candidates.handle_useless(&connection.address, now)
+                if self.core.candidates.handle_unusable(&connection.address, now)
                     || standby_has_quorum
                 {
                     move_reason = MoveReason::Useless;
@@ -294,10 +294,10 @@ impl Loop {
 
     /// Returns the next time at which [`Self::poll`] has work to do.
     fn deadline(&self, now: Duration) -> Duration {
-        let master = match &self.phase {
-            Phase::Away { at } => Some(*at),
-            Phase::Dialling { .. } => None,
-            Phase::Attached(connection) => {
+        let master = match &self.primary {
+            PrimarySession::Disconnected { at } => Some(*at),
+            PrimarySession::Dialling { .. } => None,
+            PrimarySession::Attached(connection) => {
                 Some(connection.admit_by.map_or(connection.vitals.deadline(), |by| {
                     by.min(connection.vitals.deadline())
                 }))
@@ -305,7 +305,7 @@ impl Loop {
         };
 
         let deadlines =
-            [master, self.deadline_standby(), self.core.deadline(), self.core.calls.deadline(now)];
+            [master, self.standby_deadline(), self.core.deadline(), self.core.calls.deadline(now)];
         deadlines.into_iter().flatten().min().unwrap_or(now + TICK_MAX)
     }
 
@@ -313,94 +313,96 @@ impl Loop {
     /// instead.
     fn dial(&mut self, now: Duration) {
         let Some(choice) = self.core.candidates.choose(now) else {
-            self.phase = Phase::Away { at: now + TICK_MAX };
+            self.primary = PrimarySession::Disconnected { at: now + TICK_MAX };
             return;
         };
         if choice.at.max(self.pause_until) > now {
-            self.phase = Phase::Away { at: choice.at.max(self.pause_until) };
+            self.primary = PrimarySession::Disconnected { at: choice.at.max(self.pause_until) };
             return;
         }
 
         self.attempts += 1;
-        let attempt = dialling(&mut self.core, &choice.address);
-        self.phase = Phase::Dialling { address: choice.address, attempt };
+        let attempt = dial_master(&mut self.core, &choice.address);
+        self.primary = PrimarySession::Dialling { address: choice.address, attempt };
     }
 
     /// Handles the result of dialling a master for the primary session. Attaches on success, and
     /// otherwise records when that master may be dialled again.
-    fn handle_dialled(&mut self, result: Result<Session, Missed>) {
+    fn handle_dialled(&mut self, result: Result<Session, DialError>) {
         let now = self.core.io.clock.monotonic();
-        let Phase::Dialling { address, .. } =
-            std::mem::replace(&mut self.phase, Phase::Away { at: now })
+        let PrimarySession::Dialling { address, .. } =
+            std::mem::replace(&mut self.primary, PrimarySession::Disconnected { at: now })
         else {
             return;
         };
 
         match result {
-            Err(Missed::Slot(slot)) => {
+            Err(DialError::Slot(slot)) => {
                 tracing::info!(master = %address, wait_ms = slot.wait_ms, "the master has a queue");
                 let random = self.core.random();
                 self.core.candidates.handle_slot(&address, slot, now, random);
             }
-            Err(Missed::Failed(error)) => {
+            Err(DialError::Failed(error)) => {
                 tracing::warn!(master = %address, %error, "could not attach");
-                self.fail(&address, Duration::ZERO, now);
+                self.record_failure(&address, Duration::ZERO, now);
             }
             Ok(session) => {
                 self.core.report.congestion_refusal = self.core.io.transport.congestion_refusal();
-                let timeouts = self.core.patience();
+                let timeouts = self.core.liveness_timeouts();
                 let mut connection = Connection::new(session, address, timeouts, now, &self.tasks);
-                self.core.handle_session(&mut connection, now);
+                self.core.handle_new_session(&mut connection, now);
 
                 // Introduce the minion, and request proof of the newest master list if that is due.
-                let attach = self.core.attach(SessionRole::Primary { moved: self.moved.take() });
+                let attach = self
+                    .core
+                    .attach_message(SessionRole::Primary { moved: self.move_reason.take() });
                 connection.send(attach);
-                if let Some(request) = self.core.ask_newest(true, now) {
+                if let Some(request) = self.core.freshness_request(true, now) {
                     connection.send(request);
                 }
 
                 let master = connection.certificate.master;
                 let name = &connection.certificate.name;
                 tracing::info!(%master, name, address = %connection.address, "attached");
-                self.phase = Phase::Attached(Box::new(connection));
+                self.primary = PrimarySession::Attached(Box::new(connection));
             }
         }
     }
 
     /// Handles one event on the primary session, and leaves the master or starts a move if the
     /// event requires it.
-    fn handle_event(&mut self, event: Event) {
+    fn handle_event(&mut self, event: ConnectionEvent) {
         let now = self.core.io.clock.monotonic();
-        let Phase::Attached(connection) = &mut self.phase else { return };
+        let PrimarySession::Attached(connection) = &mut self.primary else { return };
         let mut is_master_list = false;
         let mut is_congested = false;
 
         // Pass the event to its handler. Broadcasts are ignored until the master is trusted.
         let action = match event {
-            Event::Session(message) => {
+            ConnectionEvent::Session(message) => {
                 is_master_list = matches!(*message, ToMinion::MasterList(_));
                 is_congested = matches!(*message, ToMinion::Receiving);
                 self.core.handle_message(connection, *message, now)
             }
-            Event::Progress => {
+            ConnectionEvent::Progress => {
                 is_congested = connection.vitals.handle_chunk(now);
-                Fate::Stay
+                ConnectionAction::Stay
             }
-            Event::Broadcast(broadcast) if connection.admit_by.is_none() => {
+            ConnectionEvent::Broadcast(broadcast) if connection.admit_by.is_none() => {
                 self.core.handle_broadcast(connection, *broadcast, now)
             }
-            Event::Broadcast(_) => Fate::Stay,
-            Event::Subscribed => {
+            ConnectionEvent::Broadcast(_) => ConnectionAction::Stay,
+            ConnectionEvent::Subscribed => {
                 self.subscribed = true;
                 connection.vitals.handle_subscribed(now);
-                Fate::Stay
+                ConnectionAction::Stay
             }
-            Event::Lost(cause) => Fate::Leave(cause),
+            ConnectionEvent::Lost(cause) => ConnectionAction::Leave(cause),
         };
 
         // Apply the event's side effects on counters, timeouts and the standby session.
-        if let Phase::Attached(connection) = &self.phase {
-            self.core.frames_refused.handle_current(connection.frames_refused());
+        if let PrimarySession::Attached(connection) = &self.primary {
+            self.core.frames_refused.set_current(connection.frames_refused());
         }
         if is_congested {
             self.handle_congestion(now);
@@ -410,19 +412,19 @@ impl Loop {
         }
 
         match action {
-            Fate::Stay => {}
-            Fate::Leave(reason) => self.leave(&reason, None, MoveReason::Lost, now),
-            Fate::Bye(reason, retry_after) => {
+            ConnectionAction::Stay => {}
+            ConnectionAction::Leave(reason) => self.leave(&reason, None, MoveReason::Lost, now),
+            ConnectionAction::Bye(reason, retry_after) => {
                 self.leave(&reason, Some(retry_after), MoveReason::Drain, now)
             }
-            Fate::Move(request) => self.handle_wish(request, now),
+            ConnectionAction::Move(request) => self.handle_move_request(request, now),
         }
     }
 
     /// Extends the timeouts of both sessions and of all calls, because they share the link with a
     /// long message that is making slow progress.
     fn handle_congestion(&mut self, now: Duration) {
-        if let Phase::Attached(connection) = &mut self.phase {
+        if let PrimarySession::Attached(connection) = &mut self.primary {
             connection.vitals.handle_congestion(now);
         }
         if let Standby::Open { connection, .. } = &mut self.standby {
@@ -443,25 +445,25 @@ impl Loop {
         move_reason: MoveReason,
         now: Duration,
     ) {
-        let Phase::Attached(connection) =
-            std::mem::replace(&mut self.phase, Phase::Away { at: now })
+        let PrimarySession::Attached(connection) =
+            std::mem::replace(&mut self.primary, PrimarySession::Disconnected { at: now })
         else {
             return;
         };
 
         self.subscribed = false;
-        let session_age = now.saturating_sub(connection.vitals.attached());
+        let session_age = now.saturating_sub(connection.vitals.attached_at());
         let master = connection.certificate.master;
         let address = connection.address.clone();
         tracing::warn!(%master, %address, reason, lived_ms = session_age.as_millis(), "left");
-        self.core.frames_refused.handle_current(connection.frames_refused());
+        self.core.frames_refused.set_current(connection.frames_refused());
         self.core.frames_refused.handle_ended();
-        let reconnect_window = connection.vitals.window();
+        let reconnect_window = connection.vitals.reconnect_window();
         drop(connection);
         self.core.handle_session_over();
 
         // Only a minion with an accepted key keeps its standby session.
-        match self.core.standing {
+        match self.core.key_status {
             // The cluster has refused the key, so dialling the other masters right away is
             // pointless.
             Some(KeyStatus::Rejected | KeyStatus::Denied | KeyStatus::Cloned) => {
@@ -474,16 +476,16 @@ impl Loop {
 
         // Record when this master may be dialled again.
         match retry_after {
-            None => self.fail(&address, session_age, now),
+            None => self.record_failure(&address, session_age, now),
             Some(retry_after) => {
                 let random = u64::from_be_bytes(draw(self.core.io.entropy.as_ref()));
                 self.core.candidates.handle_bye(&address, retry_after, session_age, now, random);
             }
         }
 
-        self.stay = false;
+        self.is_pinned = false;
         if !self.promote(move_reason, now) {
-            self.moved = Some(move_reason);
+            self.move_reason = Some(move_reason);
             self.adopt_dialling();
             // Thousands of minions may have lost this master at the same moment. Spread their
             // reconnects over the window that the master announced.
@@ -495,10 +497,10 @@ impl Loop {
     /// Makes `connection` the primary session. Closes the previous primary session, and queues its
     /// calls in flight again.
     pub(super) fn replace_primary(&mut self, connection: Box<Connection>) {
-        if let Phase::Attached(old) =
-            std::mem::replace(&mut self.phase, Phase::Attached(connection))
+        if let PrimarySession::Attached(old) =
+            std::mem::replace(&mut self.primary, PrimarySession::Attached(connection))
         {
-            self.core.frames_refused.handle_current(old.frames_refused());
+            self.core.frames_refused.set_current(old.frames_refused());
             self.core.frames_refused.handle_ended();
         }
         self.core.handle_session_over();
@@ -506,26 +508,28 @@ impl Loop {
 
     /// Records that the master at `address` has failed, after a session that lasted `session_age`
     /// (zero if none was opened).
-    fn fail(&mut self, address: &Address, session_age: Duration, now: Duration) {
+    fn record_failure(&mut self, address: &Address, session_age: Duration, now: Duration) {
         let random = u64::from_be_bytes(draw(self.core.io.entropy.as_ref()));
         self.core.candidates.handle_failure(address, session_age, now, random);
     }
 
     /// Publishes the agent's current status. Watchers are notified only if it has changed.
-    fn publish(&self, status: &watch::Sender<Status>) {
-        let attached = match &self.phase {
-            Phase::Attached(connection) if connection.admit_by.is_none() => {
-                Some(name_of(connection))
+    fn publish_status(&self, status: &watch::Sender<Status>) {
+        let attached = match &self.primary {
+            PrimarySession::Attached(connection) if connection.admit_by.is_none() => {
+                Some(describe_master(connection))
             }
-            Phase::Attached(_) | Phase::Away { .. } | Phase::Dialling { .. } => None,
+            PrimarySession::Attached(_)
+            | PrimarySession::Disconnected { .. }
+            | PrimarySession::Dialling { .. } => None,
         };
 
         let current = Status {
             fingerprint: status.borrow().fingerprint,
             attached,
-            standing: self.core.standing,
+            key_status: self.core.key_status,
             subscribed: self.subscribed,
-            standby: self.standby.ready().map(name_of),
+            standby: self.standby.ready().map(describe_master),
             attempts: self.attempts,
             running: self.core.running.len(),
             waiting: self.core.delivery.len(),
@@ -539,7 +543,7 @@ impl Loop {
     }
 }
 
-fn name_of(connection: &Connection) -> Attached {
+fn describe_master(connection: &Connection) -> Attached {
     Attached {
         master: connection.certificate.master,
         name: connection.certificate.name.clone(),
@@ -549,10 +553,10 @@ fn name_of(connection: &Connection) -> Attached {
 
 /// Returns a future that opens a session with the master at `address`. A host name is resolved
 /// again on every attempt.
-pub(super) fn dialling(
-    core: &mut Core,
+pub(super) fn dial_master(
+    core: &mut AgentCore,
     address: &Address,
-) -> BoxFuture<'static, Result<Session, Missed>> {
+) -> BoxFuture<'static, Result<Session, DialError>> {
     let credentials = MinionCredentials {
         identity: core.identity.clone(),
         minion: core.config.id.clone(),
@@ -565,9 +569,9 @@ pub(super) fn dialling(
     let address = address.clone();
     let attempt = async move {
         let link = match tokio::time::timeout(timeout, io.transport.dial(&address)).await {
-            Ok(link) => link.map_err(Missed::failed)?,
+            Ok(link) => link.map_err(DialError::failed)?,
             Err(_) => {
-                return Err(Missed::Failed(format!(
+                return Err(DialError::Failed(format!(
                     "{address}: no connection within {} ms",
                     timeout.as_millis()
                 )));
@@ -581,8 +585,8 @@ pub(super) fn dialling(
                 .await;
         match session {
             Ok(session) => Ok(session),
-            Err(SessionError::Slot { slot, .. }) => Err(Missed::Slot(slot)),
-            Err(error) => Err(Missed::failed(error)),
+            Err(SessionError::Slot { slot, .. }) => Err(DialError::Slot(slot)),
+            Err(error) => Err(DialError::failed(error)),
         }
     };
 

@@ -23,12 +23,12 @@
 //! The minion never opens a standby session with its primary master, under any address, or with a
 //! master that is not in the master list.
 
-use super::connection::{Connection, Event};
-use super::core::Core;
-use super::hear::{Fate, Wish};
-use super::run::{Loop, Missed, Phase, dialling};
-use crate::attach::{Pulse, Search, StandbyTarget, jittered};
-use crate::trust::Place;
+use super::connection::{Connection, ConnectionEvent};
+use super::core::AgentCore;
+use super::hear::{ConnectionAction, RequestedMove};
+use super::run::{AgentLoop, DialError, PrimarySession, dial_master};
+use crate::attach::{LivenessAction, Search, StandbyTarget, jittered};
+use crate::trust::MasterListing;
 use futures::future::BoxFuture;
 use saltern_pubsub::call::Session;
 use saltern_wire::MasterId;
@@ -46,7 +46,7 @@ const REMOVED: &str = "it was removed from the master list";
 
 /// The purpose of the minion's second session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum StandbyPurpose {
     /// The session is idle, and is kept ready for failover.
     Standby {
         /// Whether the minion would prefer this master to its primary one, as last reported to this
@@ -71,15 +71,15 @@ pub(super) enum Standby {
     /// The minion is dialling a master for the second session.
     Dialling {
         wanted: StandbyTarget,
-        purpose: Purpose,
-        attempt: BoxFuture<'static, Result<Session, Missed>>,
+        purpose: StandbyPurpose,
+        attempt: BoxFuture<'static, Result<Session, DialError>>,
     },
     /// The master that the minion is moving to is busy, and has told it to dial again at the time
     /// `at`. The move must be complete by the time `by`.
-    Expected { wanted: StandbyTarget, reason: MoveReason, at: Duration, by: Duration },
+    Scheduled { wanted: StandbyTarget, reason: MoveReason, at: Duration, by: Duration },
     /// The second session is open. `accepted` is whether its master has confirmed the minion's key.
     /// `review` is the time at which the choice of master is next checked.
-    Open { connection: Box<Connection>, purpose: Purpose, accepted: bool, review: Duration },
+    Open { connection: Box<Connection>, purpose: StandbyPurpose, accepted: bool, review: Duration },
 }
 
 impl Standby {
@@ -96,27 +96,27 @@ impl Standby {
             Self::Open { .. }
             | Self::Waiting { .. }
             | Self::Dialling { .. }
-            | Self::Expected { .. } => None,
+            | Self::Scheduled { .. } => None,
         }
     }
 }
 
-impl Loop {
+impl AgentLoop {
     /// Does the work that is due for the standby session: schedules or starts dialling, or checks
     /// the health of an open session.
     pub(super) fn poll_standby(&mut self, now: Duration) {
         // With a standby ready, failover is cheap, so give up on a silent primary master sooner.
         let has_ready_standby = self.standby.ready().is_some();
-        if let Phase::Attached(connection) = &mut self.phase {
-            connection.vitals.set_hasty(has_ready_standby);
+        if let PrimarySession::Attached(connection) = &mut self.primary {
+            connection.vitals.set_has_standby(has_ready_standby);
         }
 
         // Dial a busy master again when its time slot has come.
-        if let Standby::Expected { wanted: target, reason, at, by } = &self.standby
+        if let Standby::Scheduled { wanted: target, reason, at, by } = &self.standby
             && now >= *at
         {
             let target = target.clone();
-            let purpose = Purpose::Takeover { reason: *reason, by: *by };
+            let purpose = StandbyPurpose::Takeover { reason: *reason, by: *by };
             self.dial_standby(target, purpose);
             return;
         }
@@ -125,13 +125,13 @@ impl Loop {
         let Some(primary) = self.ready_primary() else {
             match &self.standby {
                 // Drop a standby whose primary session is gone.
-                Standby::Open { purpose: Purpose::Standby { .. }, .. } => {
+                Standby::Open { purpose: StandbyPurpose::Standby { .. }, .. } => {
                     self.standby = Standby::none()
                 }
-                Standby::Open { purpose: Purpose::Takeover { .. }, .. } => {
-                    self.poll_open(None, now)
+                Standby::Open { purpose: StandbyPurpose::Takeover { .. }, .. } => {
+                    self.poll_open_standby(None, now)
                 }
-                Standby::Waiting { .. } | Standby::Dialling { .. } | Standby::Expected { .. } => {}
+                Standby::Waiting { .. } | Standby::Dialling { .. } | Standby::Scheduled { .. } => {}
             }
             return;
         };
@@ -144,22 +144,25 @@ impl Loop {
                 self.standby = Standby::Waiting { at: Some(now + delay) };
             }
             Standby::Waiting { at: Some(at) } if now >= *at => {
-                match self.core.candidates.standby(primary, self.stay, now) {
+                match self.core.candidates.choose_standby(primary, self.is_pinned, now) {
                     Some(target) => {
-                        let purpose = Purpose::Standby { preferred: target.preferred };
+                        let purpose = StandbyPurpose::Standby { preferred: target.preferred };
                         self.dial_standby(target, purpose);
                     }
                     None => {
-                        let retry_at =
-                            self.core.candidates.standby_again(now).unwrap_or(now + REVIEW_EVERY);
+                        let retry_at = self
+                            .core
+                            .candidates
+                            .next_standby_retry(now)
+                            .unwrap_or(now + REVIEW_EVERY);
                         self.standby = Standby::Waiting { at: Some(retry_at) };
                     }
                 }
             }
             Standby::Waiting { at: Some(_) }
             | Standby::Dialling { .. }
-            | Standby::Expected { .. } => {}
-            Standby::Open { .. } => self.poll_open(Some(primary), now),
+            | Standby::Scheduled { .. } => {}
+            Standby::Open { .. } => self.poll_open_standby(Some(primary), now),
         }
     }
 
@@ -167,7 +170,7 @@ impl Loop {
     /// requires standby sessions to be enabled, and the primary session to be trusted, accepted and
     /// subscribed.
     fn ready_primary(&self) -> Option<MasterId> {
-        let Phase::Attached(connection) = &self.phase else { return None };
+        let PrimarySession::Attached(connection) = &self.primary else { return None };
         let ready = self.subscribed && self.core.is_accepted() && connection.admit_by.is_none();
         (self.core.config.standby && ready).then_some(connection.certificate.master)
     }
@@ -177,7 +180,7 @@ impl Loop {
     /// the better choice.
     ///
     /// `primary` is the primary session's master, if that session is ready.
-    fn poll_open(&mut self, primary: Option<MasterId>, now: Duration) {
+    fn poll_open_standby(&mut self, primary: Option<MasterId>, now: Duration) {
         let Standby::Open { connection, purpose, review, .. } = &mut self.standby else { return };
         if connection.vitals.poll_stable(now) {
             self.core.candidates.handle_stable(&connection.address);
@@ -186,30 +189,30 @@ impl Loop {
         // Check the master's signs of life.
         let mut close_reason = None;
         match connection.vitals.poll(now) {
-            Pulse::Fine => {}
-            Pulse::Ping(sequence) => {
+            LivenessAction::Fine => {}
+            LivenessAction::Ping(sequence) => {
                 if !connection.send(ToMaster::Ping { sequence, round_trip_us: None }) {
                     close_reason = Some("it does not drain its queue".to_owned());
                 }
             }
-            Pulse::Gone(reason) => close_reason = Some(reason),
-            Pulse::NoQuorum(since) => {
+            LivenessAction::Gone(reason) => close_reason = Some(reason),
+            LivenessAction::NoQuorum(since) => {
                 close_reason = Some(format!("no quorum for {} s", since.as_secs()))
             }
         }
 
         // Enforce the deadline of a takeover, or periodically review the choice of master.
         match (purpose, primary) {
-            (Purpose::Takeover { by, .. }, _) if now >= *by => {
+            (StandbyPurpose::Takeover { by, .. }, _) if now >= *by => {
                 close_reason = Some("it did not take over in time".to_owned())
             }
-            (Purpose::Standby { preferred }, Some(primary)) if now >= *review => {
+            (StandbyPurpose::Standby { preferred }, Some(primary)) if now >= *review => {
                 *review = now + REVIEW_EVERY;
-                match self.core.candidates.standby(primary, self.stay, now) {
+                match self.core.candidates.choose_standby(primary, self.is_pinned, now) {
                     Some(best) if best.master == connection.certificate.master => {
                         if *preferred != best.preferred {
                             *preferred = best.preferred;
-                            connection.send(role_of(primary, best.preferred));
+                            connection.send(standby_role_message(primary, best.preferred));
                         }
                     }
                     Some(best) => {
@@ -217,7 +220,7 @@ impl Loop {
                             master = %best.master,
                             "the second session is to wait elsewhere"
                         );
-                        let purpose = Purpose::Standby { preferred: best.preferred };
+                        let purpose = StandbyPurpose::Standby { preferred: best.preferred };
                         self.dial_standby(best, purpose);
                         return;
                     }
@@ -225,7 +228,7 @@ impl Loop {
                     None => close_reason = Some("it no longer takes sessions".to_owned()),
                 }
             }
-            (Purpose::Takeover { .. } | Purpose::Standby { .. }, _) => {}
+            (StandbyPurpose::Takeover { .. } | StandbyPurpose::Standby { .. }, _) => {}
         }
 
         if let Some(reason) = close_reason {
@@ -237,7 +240,7 @@ impl Loop {
     /// master was removed, and otherwise schedules a new choice of master.
     pub(super) fn review_standby(&mut self, now: Duration) {
         if let Standby::Open { connection, .. } = &self.standby
-            && self.core.rules.trust.place(&connection.certificate) == Place::Absent
+            && self.core.rules.trust.listing_of(&connection.certificate) == MasterListing::Absent
         {
             self.leave_standby(REMOVED, Duration::ZERO, now);
             return;
@@ -246,77 +249,78 @@ impl Loop {
         match &mut self.standby {
             Standby::Open { review, .. } => *review = now + self.core.standby_delay(),
             Standby::Waiting { at: at @ Some(_) } => *at = None,
-            Standby::Waiting { at: None } | Standby::Dialling { .. } | Standby::Expected { .. } => {
-            }
+            Standby::Waiting { at: None }
+            | Standby::Dialling { .. }
+            | Standby::Scheduled { .. } => {}
         }
     }
 
     /// Leaves the primary master if a master list from the standby session no longer includes it. A
     /// removed master might never send that list itself.
     fn review_primary(&mut self, now: Duration) {
-        if let Phase::Attached(connection) = &self.phase
-            && self.core.rules.trust.place(&connection.certificate) == Place::Absent
+        if let PrimarySession::Attached(connection) = &self.primary
+            && self.core.rules.trust.listing_of(&connection.certificate) == MasterListing::Absent
         {
             self.leave(REMOVED, None, MoveReason::Lost, now);
         }
     }
 
     /// Returns the next time at which [`Self::poll_standby`] has work to do, if any.
-    pub(super) fn deadline_standby(&self) -> Option<Duration> {
+    pub(super) fn standby_deadline(&self) -> Option<Duration> {
         match &self.standby {
             Standby::Waiting { at } => at.filter(|_| self.ready_primary().is_some()),
             Standby::Dialling { .. } => None,
-            Standby::Expected { at, .. } => Some(*at),
+            Standby::Scheduled { at, .. } => Some(*at),
             Standby::Open { connection, purpose, review, .. } => {
                 let due = match purpose {
-                    Purpose::Standby { .. } => *review,
-                    Purpose::Takeover { by, .. } => *by,
+                    StandbyPurpose::Standby { .. } => *review,
+                    StandbyPurpose::Takeover { by, .. } => *by,
                 };
                 Some(due.min(connection.vitals.deadline()))
             }
         }
     }
 
-    fn dial_standby(&mut self, wanted: StandbyTarget, purpose: Purpose) {
-        let attempt = dialling(&mut self.core, &wanted.address);
+    fn dial_standby(&mut self, wanted: StandbyTarget, purpose: StandbyPurpose) {
+        let attempt = dial_master(&mut self.core, &wanted.address);
         self.standby = Standby::Dialling { wanted, purpose, attempt };
     }
 
     /// Handles the result of dialling a master for the second session. Attaches if a suitable
     /// master has answered, and otherwise dials again or schedules a later attempt.
-    pub(super) fn handle_dialled_standby(&mut self, result: Result<Session, Missed>) {
+    pub(super) fn handle_standby_dialled(&mut self, result: Result<Session, DialError>) {
         let now = self.core.io.clock.monotonic();
         let Standby::Dialling { wanted: target, purpose, .. } =
             std::mem::replace(&mut self.standby, Standby::none())
         else {
             return;
         };
-        let Phase::Attached(primary) = &self.phase else { return };
+        let PrimarySession::Attached(primary) = &self.primary else { return };
         let primary = primary.certificate.master;
 
         // If the master is busy, wait for its time slot. If the address failed, try the master's
         // next address.
         let session = match result {
             Ok(session) => session,
-            Err(Missed::Slot(slot)) => {
+            Err(DialError::Slot(slot)) => {
                 let random = self.core.random();
                 let at = self.core.candidates.handle_slot(&target.address, slot, now, random);
                 self.standby = match purpose {
-                    Purpose::Takeover { reason, by } if at < by => {
-                        Standby::Expected { wanted: target, reason, at, by }
+                    StandbyPurpose::Takeover { reason, by } if at < by => {
+                        Standby::Scheduled { wanted: target, reason, at, by }
                     }
-                    Purpose::Takeover { .. } => {
+                    StandbyPurpose::Takeover { .. } => {
                         tracing::info!(
                             master = %target.master,
                             "did not move: it has no place for this minion in time"
                         );
                         Standby::Waiting { at: Some(at) }
                     }
-                    Purpose::Standby { .. } => Standby::Waiting { at: Some(at) },
+                    StandbyPurpose::Standby { .. } => Standby::Waiting { at: Some(at) },
                 };
                 return;
             }
-            Err(Missed::Failed(error)) => {
+            Err(DialError::Failed(error)) => {
                 tracing::debug!(
                     master = %target.address,
                     %error,
@@ -324,28 +328,28 @@ impl Loop {
                 );
                 match self.core.candidates.handle_unanswered(&target) {
                     Some(next) => self.dial_standby(next, purpose),
-                    None => self.refuse_standby(target.master, Duration::ZERO, now),
+                    None => self.record_standby_failure(target.master, Duration::ZERO, now),
                 }
                 return;
             }
         };
 
         let master = session.certificate.master;
-        let timeouts = self.core.patience();
-        let timeouts = if matches!(purpose, Purpose::Standby { .. }) {
-            timeouts.of_standby()
+        let timeouts = self.core.liveness_timeouts();
+        let timeouts = if matches!(purpose, StandbyPurpose::Standby { .. }) {
+            timeouts.for_standby()
         } else {
             timeouts
         };
         let mut connection =
             Connection::new(session, target.address.clone(), timeouts, now, &self.tasks);
-        self.core.handle_session(&mut connection, now);
+        self.core.handle_new_session(&mut connection, now);
 
         // Behind a load balancer, a different master may have answered. Dial again, give up, or
         // settle for that master.
         let mut purpose = purpose;
         if master != target.master {
-            let is_leaving = matches!(purpose, Purpose::Takeover { .. });
+            let is_leaving = matches!(purpose, StandbyPurpose::Takeover { .. });
             match self.core.candidates.search(&target, master, primary, is_leaving) {
                 Search::Redial(next) => {
                     self.dial_standby(next, purpose);
@@ -358,7 +362,7 @@ impl Loop {
                         %address,
                         "no second session: only other masters answer"
                     );
-                    self.refuse_standby(target.master, REVIEW_EVERY, now);
+                    self.record_standby_failure(target.master, REVIEW_EVERY, now);
                     return;
                 }
                 Search::Settle => {
@@ -370,7 +374,7 @@ impl Loop {
                         random,
                     );
 
-                    if let Purpose::Standby { preferred } = &mut purpose {
+                    if let StandbyPurpose::Standby { preferred } = &mut purpose {
                         // The next review determines whether this master is better than the primary
                         // one.
                         *preferred = false;
@@ -386,27 +390,27 @@ impl Loop {
                 address = %target.address,
                 "another master answers there than the master list says"
             );
-            self.refuse_standby(target.master, REVIEW_EVERY, now);
+            self.record_standby_failure(target.master, REVIEW_EVERY, now);
             return;
         }
 
         // Attach to the master, in the role that matches the session's purpose.
         let role = match purpose {
-            Purpose::Standby { preferred } => SessionRole::Standby { primary, preferred },
-            Purpose::Takeover { reason, .. } => SessionRole::Primary { moved: Some(reason) },
+            StandbyPurpose::Standby { preferred } => SessionRole::Standby { primary, preferred },
+            StandbyPurpose::Takeover { reason, .. } => SessionRole::Primary { moved: Some(reason) },
         };
-        let attach = self.core.attach(role);
+        let attach = self.core.attach_message(role);
         connection.send(attach);
 
         let review = now + REVIEW_EVERY;
-        self.credit_standby = None;
+        self.standby_credit = None;
         self.standby =
             Standby::Open { connection: Box::new(connection), purpose, accepted: false, review };
     }
 
     /// Records that a second session with `master` has failed, and schedules the next attempt. That
     /// master is avoided for at least `retry_after`.
-    fn refuse_standby(&mut self, master: MasterId, retry_after: Duration, now: Duration) {
+    fn record_standby_failure(&mut self, master: MasterId, retry_after: Duration, now: Duration) {
         let random = self.core.random();
         self.core.candidates.handle_standby_failure(master, retry_after, now, random);
         let delay = self.core.standby_delay();
@@ -427,7 +431,7 @@ impl Loop {
             ?purpose,
             "left the second session"
         );
-        self.refuse_standby(connection.certificate.master, retry_after, now);
+        self.record_standby_failure(connection.certificate.master, retry_after, now);
     }
 
     /// Handles one event on the second session.
@@ -435,20 +439,20 @@ impl Loop {
     /// An idle standby session allows only housekeeping messages. A session that is taking over
     /// also accepts jobs, and becomes the primary session once it has subscribed to its master's
     /// broadcasts.
-    pub(super) fn handle_event_standby(&mut self, event: Event) {
+    pub(super) fn handle_standby_event(&mut self, event: ConnectionEvent) {
         let now = self.core.io.clock.monotonic();
         let Standby::Open { connection, purpose, accepted, .. } = &mut self.standby else { return };
         let takeover_reason = match purpose {
-            Purpose::Takeover { reason, .. } => Some(*reason),
-            Purpose::Standby { .. } => None,
+            StandbyPurpose::Takeover { reason, .. } => Some(*reason),
+            StandbyPurpose::Standby { .. } => None,
         };
         let is_master_list = matches!(
             &event,
-            Event::Session(message) if matches!(**message, ToMinion::MasterList(_))
+            ConnectionEvent::Session(message) if matches!(**message, ToMinion::MasterList(_))
         );
 
         let action = match event {
-            Event::Session(message) => match *message {
+            ConnectionEvent::Session(message) => match *message {
                 ToMinion::Promote { peer, slot_ms } => {
                     self.handle_promote(peer, slot_ms, now);
                     return;
@@ -460,9 +464,9 @@ impl Loop {
                         .vitals
                         .handle_key_status(is_accepted && takeover_reason.is_some(), now);
                     if is_accepted {
-                        Fate::Stay
+                        ConnectionAction::Stay
                     } else {
-                        Fate::Leave("the key is not accepted there".into())
+                        ConnectionAction::Leave("the key is not accepted there".into())
                     }
                 }
 
@@ -478,16 +482,16 @@ impl Loop {
                 ToMinion::Credit { bytes } if takeover_reason.is_some() => {
                     // The credit belongs to this session, so save it until this session is the
                     // primary one.
-                    self.credit_standby = Some(bytes);
-                    Fate::Stay
+                    self.standby_credit = Some(bytes);
+                    ConnectionAction::Stay
                 }
 
                 // The remaining messages are protocol errors on an idle standby session.
                 ToMinion::Keepalive(_) => {
-                    Fate::Leave("it sent a keepalive that was not asked for".into())
+                    ConnectionAction::Leave("it sent a keepalive that was not asked for".into())
                 }
                 ToMinion::Credit { .. } => {
-                    Fate::Leave("it gave credit to a standby session".into())
+                    ConnectionAction::Leave("it gave credit to a standby session".into())
                 }
                 message @ (ToMinion::Grant(_)
                 | ToMinion::Rekey(_)
@@ -496,28 +500,32 @@ impl Loop {
                     if takeover_reason.is_some() {
                         self.core.handle_message(connection, message, now)
                     } else {
-                        Fate::Leave("it sent a message that belongs on a primary session".into())
+                        ConnectionAction::Leave(
+                            "it sent a message that belongs on a primary session".into(),
+                        )
                     }
                 }
             },
-            Event::Subscribed => {
+            ConnectionEvent::Subscribed => {
                 connection.vitals.handle_subscribed(now);
                 self.take_over(takeover_reason.unwrap_or(MoveReason::Lost), now);
                 return;
             }
-            Event::Progress => {
+            ConnectionEvent::Progress => {
                 connection.vitals.handle_chunk(now);
-                Fate::Stay
+                ConnectionAction::Stay
             }
-            Event::Broadcast(_) => Fate::Stay,
-            Event::Lost(cause) => Fate::Leave(cause),
+            ConnectionEvent::Broadcast(_) => ConnectionAction::Stay,
+            ConnectionEvent::Lost(cause) => ConnectionAction::Leave(cause),
         };
 
         match action {
-            Fate::Stay => {}
-            Fate::Leave(reason) => self.leave_standby(&reason, Duration::ZERO, now),
-            Fate::Bye(reason, retry_after) => self.leave_standby(&reason, retry_after, now),
-            Fate::Move(request) => self.handle_wish_of_standby(request, now),
+            ConnectionAction::Stay => {}
+            ConnectionAction::Leave(reason) => self.leave_standby(&reason, Duration::ZERO, now),
+            ConnectionAction::Bye(reason, retry_after) => {
+                self.leave_standby(&reason, retry_after, now)
+            }
+            ConnectionAction::Move(request) => self.handle_standby_move_request(request, now),
         }
 
         if is_master_list {
@@ -531,14 +539,14 @@ impl Loop {
     /// the standby session if there is no response. `slot_ms` is the delay in milliseconds that the
     /// standby master has assigned to this minion's switch.
     fn handle_promote(&mut self, peer: MasterId, slot_ms: u64, now: Duration) {
-        let Phase::Attached(primary) = &mut self.phase else { return };
+        let PrimarySession::Attached(primary) = &mut self.primary else { return };
         if primary.certificate.master == peer {
             tracing::info!(
                 master = %peer,
                 slot_ms,
                 "other masters report this master as down: pinging it once more"
             );
-            primary.vitals.handle_doubt(Duration::from_millis(slot_ms), now);
+            primary.vitals.handle_reported_down(Duration::from_millis(slot_ms), now);
         }
     }
 
@@ -546,9 +554,13 @@ impl Loop {
     ///
     /// Starts the takeover if the minion's key is accepted there. A failback is accepted only if
     /// the minion prefers that master.
-    fn handle_wish_of_standby(&mut self, request: Wish, now: Duration) {
-        let Standby::Open { connection, purpose: Purpose::Standby { preferred }, accepted, .. } =
-            &self.standby
+    fn handle_standby_move_request(&mut self, request: RequestedMove, now: Duration) {
+        let Standby::Open {
+            connection,
+            purpose: StandbyPurpose::Standby { preferred },
+            accepted,
+            ..
+        } = &self.standby
         else {
             return;
         };
@@ -556,24 +568,24 @@ impl Loop {
         let standby_master = connection.certificate.master;
         let is_acceptable = *preferred || request.reason != MoveReason::Failback;
         if *accepted && is_acceptable && request.to.is_none_or(|to| to == standby_master) {
-            self.begin_takeover(request.reason, request.by, now);
+            self.begin_takeover(request.reason, request.deadline, now);
         }
     }
 
     /// Starts turning the idle standby session into the primary session. The takeover must be
     /// complete by `deadline`.
     fn begin_takeover(&mut self, reason: MoveReason, deadline: Duration, now: Duration) {
-        let timeouts = self.core.patience();
+        let timeouts = self.core.liveness_timeouts();
         let Standby::Open { connection, purpose, .. } = &mut self.standby else { return };
-        *purpose = Purpose::Takeover { reason, by: deadline };
+        *purpose = StandbyPurpose::Takeover { reason, by: deadline };
         connection.vitals.handle_promoted(timeouts, now);
         connection.send(ToMaster::Role(SessionRole::Primary { moved: Some(reason) }));
     }
 
     /// Handles a request from the primary master to move to another master. Uses the second session
     /// if it already leads there, and dials the new master otherwise.
-    pub(super) fn handle_wish(&mut self, request: Wish, now: Duration) {
-        let Phase::Attached(primary) = &self.phase else { return };
+    pub(super) fn handle_move_request(&mut self, request: RequestedMove, now: Duration) {
+        let PrimarySession::Attached(primary) = &self.primary else { return };
         let primary = primary.certificate.master;
         if request.to == Some(primary) {
             return;
@@ -583,34 +595,36 @@ impl Loop {
         if let Standby::Open { connection, purpose, accepted: true, .. } = &self.standby
             && request.to.is_none_or(|to| to == connection.certificate.master)
         {
-            if matches!(purpose, Purpose::Standby { .. }) {
-                self.begin_takeover(request.reason, request.by, now);
+            if matches!(purpose, StandbyPurpose::Standby { .. }) {
+                self.begin_takeover(request.reason, request.deadline, now);
             }
             return;
         }
 
-        if let Standby::Expected { wanted: target, reason, by, .. } = &mut self.standby
+        if let Standby::Scheduled { wanted: target, reason, by, .. } = &mut self.standby
             && request.to.is_none_or(|to| to == target.master)
         {
             // The minion is already waiting for a time slot at that master. Dialling early would
             // lose its place in the queue.
             *reason = request.reason;
-            *by = request.by;
+            *by = request.deadline;
             return;
         }
 
         // Otherwise, dial the requested master, or the best other one.
         let candidates = &self.core.candidates;
         let target = match request.to {
-            Some(master) => candidates.require(master),
-            None => {
-                candidates.standby(primary, false, now).or_else(|| candidates.elsewhere(primary))
-            }
+            Some(master) => candidates.required_target(master),
+            None => candidates
+                .choose_standby(primary, false, now)
+                .or_else(|| candidates.best_other_master(primary)),
         };
 
         match target {
-            Some(target) => self
-                .dial_standby(target, Purpose::Takeover { reason: request.reason, by: request.by }),
+            Some(target) => self.dial_standby(
+                target,
+                StandbyPurpose::Takeover { reason: request.reason, by: request.deadline },
+            ),
             None => {
                 tracing::warn!(
                     to = ?request.to,
@@ -632,10 +646,10 @@ impl Loop {
         tracing::info!(master = %connection.certificate.master, reason = reason.name(), "moved");
 
         // A minion that an operator has moved stays with that master until it has to leave.
-        self.stay = reason == MoveReason::Asked;
+        self.is_pinned = reason == MoveReason::Asked;
         self.subscribed = true;
         self.replace_primary(connection);
-        if let Some(bytes) = self.credit_standby.take() {
+        if let Some(bytes) = self.standby_credit.take() {
             self.core.handle_credit(bytes);
         }
 
@@ -647,11 +661,11 @@ impl Loop {
     /// Returns `false` if there is no usable standby session, or if the minion's master list is not
     /// proven to be the newest.
     pub(super) fn promote(&mut self, reason: MoveReason, now: Duration) -> bool {
-        if self.standby.ready().is_none() || !self.core.holds_newest(now) {
+        if self.standby.ready().is_none() || !self.core.has_newest_master_list(now) {
             return false;
         }
 
-        let timeouts = self.core.patience();
+        let timeouts = self.core.liveness_timeouts();
         let Standby::Open { mut connection, purpose, .. } =
             std::mem::replace(&mut self.standby, Standby::none())
         else {
@@ -660,7 +674,7 @@ impl Loop {
 
         // Tell the master about the new role. A session that is taking over has already done so,
         // and is subscribing to the fan-out.
-        if matches!(purpose, Purpose::Standby { .. }) {
+        if matches!(purpose, StandbyPurpose::Standby { .. }) {
             connection.vitals.handle_promoted(timeouts, now);
             if !connection.send(ToMaster::Role(SessionRole::Primary { moved: Some(reason) })) {
                 return false;
@@ -673,12 +687,12 @@ impl Loop {
             "works through its second session"
         );
         self.subscribed = false;
-        self.stay = false;
-        if let Some(bytes) = self.credit_standby.take() {
+        self.is_pinned = false;
+        if let Some(bytes) = self.standby_credit.take() {
             self.core.handle_credit(bytes);
         }
 
-        self.phase = Phase::Attached(connection);
+        self.primary = PrimarySession::Attached(connection);
         true
     }
 
@@ -689,12 +703,12 @@ impl Loop {
             std::mem::replace(&mut self.standby, Standby::none())
         {
             self.attempts += 1;
-            self.phase = Phase::Dialling { address: wanted.address, attempt };
+            self.primary = PrimarySession::Dialling { address: wanted.address, attempt };
         }
     }
 }
 
-impl Core {
+impl AgentCore {
     /// Returns a random delay before opening a standby session, in the upper half of
     /// `standby_delay_max`.
     ///
@@ -713,7 +727,7 @@ impl Core {
 
 /// Returns the message that tells a standby master which master is the primary one, and whether the
 /// minion would prefer the standby master.
-fn role_of(primary: MasterId, preferred: bool) -> ToMaster {
+fn standby_role_message(primary: MasterId, preferred: bool) -> ToMaster {
     ToMaster::Role(SessionRole::Standby { primary, preferred })
 }
 
@@ -721,7 +735,7 @@ fn role_of(primary: MasterId, preferred: bool) -> ToMaster {
 /// being dialled.
 pub(super) async fn next_standby(standby: &mut Standby) -> StandbyEvent {
     match standby {
-        Standby::Waiting { .. } | Standby::Expected { .. } => std::future::pending().await,
+        Standby::Waiting { .. } | Standby::Scheduled { .. } => std::future::pending().await,
         Standby::Dialling { attempt, .. } => StandbyEvent::Dialled(Box::new(attempt.await)),
         Standby::Open { connection, .. } => StandbyEvent::Connection(connection.next().await),
     }
@@ -730,7 +744,7 @@ pub(super) async fn next_standby(standby: &mut Standby) -> StandbyEvent {
 /// An event of the minion's second (standby) session.
 pub(super) enum StandbyEvent {
     /// The attempt to open the session has finished.
-    Dialled(Box<Result<Session, Missed>>),
+    Dialled(Box<Result<Session, DialError>>),
     /// An event has occurred on the open session.
-    Connection(Event),
+    Connection(ConnectionEvent),
 }

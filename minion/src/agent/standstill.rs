@@ -16,33 +16,33 @@ use std::time::Duration;
 
 /// The shortest delay of the agent's loop that counts as a stall. Scheduling delays on a busy
 /// machine are usually shorter.
-const NOTICED: Duration = Duration::from_secs(2);
+const STALL_MIN: Duration = Duration::from_secs(2);
 
 /// The time that the agent is assumed to need for reading the messages that were buffered during a
 /// stall.
-const DRAINED: Duration = Duration::from_secs(5);
+const BUFFER_DRAIN_TIME: Duration = Duration::from_secs(5);
 
 /// The most recent stall of the agent's process, used to estimate the age of buffered messages.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Standstill {
+pub(super) struct StallDetector {
     /// The length of the stall.
     lasted: Duration,
     /// The time until which incoming messages are assumed to predate the stall.
     until: Duration,
 }
 
-impl Standstill {
+impl StallDetector {
     /// Records that the agent's loop woke at `now`, when it should have woken by `due`. Returns the
     /// delay if it is long enough to count as a stall.
     pub(super) fn handle_awake(&mut self, due: Duration, now: Duration) -> Option<Duration> {
         let late = now.saturating_sub(due);
-        if late < NOTICED {
+        if late < STALL_MIN {
             return None;
         }
 
         // If the buffers from the previous stall have not been drained yet, the two stalls add up.
         let lasted = if now < self.until { self.lasted + late } else { late };
-        *self = Self { lasted, until: now + DRAINED };
+        *self = Self { lasted, until: now + BUFFER_DRAIN_TIME };
         Some(late)
     }
 
@@ -59,8 +59,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_read_after_a_standstill_is_as_old_as_that() {
-        let mut detector = Standstill::default();
+    fn messages_read_soon_after_a_stall_count_as_old_as_the_stall() {
+        let mut detector = StallDetector::default();
         let second = Duration::from_secs(1);
         assert_eq!(detector.handle_awake(second * 10, second * 11), None, "a busy machine");
         assert_eq!(detector.age_ms(second * 11), 0);

@@ -1,27 +1,27 @@
 //! Lets a new machine set itself up without an operator: gets its key accepted automatically, and
 //! requests its `startup_states`.
 
-use super::core::{Core, Done};
-use super::loop_handle::Ask;
+use super::core::{AgentCore, FinishedWork};
+use super::loop_handle::LoopRequest;
 use futures::FutureExt;
-use saltern_wire::enrolment::Secret;
+use saltern_wire::enrolment::EnrolmentSecret;
 use saltern_wire::session::{Call, ToMaster};
 use std::time::Duration;
 
 /// The pause before a failed request for the `startup_states` job is repeated.
-const AGAIN_AFTER: Duration = Duration::from_secs(10);
+const STARTUP_RETRY_PAUSE: Duration = Duration::from_secs(10);
 
-impl Core {
+impl AgentCore {
     /// Returns the message that may get a pending key accepted automatically. It proves that the
     /// minion knows its enrolment token and the values of its `autosign_grains`.
     ///
     /// Returns `None` if neither is configured.
-    pub(super) fn enrolment(&self) -> Option<ToMaster> {
+    pub(super) fn enrolment_message(&self) -> Option<ToMaster> {
         let settings = &self.config.startup;
         let grains = self.facts.current();
         let secret_of_grain = |name: &String| {
             let value = grains.get(name)?;
-            Some(Secret::of_grain(
+            Some(EnrolmentSecret::from_grain(
                 name,
                 &value.as_str().map_or_else(|| value.to_string(), str::to_owned),
             ))
@@ -42,17 +42,19 @@ impl Core {
     /// Does this only once per agent process.
     ///
     /// Must be called after the masters have the minion's grains, which they need for the pillar.
-    pub(super) fn ask_for_startup_states(&mut self) {
+    pub(super) fn request_startup_states(&mut self) {
         let Some(states) = self.config.startup.states.take() else { return };
         let handle = self.loop_handle.clone();
         let call = Call::Startup(self.report.number, states);
         let request = async move {
-            while let Ok(Err(cause)) = handle.ask(|reply| Ask::Master(call.clone(), reply)).await {
+            while let Ok(Err(cause)) =
+                handle.request(|reply| LoopRequest::Master(call.clone(), reply)).await
+            {
                 tracing::warn!(cause, "startup_states have to wait");
-                tokio::time::sleep(AGAIN_AFTER).await;
+                tokio::time::sleep(STARTUP_RETRY_PAUSE).await;
             }
-            Done::Nothing
+            FinishedWork::Nothing
         };
-        self.work.push(request.boxed());
+        self.futures.push(request.boxed());
     }
 }

@@ -11,7 +11,7 @@ use saltern_pubsub::subscriber::Subscriber;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::fanout::FanoutKey;
 use saltern_wire::io::{Io, TransportError, draw};
-use saltern_wire::session::Grant;
+use saltern_wire::session::FanoutGrant;
 use std::time::Duration;
 
 /// The upper limit of the random pause before the first retry of subscribing to a fan-out. With
@@ -29,7 +29,7 @@ const FAILURES_UNTIL_WARNING: u32 = 10;
 /// The ongoing attempts to subscribe to a master's fan-out (its broadcast socket), with the access
 /// that the master has granted.
 pub(super) struct Subscription {
-    grant: Grant,
+    grant: FanoutGrant,
     master_key: PublicKey,
     io: Io,
     failures: u32,
@@ -40,7 +40,7 @@ pub(super) struct Subscription {
 
 impl Subscription {
     /// Prepares to subscribe at `grant.address`, to the master whose certified key is `master_key`.
-    pub(super) fn new(grant: Grant, master_key: PublicKey, io: Io) -> Self {
+    pub(super) fn new(grant: FanoutGrant, master_key: PublicKey, io: Io) -> Self {
         Self { grant, master_key, io, failures: 0, error: None }
     }
 

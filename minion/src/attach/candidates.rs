@@ -10,9 +10,11 @@
 //! at other addresses. The minion is then probably behind NAT or a proxy, and dialling the address
 //! would time out.
 
-use super::choice::{Apart, Home, Merit, Place, apart, score};
+use super::choice::{
+    MasterLocation, MasterMerit, MasterSeparation, MinionLocation, score, separation_between,
+};
 use super::route::{Prospect, Route, Routes};
-use super::{STABLE, jittered};
+use super::{STABLE_SESSION_AGE, jittered};
 use saltern_wire::handshake::slot::{Slot, Ticket};
 use saltern_wire::io::Address;
 use saltern_wire::master::{MasterRecord, MasterState};
@@ -29,29 +31,29 @@ const BACKOFF_FIRST: Duration = Duration::from_millis(250);
 
 /// The time for which the minion remembers that a master was unusable, because it had no quorum or
 /// refused every call.
-const USELESS_MEMORY: Duration = Duration::from_secs(60);
+const UNUSABLE_MEMORY: Duration = Duration::from_secs(60);
 
 /// The longest time that the minion waits for a connection slot that a busy master has reserved for
 /// it. Meanwhile it dials no other master, because that would reserve a second slot.
-const SLOT_WORTH_WAITING: Duration = Duration::from_secs(8);
+const SLOT_WAIT_MAX: Duration = Duration::from_secs(8);
 
 /// The period over which minions spread their retries when a master's connection queue is too full
 /// to give them a slot.
-const FULL_SPREAD: Duration = Duration::from_secs(5);
+const QUEUE_FULL_JITTER: Duration = Duration::from_secs(5);
 
 /// The longest `retry_after` from a master that the minion obeys.
-const STAY_AWAY_MAX: Duration = Duration::from_secs(600);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
 
 /// The minimum pause before the minion tries a master for a standby session again after a failure.
 /// Jitter adds up to half.
 ///
 /// Standby sessions are not urgent, so the pause spares a restarted master while its own minions
 /// reconnect.
-const STANDBY_AGAIN: Duration = Duration::from_secs(15);
+const STANDBY_RETRY_PAUSE: Duration = Duration::from_secs(15);
 
 /// The longest pause between attempts to open a standby session with a master to which this minion
 /// may have no route. The pause grows because each attempt interrupts the current standby session.
-const STANDBY_AGAIN_MAX: Duration = Duration::from_secs(300);
+const STANDBY_RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
 
 /// The time for which a minion that has lost its session avoids addresses that are probably
 /// unreachable.
@@ -94,7 +96,7 @@ const ROUND_TRIP_MEMORY: Duration = Duration::from_secs(600);
 
 /// The minion's knowledge of one address: which masters it leads to, and how dialling it has gone.
 #[derive(Debug, Clone, Default)]
-struct Mark {
+struct AddressInfo {
     /// Whether the address is in the minion's configuration, as opposed to only in the master list.
     configured: bool,
     route: Route,
@@ -106,7 +108,7 @@ struct Mark {
     /// The earliest time at which the address may be dialled again.
     not_before: Duration,
     /// The time until which the master at this address is assumed to be unusable.
-    useless_until: Duration,
+    unusable_until: Duration,
     /// The ticket for a connection slot that the master has reserved for this minion at
     /// `not_before`.
     ticket: Option<Ticket>,
@@ -114,8 +116,8 @@ struct Mark {
 
 /// The minion's knowledge of one active master.
 #[derive(Debug, Clone)]
-struct Master {
-    place: Place,
+struct MasterInfo {
+    location: MasterLocation,
     /// The master's rendezvous hashing score for this minion. Higher is better.
     score: f64,
     /// The earliest time at which this master may be tried for a standby session again.
@@ -127,7 +129,7 @@ struct Master {
     round_trips: VecDeque<(Duration, Duration)>,
 }
 
-impl Master {
+impl MasterInfo {
     /// Returns the shortest recent round-trip time, or `None` if there is no measurement.
     fn round_trip(&self) -> Option<Duration> {
         self.round_trips.iter().map(|(_, round_trip)| *round_trip).min()
@@ -138,9 +140,9 @@ impl Master {
 #[derive(Debug, Clone)]
 pub struct Candidates {
     minion: MinionId,
-    home: Home,
-    marks: BTreeMap<Address, Mark>,
-    masters: BTreeMap<MasterId, Master>,
+    home: MinionLocation,
+    addresses: BTreeMap<Address, AddressInfo>,
+    masters: BTreeMap<MasterId, MasterInfo>,
     /// The earliest time at which an address that is probably unreachable may be dialled for the
     /// primary session.
     doubtful_not_before: Duration,
@@ -152,7 +154,7 @@ pub struct Candidates {
 
 /// The next address to dial for the primary session, and the time to dial it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Choice {
+pub struct DialChoice {
     /// The address to dial.
     pub address: Address,
     /// The earliest time to dial.
@@ -189,12 +191,12 @@ pub enum Search {
 impl Candidates {
     /// Creates the candidates of `minion`, which is located at `home`, from its `configured`
     /// addresses.
-    pub fn new(minion: MinionId, home: Home, configured: &[Address]) -> Self {
-        let mark = Mark { configured: true, ..Mark::default() };
+    pub fn new(minion: MinionId, home: MinionLocation, configured: &[Address]) -> Self {
+        let mark = AddressInfo { configured: true, ..AddressInfo::default() };
         Self {
             minion,
             home,
-            marks: configured.iter().map(|address| (address.clone(), mark.clone())).collect(),
+            addresses: configured.iter().map(|address| (address.clone(), mark.clone())).collect(),
             masters: BTreeMap::new(),
             doubtful_not_before: Duration::ZERO,
             saved_routes: Routes::default(),
@@ -211,13 +213,13 @@ impl Candidates {
         let members: BTreeSet<MasterId> = records.iter().map(|record| record.id).collect();
 
         // Rebuild which address is listed for which master, and forget masters that have left.
-        for info in self.marks.values_mut() {
+        for info in self.addresses.values_mut() {
             info.route.listed.clear();
             info.route.answered.retain(|master| members.contains(master));
         }
 
         for record in &records {
-            self.marks
+            self.addresses
                 .entry(record.endpoints.session.clone())
                 .or_default()
                 .route
@@ -229,13 +231,17 @@ impl Candidates {
         let mut previous = std::mem::take(&mut self.masters);
         for record in records.iter().filter(|record| record.state == MasterState::Active) {
             let MasterRecord { id, region, zone, weight, .. } = record;
-            let location =
-                Place { master: *id, region: region.clone(), zone: zone.clone(), weight: *weight };
+            let location = MasterLocation {
+                master: *id,
+                region: region.clone(),
+                zone: zone.clone(),
+                weight: *weight,
+            };
             let score = self.score(record);
             let master = match previous.remove(id) {
-                Some(known) => Master { place: location, score, ..known },
-                None => Master {
-                    place: location,
+                Some(known) => MasterInfo { location, score, ..known },
+                None => MasterInfo {
+                    location,
                     score,
                     standby_not_before: Duration::ZERO,
                     failed_searches: 0,
@@ -247,7 +253,7 @@ impl Candidates {
 
         // Drop the addresses that are neither configured nor listed for an active master.
         let masters = &self.masters;
-        self.marks.retain(|_, info| {
+        self.addresses.retain(|_, info| {
             info.configured || info.route.listed.iter().any(|id| masters.contains_key(id))
         });
         self.routes_touched = true;
@@ -257,7 +263,7 @@ impl Candidates {
     /// the same load balancer address, the name is hashed too, so that their scores differ.
     fn score(&self, record: &MasterRecord) -> f64 {
         let address = &record.endpoints.session;
-        let is_shared = self.marks.get(address).is_some_and(|info| info.route.listed.len() > 1);
+        let is_shared = self.addresses.get(address).is_some_and(|info| info.route.listed.len() > 1);
         let label =
             if is_shared { format!("{address}/{}", record.name) } else { address.to_string() };
         score(self.minion.as_str(), &label, record.weight)
@@ -265,7 +271,7 @@ impl Candidates {
 
     /// Records that `master` has answered at `address` with a valid certificate.
     pub fn handle_answer(&mut self, address: &Address, master: MasterId) {
-        if let Some(info) = self.marks.get_mut(address) {
+        if let Some(info) = self.addresses.get_mut(address) {
             info.standby_failures = 0;
             self.routes_touched |= info.route.answered.insert(master);
         }
@@ -278,7 +284,7 @@ impl Candidates {
     /// saved it. Must be called after [`Candidates::handle_master_list`].
     pub fn restore_routes(&mut self, routes: Routes) {
         for (address, answered) in &routes.answered {
-            if let Some(info) = self.marks.get_mut(address) {
+            if let Some(info) = self.addresses.get_mut(address) {
                 info.route
                     .answered
                     .extend(answered.iter().filter(|master| self.masters.contains_key(master)));
@@ -299,7 +305,7 @@ impl Candidates {
 
         let mut routes = Routes::default();
         if self.working_routes().any(|route| route.listed.is_empty()) {
-            let working = self.marks.iter().filter(|(_, info)| !info.route.answered.is_empty());
+            let working = self.addresses.iter().filter(|(_, info)| !info.route.answered.is_empty());
             routes.answered = working
                 .map(|(address, info)| (address.clone(), info.route.answered.clone()))
                 .collect();
@@ -315,7 +321,7 @@ impl Candidates {
 
     /// Returns the routes of all addresses at which a master has answered.
     fn working_routes(&self) -> impl Iterator<Item = &Route> {
-        self.marks.values().map(|mark| &mark.route).filter(|route| !route.answered.is_empty())
+        self.addresses.values().map(|mark| &mark.route).filter(|route| !route.answered.is_empty())
     }
 
     /// Returns whether this minion seems to be outside the masters' network. That is the case if
@@ -327,29 +333,29 @@ impl Candidates {
 
     /// Returns whether dialling this address will probably time out, because it comes only from the
     /// master list and the minion seems to be outside the masters' network.
-    fn is_doubtful(&self, info: &Mark) -> bool {
+    fn is_doubtful(&self, info: &AddressInfo) -> bool {
         !info.configured && self.is_outside()
     }
 
     /// Returns the best address to dial for the primary session, and the earliest time to dial it.
     /// Returns `None` if no address is known.
-    pub fn choose(&self, now: Duration) -> Option<Choice> {
+    pub fn choose(&self, now: Duration) -> Option<DialChoice> {
         // A master that has reserved a slot for this minion takes precedence.
-        if let Some(choice) = self.expected(now) {
+        if let Some(choice) = self.reserved_slot(now) {
             return Some(choice);
         }
 
-        let shortest_round_trip = self.shortest();
-        let available_at = |info: &Mark| {
+        let shortest_round_trip = self.shortest_round_trip();
+        let available_at = |info: &AddressInfo| {
             let doubtful_until =
                 if self.is_doubtful(info) { self.doubtful_not_before } else { Duration::ZERO };
             info.not_before.max(doubtful_until).max(now)
         };
 
         // Rank the addresses by these criteria, in order. Lower is better.
-        let rank = |(address, info): &(&Address, &Mark)| {
+        let rank = |(address, info): &(&Address, &AddressInfo)| {
             let master = info.route.sole_master().and_then(|master| self.masters.get(&master));
-            let is_unusable = info.useless_until > now && !info.route.is_balancer();
+            let is_unusable = info.unusable_until > now && !info.route.is_balancer();
             // An address without a known master may just be an alias of a listed address.
             let has_no_known_master = master.is_none();
             let master_rank = master.map(|master| self.merit(master).rank(shortest_round_trip));
@@ -367,18 +373,20 @@ impl Candidates {
             )
         };
 
-        let (address, info) = self.marks.iter().min_by_key(rank)?;
-        Some(Choice { address: address.clone(), at: available_at(info) })
+        let (address, info) = self.addresses.iter().min_by_key(rank)?;
+        Some(DialChoice { address: address.clone(), at: available_at(info) })
     }
 
     /// Returns the address whose master has reserved the earliest connection slot for this minion,
     /// if that slot is soon enough to wait for.
-    fn expected(&self, now: Duration) -> Option<Choice> {
-        let soon = now + SLOT_WORTH_WAITING;
-        let reserved =
-            self.marks.iter().filter(|(_, info)| info.ticket.is_some() && info.not_before <= soon);
+    fn reserved_slot(&self, now: Duration) -> Option<DialChoice> {
+        let soon = now + SLOT_WAIT_MAX;
+        let reserved = self
+            .addresses
+            .iter()
+            .filter(|(_, info)| info.ticket.is_some() && info.not_before <= soon);
         let (address, info) = reserved.min_by_key(|(_, info)| info.not_before)?;
-        Some(Choice { address: address.clone(), at: info.not_before.max(now) })
+        Some(DialChoice { address: address.clone(), at: info.not_before.max(now) })
     }
 
     /// Records that the busy master at `address` has told the minion to dial again later, and
@@ -395,9 +403,9 @@ impl Candidates {
     ) -> Duration {
         let mut at = now + Duration::from_millis(slot.wait_ms.into());
         if slot.ticket.is_none() {
-            at += jittered(FULL_SPREAD, random);
+            at += jittered(QUEUE_FULL_JITTER, random);
         }
-        if let Some(info) = self.marks.get_mut(address) {
+        if let Some(info) = self.addresses.get_mut(address) {
             info.ticket = slot.ticket;
             info.not_before = at;
         }
@@ -407,7 +415,7 @@ impl Candidates {
     /// Takes the ticket for the connection slot that the master at `address` has reserved, if any.
     /// A ticket can be used only once.
     pub fn take_ticket(&mut self, address: &Address) -> Option<Ticket> {
-        self.marks.get_mut(address)?.ticket.take()
+        self.addresses.get_mut(address)?.ticket.take()
     }
 
     /// Chooses the master for the standby session of a minion whose primary master is `primary`.
@@ -415,7 +423,7 @@ impl Candidates {
     ///
     /// A master that is better than `primary` comes first, unless `is_pinned` says that the minion
     /// must stay with `primary`. Otherwise, a master in another zone or region is preferred.
-    pub fn standby(
+    pub fn choose_standby(
         &self,
         primary: MasterId,
         is_pinned: bool,
@@ -423,17 +431,17 @@ impl Candidates {
     ) -> Option<StandbyTarget> {
         // If the primary master is no longer listed, it is leaving, and any other master is better.
         let current = self.masters.get(&primary);
-        let shortest_round_trip = self.shortest();
+        let shortest_round_trip = self.shortest_round_trip();
 
         // Returns a master's sort key (lower is better) and target, or `None` if it is unavailable.
-        let rank_candidate = |master: &Master| {
-            let target = self.target(master.place.master, 0)?;
-            let info = self.marks.get(&target.address)?;
+        let rank_candidate = |master: &MasterInfo| {
+            let target = self.target(master.location.master, 0)?;
+            let info = self.addresses.get(&target.address)?;
 
             // If the address also leads to other masters, the unusable one may have been another
             // master.
             let is_unusable =
-                info.useless_until > now && info.route.sole_master() == Some(target.master);
+                info.unusable_until > now && info.route.sole_master() == Some(target.master);
             if is_unusable || master.standby_not_before.max(info.not_before) > now {
                 return None;
             }
@@ -445,8 +453,10 @@ impl Candidates {
             // The minion will move to a preferred master, so its separation from the current
             // master does not matter.
             let distance = match current {
-                Some(current) if !preferred => apart(&current.place, &master.place),
-                Some(_) | None => Apart::Zones,
+                Some(current) if !preferred => {
+                    separation_between(&current.location, &master.location)
+                }
+                Some(_) | None => MasterSeparation::Zones,
             };
             Some((
                 (!preferred, distance, merit.rank(shortest_round_trip)),
@@ -454,7 +464,7 @@ impl Candidates {
             ))
         };
 
-        let others = self.masters.values().filter(|master| master.place.master != primary);
+        let others = self.masters.values().filter(|master| master.location.master != primary);
         others
             .filter_map(rank_candidate)
             .min_by(|(one, _), (other, _)| one.cmp(other))
@@ -463,15 +473,16 @@ impl Candidates {
 
     /// Returns the best master other than `primary`, ignoring any backoff. This is for a minion
     /// that must leave `primary`.
-    pub fn elsewhere(&self, primary: MasterId) -> Option<StandbyTarget> {
-        let others = self.masters.values().filter(|master| master.place.master != primary);
-        let best = others.min_by_key(|master| self.merit(master).rank(self.shortest()))?;
-        Some(StandbyTarget { preferred: true, ..self.target(best.place.master, 0)? })
+    pub fn best_other_master(&self, primary: MasterId) -> Option<StandbyTarget> {
+        let others = self.masters.values().filter(|master| master.location.master != primary);
+        let best =
+            others.min_by_key(|master| self.merit(master).rank(self.shortest_round_trip()))?;
+        Some(StandbyTarget { preferred: true, ..self.target(best.location.master, 0)? })
     }
 
     /// Returns the earliest future time at which a master's backoff for standby sessions ends, or
     /// `None` if no master is in backoff.
-    pub fn standby_again(&self, now: Duration) -> Option<Duration> {
+    pub fn next_standby_retry(&self, now: Duration) -> Option<Duration> {
         self.masters
             .values()
             .map(|master| master.standby_not_before)
@@ -480,7 +491,7 @@ impl Candidates {
     }
 
     /// Returns a dial target that accepts only `master`, or `None` if it is not an active master.
-    pub fn require(&self, master: MasterId) -> Option<StandbyTarget> {
+    pub fn required_target(&self, master: MasterId) -> Option<StandbyTarget> {
         Some(StandbyTarget { required: true, ..self.target(master, 0)? })
     }
 
@@ -493,7 +504,7 @@ impl Candidates {
         }
 
         let mut rated = Vec::new();
-        for (address, info) in &self.marks {
+        for (address, info) in &self.addresses {
             match self.rate(info, master) {
                 Some((Prospect::PossibleBalancer, _)) if misses >= PROBES_MAX => {}
                 Some(rating) => rated.push((rating, address)),
@@ -517,7 +528,7 @@ impl Candidates {
     /// Rates an address as a way to reach `master`, first by how likely it leads there and then by
     /// its number of failures. Lower is better. Returns `None` if the address belongs to another
     /// master.
-    fn rate(&self, info: &Mark, master: MasterId) -> Option<(Prospect, u32)> {
+    fn rate(&self, info: &AddressInfo, master: MasterId) -> Option<(Prospect, u32)> {
         let is_doubtful = self.is_doubtful(info);
         let prospect = info.route.prospect(master, is_doubtful || info.standby_failures > 0)?;
         let handicap = if is_doubtful { DOUBTFUL_HANDICAP } else { 0 };
@@ -553,14 +564,14 @@ impl Candidates {
     }
 
     /// Returns the properties by which `master` is compared with other masters.
-    fn merit(&self, master: &Master) -> Merit {
+    fn merit(&self, master: &MasterInfo) -> MasterMerit {
         let round_trip =
             master.round_trip().filter(|_| master.round_trips.len() >= ROUND_TRIPS_MIN);
-        Merit { tier: self.home.tier(&master.place), round_trip, score: master.score }
+        MasterMerit { tier: self.home.tier(&master.location), round_trip, score: master.score }
     }
 
     /// Returns the shortest round-trip time to any active master that has enough measurements.
-    fn shortest(&self) -> Option<Duration> {
+    fn shortest_round_trip(&self) -> Option<Duration> {
         self.masters.values().filter_map(|master| self.merit(master).round_trip).min()
     }
 
@@ -589,12 +600,12 @@ impl Candidates {
     /// Returns the next target if a configured address now looks more promising, because the silent
     /// address may belong to a different master. Returns `None` to give up for now.
     pub fn handle_unanswered(&mut self, wanted: &StandbyTarget) -> Option<StandbyTarget> {
-        let failed = self.marks.get_mut(&wanted.address)?;
+        let failed = self.addresses.get_mut(&wanted.address)?;
         failed.standby_failures = failed.standby_failures.saturating_add(1);
 
         let next = self.redial(wanted)?;
-        let failed_rating = self.rate(self.marks.get(&wanted.address)?, wanted.master)?;
-        let next_info = self.marks.get(&next.address)?;
+        let failed_rating = self.rate(self.addresses.get(&wanted.address)?, wanted.master)?;
+        let next_info = self.addresses.get(&next.address)?;
         (next_info.configured && self.rate(next_info, wanted.master)? < failed_rating)
             .then_some(next)
     }
@@ -618,10 +629,11 @@ impl Candidates {
         let Some(master) = self.masters.get_mut(&master) else { return };
 
         let doublings = if may_lack_route { master.failed_searches } else { 0 };
-        let pause =
-            STANDBY_AGAIN.saturating_mul(2_u32.saturating_pow(doublings)).min(STANDBY_AGAIN_MAX);
+        let pause = STANDBY_RETRY_PAUSE
+            .saturating_mul(2_u32.saturating_pow(doublings))
+            .min(STANDBY_RETRY_PAUSE_MAX);
         let backoff = pause + jittered(pause / 2, random);
-        master.standby_not_before = now + backoff.max(retry_after.min(STAY_AWAY_MAX));
+        master.standby_not_before = now + backoff.max(retry_after.min(RETRY_AFTER_MAX));
         master.failed_searches = master.failed_searches.saturating_add(1);
     }
 
@@ -637,9 +649,9 @@ impl Candidates {
         now: Duration,
         random: u64,
     ) {
-        let was_doubtful = self.marks.get(address).is_some_and(|info| self.is_doubtful(info));
-        let Some(info) = self.marks.get_mut(address) else { return };
-        if session_age >= STABLE {
+        let was_doubtful = self.addresses.get(address).is_some_and(|info| self.is_doubtful(info));
+        let Some(info) = self.addresses.get_mut(address) else { return };
+        if session_age >= STABLE_SESSION_AGE {
             info.failures = 0;
         }
 
@@ -672,14 +684,14 @@ impl Candidates {
         random: u64,
     ) {
         self.handle_failure(address, session_age, now, random);
-        if let Some(info) = self.marks.get_mut(address) {
-            info.not_before = info.not_before.max(now + retry_after.min(STAY_AWAY_MAX));
+        if let Some(info) = self.addresses.get_mut(address) {
+            info.not_before = info.not_before.max(now + retry_after.min(RETRY_AFTER_MAX));
         }
     }
 
     /// Forgets the failures of `address`, because a session there has lasted long enough.
     pub fn handle_stable(&mut self, address: &Address) {
-        if let Some(info) = self.marks.get_mut(address) {
+        if let Some(info) = self.addresses.get_mut(address) {
             info.failures = 0;
         }
     }
@@ -688,11 +700,11 @@ impl Candidates {
     /// has no quorum or refuses every call.
     ///
     /// Returns whether another master may be better. If not, the minion should stay where it is.
-    pub fn handle_useless(&mut self, address: &Address, now: Duration) -> bool {
+    pub fn handle_unusable(&mut self, address: &Address, now: Duration) -> bool {
         let mut master = None;
-        if let Some(info) = self.marks.get_mut(address) {
-            let was_unusable = info.useless_until > now;
-            info.useless_until = now + USELESS_MEMORY;
+        if let Some(info) = self.addresses.get_mut(address) {
+            let was_unusable = info.unusable_until > now;
+            info.unusable_until = now + UNUSABLE_MEMORY;
             if info.route.is_balancer() && !was_unusable {
                 // Dialling a load balancer again may lead to a better master.
                 return true;
@@ -700,23 +712,23 @@ impl Candidates {
             master = info.route.sole_master();
         }
 
-        let may_be_better = |(other, info): (&Address, &Mark)| {
+        let may_be_better = |(other, info): (&Address, &AddressInfo)| {
             let is_alias = master.is_some() && info.route.sole_master() == master;
             let is_unreachable = self.is_doubtful(info) && info.standby_failures > 0;
             let is_available =
-                info.useless_until <= now && info.not_before <= now && info.failures == 0;
+                info.unusable_until <= now && info.not_before <= now && info.failures == 0;
             other != address && is_available && !is_alias && !is_unreachable
         };
-        self.marks.iter().any(may_be_better)
+        self.addresses.iter().any(may_be_better)
     }
 
     /// Returns the number of known addresses.
     pub fn len(&self) -> usize {
-        self.marks.len()
+        self.addresses.len()
     }
 
     /// Returns whether no address is known.
     pub fn is_empty(&self) -> bool {
-        self.marks.is_empty()
+        self.addresses.is_empty()
     }
 }

@@ -18,11 +18,11 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 /// The minimum difference in round-trip time for one master to count as nearer than another.
-const MARGIN: Duration = Duration::from_millis(10);
+const ROUND_TRIP_MARGIN: Duration = Duration::from_millis(10);
 
 /// The location of this minion, from its configuration. An empty label matches nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Home {
+pub struct MinionLocation {
     /// The minion's region, a failure domain about the size of a country.
     pub region: String,
     /// The minion's zone, a failure domain about the size of a building.
@@ -31,7 +31,7 @@ pub struct Home {
 
 /// The location and weight of a master, from the master list.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct MasterLocation {
     /// The ID of the master.
     pub master: MasterId,
     /// The master's region.
@@ -58,7 +58,7 @@ pub enum Tier {
 /// The failure domain that separates two masters. The variants are ordered from best to worst for
 /// choosing a standby master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Apart {
+pub enum MasterSeparation {
     /// The masters are in different zones of the same region.
     Zones,
     /// The masters are in different regions.
@@ -67,9 +67,9 @@ pub enum Apart {
     Masters,
 }
 
-impl Home {
+impl MinionLocation {
     /// Returns how near the master at `location` is to this minion.
-    pub fn tier(&self, location: &Place) -> Tier {
+    pub fn tier(&self, location: &MasterLocation) -> Tier {
         let is_region = !self.region.is_empty() && self.region == location.region;
         // Zone names are local to a region. If neither side has a region, the zone name alone
         // decides.
@@ -84,19 +84,19 @@ impl Home {
 }
 
 /// Returns the largest failure domain that separates two masters.
-pub fn apart(one: &Place, other: &Place) -> Apart {
+pub fn separation_between(one: &MasterLocation, other: &MasterLocation) -> MasterSeparation {
     if one.region != other.region {
-        Apart::Regions
+        MasterSeparation::Regions
     } else if one.zone != other.zone {
-        Apart::Zones
+        MasterSeparation::Zones
     } else {
-        Apart::Masters
+        MasterSeparation::Masters
     }
 }
 
 /// The properties by which a minion compares masters.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Merit {
+pub(super) struct MasterMerit {
     pub(super) tier: Tier,
     /// The shortest recent round-trip time, or `None` if there are too few measurements.
     pub(super) round_trip: Option<Duration>,
@@ -107,10 +107,10 @@ pub(super) struct Merit {
 /// Returns whether the round-trip time `one` is so much shorter than `other` that it is worth
 /// moving to another master.
 fn is_nearer(one: Duration, other: Duration) -> bool {
-    one + MARGIN <= other && one * 3 < other * 2
+    one + ROUND_TRIP_MARGIN <= other && one * 3 < other * 2
 }
 
-impl Merit {
+impl MasterMerit {
     /// Returns whether this master is worth leaving the master `other` for.
     pub(super) fn is_better_than(&self, other: &Self) -> bool {
         if self.tier != other.tier {
@@ -167,16 +167,21 @@ pub(super) fn score(minion: &str, master: &str, weight: u32) -> f64 {
 mod tests {
     use super::*;
 
-    fn place(master: u64, region: &str, zone: &str) -> Place {
-        Place { master: MasterId(master), region: region.into(), zone: zone.into(), weight: 100 }
+    fn place(master: u64, region: &str, zone: &str) -> MasterLocation {
+        MasterLocation {
+            master: MasterId(master),
+            region: region.into(),
+            zone: zone.into(),
+            weight: 100,
+        }
     }
 
-    fn home(region: &str, zone: &str) -> Home {
-        Home { region: region.into(), zone: zone.into() }
+    fn home(region: &str, zone: &str) -> MinionLocation {
+        MinionLocation { region: region.into(), zone: zone.into() }
     }
 
     #[test]
-    fn labels_say_how_near_a_master_is() {
+    fn region_and_zone_labels_determine_nearness() {
         for (home, place, tier) in [
             (home("eu", "a"), place(1, "eu", "a"), Tier::Zone),
             (home("eu", "a"), place(1, "eu", "b"), Tier::Region),
@@ -188,13 +193,22 @@ mod tests {
             assert_eq!(home.tier(&place), tier, "{home:?} {place:?}");
         }
 
-        assert_eq!(apart(&place(1, "eu", "a"), &place(2, "eu", "b")), Apart::Zones);
-        assert_eq!(apart(&place(1, "eu", "a"), &place(2, "us", "a")), Apart::Regions);
-        assert_eq!(apart(&place(1, "", ""), &place(2, "", "")), Apart::Masters);
+        assert_eq!(
+            separation_between(&place(1, "eu", "a"), &place(2, "eu", "b")),
+            MasterSeparation::Zones
+        );
+        assert_eq!(
+            separation_between(&place(1, "eu", "a"), &place(2, "us", "a")),
+            MasterSeparation::Regions
+        );
+        assert_eq!(
+            separation_between(&place(1, "", ""), &place(2, "", "")),
+            MasterSeparation::Masters
+        );
     }
 
     #[test]
-    fn minions_are_shared_out_by_weight_and_only_those_of_a_new_master_move() {
+    fn minions_are_distributed_by_weight_and_move_only_to_a_new_master() {
         let best_master = |minion: usize, masters: &[(&str, u32)]| {
             let score =
                 |(name, weight): &(&str, u32)| score(&format!("web-{minion}"), name, *weight);
@@ -247,7 +261,7 @@ mod tests {
         for tier in [Tier::Zone, Tier::Region, Tier::Elsewhere] {
             for round_trip in round_trips {
                 for score in [1.0, 2.0, 3.0] {
-                    all.push(Merit {
+                    all.push(MasterMerit {
                         tier,
                         round_trip: round_trip.map(Duration::from_millis),
                         score,
@@ -272,7 +286,7 @@ mod tests {
 
     #[test]
     fn a_round_trip_is_worth_a_move_only_beyond_noise() {
-        let merit = |ms, score| Merit {
+        let merit = |ms, score| MasterMerit {
             tier: Tier::Elsewhere,
             round_trip: Some(Duration::from_millis(ms)),
             score,

@@ -1,10 +1,10 @@
 //! Tests of how long the minion waits for a master while a long message is in transit on a slow
 //! link.
 
-use super::{Patience, Pulse, Vitals};
+use super::{LivenessAction, LivenessTimeouts, Vitals};
 use std::time::Duration;
 
-const PATIENCE: Patience = Patience {
+const PATIENCE: LivenessTimeouts = LivenessTimeouts {
     ping_interval: Duration::from_secs(3),
     ping_timeout: Duration::from_secs(6),
     keepalive_silence_max: Duration::from_secs(12),
@@ -13,14 +13,14 @@ const PATIENCE: Patience = Patience {
 
 /// Simulates a subscribed session that gets no pong and no keepalive, and calls `each_second` once
 /// per second. Returns the second in which the minion gives up on the master, and the reason.
-fn given_up(each_second: impl Fn(&mut Vitals, Duration)) -> (u64, String) {
+fn run_until_gone(each_second: impl Fn(&mut Vitals, Duration)) -> (u64, String) {
     let mut vitals = Vitals::new(PATIENCE, Duration::ZERO);
     vitals.handle_subscribed(Duration::ZERO);
 
     for second in 0..1_000 {
         let now = Duration::from_secs(second);
         each_second(&mut vitals, now);
-        if let Pulse::Gone(reason) = vitals.poll(now) {
+        if let LivenessAction::Gone(reason) = vitals.poll(now) {
             return (second, reason);
         }
     }
@@ -36,7 +36,7 @@ fn receive_chunk(vitals: &mut Vitals, now: Duration) {
 
 #[test]
 fn a_master_that_freezes_during_a_download_is_given_up_one_ping_timeout_after_its_last_chunk() {
-    let (second, reason) = given_up(|vitals, now| {
+    let (second, reason) = run_until_gone(|vitals, now| {
         if now.as_secs() <= 15 {
             receive_chunk(vitals, now);
         }
@@ -47,7 +47,7 @@ fn a_master_that_freezes_during_a_download_is_given_up_one_ping_timeout_after_it
 
 #[test]
 fn a_download_does_not_hide_a_dead_fan_out_for_ever() {
-    let (second, reason) = given_up(receive_chunk);
+    let (second, reason) = run_until_gone(receive_chunk);
 
     assert_eq!(second, 12 + 20);
     assert!(reason.contains("no keepalive"), "{reason}");
@@ -55,8 +55,8 @@ fn a_download_does_not_hide_a_dead_fan_out_for_ever() {
 
 #[test]
 fn a_download_from_another_master_extends_the_wait_for_a_pong_by_a_bounded_time() {
-    assert_eq!(given_up(|_, _| {}).0, 3 + 6);
-    assert_eq!(given_up(Vitals::handle_congestion).0, 3 + 6 + 20);
+    assert_eq!(run_until_gone(|_, _| {}).0, 3 + 6);
+    assert_eq!(run_until_gone(Vitals::handle_congestion).0, 3 + 6 + 20);
 }
 
 #[test]
@@ -66,29 +66,29 @@ fn chunks_of_messages_that_arrive_quickly_are_no_congestion() {
         let now = Duration::from_secs(second);
         assert!(!vitals.handle_chunk(now));
         assert!(!vitals.handle_chunk(now + Duration::from_millis(10)));
-        vitals.handle_heard(now + Duration::from_millis(20));
+        vitals.handle_session_message(now + Duration::from_millis(20));
     }
 }
 
 #[test]
 fn a_pong_that_waited_behind_a_download_measures_no_round_trip() {
     let mut vitals = Vitals::new(PATIENCE, Duration::ZERO);
-    assert_eq!(vitals.poll(Duration::from_secs(3)), Pulse::Ping(1));
+    assert_eq!(vitals.poll(Duration::from_secs(3)), LivenessAction::Ping(1));
     vitals.handle_congestion(Duration::from_secs(4));
     assert_eq!(vitals.handle_pong(1, true, Duration::from_secs(5)), None);
 
-    assert_eq!(vitals.poll(Duration::from_secs(6)), Pulse::Ping(2));
+    assert_eq!(vitals.poll(Duration::from_secs(6)), LivenessAction::Ping(2));
     assert_eq!(vitals.handle_pong(2, true, Duration::from_secs(7)), Some(Duration::from_secs(1)));
 }
 
 #[test]
 fn a_master_that_is_reported_as_down_is_kept_while_its_download_advances() {
-    let (second, reason) = given_up(|vitals, now| {
+    let (second, reason) = run_until_gone(|vitals, now| {
         if now.as_secs() <= 10 {
             receive_chunk(vitals, now);
         }
         if now.as_secs() == 5 {
-            vitals.handle_doubt(Duration::ZERO, now);
+            vitals.handle_reported_down(Duration::ZERO, now);
         }
     });
 

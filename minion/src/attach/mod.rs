@@ -21,16 +21,16 @@ mod choice;
 mod route;
 mod vitals;
 
-pub use candidates::{BACKOFF_MAX, Candidates, Choice, Search, StandbyTarget};
-pub use choice::{Apart, Home, Place, Tier, apart};
+pub use candidates::{BACKOFF_MAX, Candidates, DialChoice, Search, StandbyTarget};
+pub use choice::{MasterLocation, MasterSeparation, MinionLocation, Tier, separation_between};
 pub use route::Routes;
-pub use vitals::{NO_QUORUM_PATIENCE, NO_QUORUM_SPREAD, Patience, Pulse, Vitals};
+pub use vitals::{LivenessAction, LivenessTimeouts, NO_QUORUM_SPREAD, NO_QUORUM_TIMEOUT, Vitals};
 
 use saltern_wire::cast;
 use std::time::Duration;
 
 /// The time that a session must last before its master's earlier failures are forgotten.
-const STABLE: Duration = Duration::from_secs(10);
+const STABLE_SESSION_AGE: Duration = Duration::from_secs(10);
 
 /// Maps `random` to a duration that is uniformly distributed between zero and `max`.
 pub fn jittered(max: Duration, random: u64) -> Duration {

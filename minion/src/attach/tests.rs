@@ -1,6 +1,6 @@
 //! Tests of how a minion chooses a master and detects that a master is lost.
 
-use super::vitals::{KEY_STATUS_WITHIN, SUBSCRIBE_WITHIN, WINDOW_MAX};
+use super::vitals::{KEY_STATUS_WITHIN, RECONNECT_WINDOW_MAX, SUBSCRIBE_WITHIN};
 use super::*;
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fanout::Keepalive;
@@ -10,7 +10,7 @@ use saltern_wire::master::{Certificate, Endpoints, MasterRecord, MasterState, Ro
 use saltern_wire::{ClusterId, LogicalTime, MasterId, MinionId};
 use std::collections::BTreeMap;
 
-const PATIENCE: Patience = Patience {
+const PATIENCE: LivenessTimeouts = LivenessTimeouts {
     ping_interval: Duration::from_secs(2),
     ping_timeout: Duration::from_secs(6),
     keepalive_silence_max: Duration::from_secs(12),
@@ -26,7 +26,7 @@ fn addresses() -> Vec<Address> {
 }
 
 fn candidates(minion: &str) -> Candidates {
-    Candidates::new(MinionId::new(minion).expect("an id"), Home::default(), &addresses())
+    Candidates::new(MinionId::new(minion).expect("an id"), MinionLocation::default(), &addresses())
 }
 
 /// Returns a keepalive that announces the next one in `next_ms` milliseconds, and reports whether
@@ -72,8 +72,8 @@ fn record(id: u64, host: &str, region: &str, zone: &str) -> MasterRecord {
 
 /// Returns the candidates of a minion in zone `eu/a`. Masters 1 and 2 are in the same zone, master
 /// 3 is in `eu/b`, and masters 4 and 5 are in the region `us`.
-fn at_home(minion: &str) -> Candidates {
-    let home = Home { region: "eu".into(), zone: "a".into() };
+fn candidates_in_eu_a(minion: &str) -> Candidates {
+    let home = MinionLocation { region: "eu".into(), zone: "a".into() };
     let mut candidates = Candidates::new(MinionId::new(minion).expect("an id"), home, &[]);
     let masters = [("eu", "a"), ("eu", "a"), ("eu", "b"), ("us", "a"), ("us", "b")];
     let records: Vec<MasterRecord> = (1..)
@@ -88,13 +88,13 @@ fn at_home(minion: &str) -> Candidates {
 /// it to master `primary`.
 fn standby(candidates: &Candidates, primary: u64, at: u64) -> Option<(u64, bool)> {
     candidates
-        .standby(MasterId(primary), false, seconds(at))
+        .choose_standby(MasterId(primary), false, seconds(at))
         .map(|wanted| (wanted.master.0, wanted.preferred))
 }
 
 #[test]
 fn the_nearest_master_comes_first_and_failures_lead_further_away() {
-    let mut candidates = at_home("web-1");
+    let mut candidates = candidates_in_eu_a("web-1");
     let mut tried = Vec::new();
     for _ in 0..5 {
         let choice = candidates.choose(seconds(1)).expect("five");
@@ -110,7 +110,7 @@ fn the_nearest_master_comes_first_and_failures_lead_further_away() {
 
 #[test]
 fn a_standby_session_waits_in_another_failure_domain() {
-    let candidates = at_home("web-1");
+    let candidates = candidates_in_eu_a("web-1");
     let best_master =
         if candidates.choose(seconds(1)).expect("five").address.host() == "m1" { 1 } else { 2 };
 
@@ -133,14 +133,15 @@ fn a_standby_session_waits_in_another_failure_domain() {
     assert_eq!(standby(&candidates, 4, 1), Some((best_master, true)));
 
     // A minion that is pinned to its primary master only looks for another failure domain.
-    let pinned_standby = candidates.standby(MasterId(4), true, seconds(1)).expect("another").master;
+    let pinned_standby =
+        candidates.choose_standby(MasterId(4), true, seconds(1)).expect("another").master;
     assert_eq!(
         pinned_standby,
         MasterId(5),
         "sent there by an operator, it looks for no better one: another zone over there"
     );
     assert_eq!(
-        candidates.standby(MasterId(9), false, seconds(1)).map(|wanted| wanted.preferred),
+        candidates.choose_standby(MasterId(9), false, seconds(1)).map(|wanted| wanted.preferred),
         Some(true),
         "its own is leaving"
     );
@@ -148,7 +149,7 @@ fn a_standby_session_waits_in_another_failure_domain() {
 
 #[test]
 fn a_master_that_fails_as_standby_is_passed_over_for_a_while() {
-    let mut candidates = at_home("web-1");
+    let mut candidates = candidates_in_eu_a("web-1");
     let best_master =
         if candidates.choose(seconds(1)).expect("five").address.host() == "m1" { 1 } else { 2 };
     let third = MasterId(3);
@@ -156,7 +157,7 @@ fn a_master_that_fails_as_standby_is_passed_over_for_a_while() {
     let (next, _) = standby(&candidates, best_master, 1).expect("another");
     assert!(next == 4 || next == 5, "no other zone here: another region, not {next}");
 
-    let retry_at = candidates.standby_again(seconds(1)).expect("a time");
+    let retry_at = candidates.next_standby_retry(seconds(1)).expect("a time");
     assert!(retry_at >= seconds(16) && retry_at <= seconds(24), "{retry_at:?}");
     assert_eq!(standby(&candidates, best_master, 30), Some((3, false)));
 
@@ -167,9 +168,9 @@ fn a_master_that_fails_as_standby_is_passed_over_for_a_while() {
 }
 
 #[test]
-fn where_labels_say_nothing_the_shortest_round_trip_does() {
+fn without_labels_the_shortest_round_trip_decides() {
     let mut candidates =
-        Candidates::new(MinionId::new("web-1").expect("an id"), Home::default(), &[]);
+        Candidates::new(MinionId::new("web-1").expect("an id"), MinionLocation::default(), &[]);
     candidates.handle_master_list(
         [record(1, "m1", "", ""), record(2, "m2", "", ""), record(3, "m3", "", "")].iter(),
     );
@@ -243,7 +244,7 @@ fn a_master_that_was_busy_once_is_not_far_away_for_ever() {
 #[test]
 fn no_minion_is_sent_back_and_forth() {
     for number in 0..200 {
-        let candidates = at_home(&format!("web-{number}"));
+        let candidates = candidates_in_eu_a(&format!("web-{number}"));
         let mut primary = 1 + number % 5;
         let mut moves = 0;
         while let Some((next, true)) = standby(&candidates, primary, 1) {
@@ -261,16 +262,16 @@ fn no_minion_is_sent_back_and_forth() {
 }
 
 #[test]
-fn a_master_that_others_call_dead_has_one_more_chance() {
+fn a_master_reported_as_down_is_pinged_once_more() {
     // Each case: whether the master answers pings, the minion's slot for switching in
     // milliseconds, and how long after the report the master counts as gone.
     for (answers, slot, gone_after_ms) in
         [(true, 0, None), (false, 0, Some(1_000)), (false, 3_000, Some(3_000))]
     {
         let mut vitals = vitals();
-        vitals.handle_doubt(Duration::from_millis(slot), seconds(1));
+        vitals.handle_reported_down(Duration::from_millis(slot), seconds(1));
 
-        let Pulse::Ping(sequence_sent) = vitals.poll(seconds(1)) else {
+        let LivenessAction::Ping(sequence_sent) = vitals.poll(seconds(1)) else {
             panic!("it is asked at once")
         };
         let gone =
@@ -278,11 +279,11 @@ fn a_master_that_others_call_dead_has_one_more_chance() {
                 let pulse = vitals.poll(*now);
                 if answers {
                     vitals.handle_pong(sequence_sent, true, *now);
-                    if let Pulse::Ping(sequence) = pulse {
+                    if let LivenessAction::Ping(sequence) = pulse {
                         vitals.handle_pong(sequence, true, *now);
                     }
                 }
-                matches!(pulse, Pulse::Gone(_))
+                matches!(pulse, LivenessAction::Gone(_))
             });
 
         assert_eq!(
@@ -294,23 +295,24 @@ fn a_master_that_others_call_dead_has_one_more_chance() {
 }
 
 #[test]
-fn an_answer_to_an_older_ping_does_not_clear_a_doubt() {
+fn a_pong_to_an_earlier_ping_does_not_refute_a_report_that_the_master_is_down() {
     let mut vitals = vitals();
-    assert_eq!(vitals.poll(seconds(2)), Pulse::Ping(1));
-    vitals.handle_doubt(Duration::ZERO, seconds(2));
-    assert_eq!(vitals.poll(seconds(2)), Pulse::Ping(2));
+    assert_eq!(vitals.poll(seconds(2)), LivenessAction::Ping(1));
+    vitals.handle_reported_down(Duration::ZERO, seconds(2));
+    assert_eq!(vitals.poll(seconds(2)), LivenessAction::Ping(2));
     // This pong was already in transit when the master froze.
     vitals.handle_pong(1, true, seconds(2));
-    assert!(matches!(vitals.poll(seconds(3)), Pulse::Gone(_)));
+    assert!(matches!(vitals.poll(seconds(3)), LivenessAction::Gone(_)));
 }
 
 #[test]
-fn with_a_second_session_at_hand_silence_counts_sooner() {
+fn a_silent_master_is_left_sooner_if_a_standby_is_ready() {
     for (has_standby, gone_after) in [(false, 8_000), (true, 6_000)] {
         let mut vitals = vitals();
-        vitals.set_hasty(has_standby);
+        vitals.set_has_standby(has_standby);
         let tenths = (0..200).map(|tenths| Duration::from_millis(tenths * 100));
-        let gone = tenths.into_iter().find(|now| matches!(vitals.poll(*now), Pulse::Gone(_)));
+        let gone =
+            tenths.into_iter().find(|now| matches!(vitals.poll(*now), LivenessAction::Gone(_)));
         assert_eq!(gone, Some(Duration::from_millis(gone_after)), "{has_standby}");
     }
 }
@@ -326,7 +328,7 @@ fn minions_spread_over_masters() {
 }
 
 #[test]
-fn the_first_failure_costs_no_waiting() {
+fn only_repeated_failures_cause_a_backoff() {
     let mut candidates = candidates("web-1");
     let now = seconds(100);
     let mut tried = Vec::new();
@@ -349,8 +351,11 @@ fn the_first_failure_costs_no_waiting() {
 
 #[test]
 fn a_long_session_wipes_out_old_failures() {
-    let mut candidates =
-        Candidates::new(MinionId::new("m").expect("an id"), Home::default(), &addresses()[..1]);
+    let mut candidates = Candidates::new(
+        MinionId::new("m").expect("an id"),
+        MinionLocation::default(),
+        &addresses()[..1],
+    );
     for _ in 0..10 {
         candidates.handle_failure(&addresses()[0], Duration::ZERO, seconds(1), u64::MAX);
     }
@@ -359,7 +364,7 @@ fn a_long_session_wipes_out_old_failures() {
 }
 
 #[test]
-fn a_master_that_asked_for_it_is_left_alone() {
+fn a_master_is_not_dialled_during_its_retry_after() {
     let mut candidates = candidates("web-1");
     let first = candidates.choose(seconds(1)).expect("three").address;
     candidates.handle_bye(&first, seconds(30), seconds(60), seconds(1), 0);
@@ -369,7 +374,7 @@ fn a_master_that_asked_for_it_is_left_alone() {
 }
 
 #[test]
-fn the_master_list_adds_and_removes_but_the_configured_stay() {
+fn the_master_list_adds_and_removes_addresses_but_configured_ones_stay() {
     let mut candidates = candidates("web-1");
     let new = Address::new("d", 4506);
     candidates.handle_master_list([record(4, "d", "", "")].iter());
@@ -392,10 +397,10 @@ fn vitals() -> Vitals {
 fn gone_at(mut vitals: Vitals) -> Option<Duration> {
     (0..300).map(|tenths| Duration::from_millis(tenths * 100)).find(|now| {
         let pulse = vitals.poll(*now);
-        if let Pulse::Ping(sequence) = pulse {
+        if let LivenessAction::Ping(sequence) = pulse {
             vitals.handle_pong(sequence, true, *now);
         }
-        matches!(pulse, Pulse::Gone(_))
+        matches!(pulse, LivenessAction::Gone(_))
     })
 }
 
@@ -416,18 +421,20 @@ fn a_master_that_answers_pings_and_gives_nothing_else_is_left() {
 #[test]
 fn a_silent_session_is_noticed() {
     let mut vitals = vitals();
-    assert_eq!(vitals.poll(seconds(1)), Pulse::Fine);
-    assert_eq!(vitals.poll(seconds(2)), Pulse::Ping(1));
+    assert_eq!(vitals.poll(seconds(1)), LivenessAction::Fine);
+    assert_eq!(vitals.poll(seconds(2)), LivenessAction::Ping(1));
 
     vitals.handle_pong(1, true, seconds(3));
-    assert_eq!(vitals.poll(seconds(4)), Pulse::Ping(2));
+    assert_eq!(vitals.poll(seconds(4)), LivenessAction::Ping(2));
 
     let mut now = seconds(4);
     loop {
         now = vitals.deadline().max(now);
         match vitals.poll(now) {
-            Pulse::Gone(_) => break,
-            Pulse::Fine | Pulse::Ping(_) | Pulse::NoQuorum(_) => assert!(now < seconds(20)),
+            LivenessAction::Gone(_) => break,
+            LivenessAction::Fine | LivenessAction::Ping(_) | LivenessAction::NoQuorum(_) => {
+                assert!(now < seconds(20))
+            }
         }
         vitals.poll_stable(now);
     }
@@ -436,17 +443,17 @@ fn a_silent_session_is_noticed() {
 }
 
 #[test]
-fn a_master_that_says_other_things_lives() {
+fn other_messages_count_as_signs_of_life() {
     let mut vitals = vitals();
     for at in 1..60 {
         assert!(
-            !matches!(vitals.poll(seconds(at)), Pulse::Gone(_)),
+            !matches!(vitals.poll(seconds(at)), LivenessAction::Gone(_)),
             "its answers to returns came until {at} s"
         );
-        vitals.handle_heard(seconds(at));
+        vitals.handle_session_message(seconds(at));
     }
 
-    let gone = (60..90).find(|at| matches!(vitals.poll(seconds(*at)), Pulse::Gone(_)));
+    let gone = (60..90).find(|at| matches!(vitals.poll(seconds(*at)), LivenessAction::Gone(_)));
     assert_eq!(gone, Some(65), "six seconds after the last word");
 }
 
@@ -455,30 +462,30 @@ fn a_slow_link_is_not_a_dead_one() {
     let mut vitals = vitals();
     for at in 1..60 {
         match vitals.poll(seconds(at)) {
-            Pulse::Gone(reason) => panic!("{reason} at {at}"),
-            Pulse::Ping(sequence) if sequence > 2 => {
+            LivenessAction::Gone(reason) => panic!("{reason} at {at}"),
+            LivenessAction::Ping(sequence) if sequence > 2 => {
                 vitals.handle_pong(sequence - 2, true, seconds(at));
             }
-            Pulse::Ping(_) | Pulse::Fine | Pulse::NoQuorum(_) => {}
+            LivenessAction::Ping(_) | LivenessAction::Fine | LivenessAction::NoQuorum(_) => {}
         }
     }
 }
 
 #[test]
-fn a_minion_that_slept_does_not_blame_its_master() {
+fn a_stall_of_the_minion_does_not_count_against_its_master() {
     let mut vitals = vitals();
     vitals.handle_subscribed(seconds(0));
-    assert_eq!(vitals.poll(seconds(2)), Pulse::Ping(1));
+    assert_eq!(vitals.poll(seconds(2)), LivenessAction::Ping(1));
 
     // The minion was frozen for a minute, while the pong and keepalives waited in its queues.
-    assert!(!matches!(vitals.poll(seconds(62)), Pulse::Gone(_)));
+    assert!(!matches!(vitals.poll(seconds(62)), LivenessAction::Gone(_)));
     vitals.handle_pong(1, true, seconds(62));
-    assert!(!matches!(vitals.poll(seconds(63)), Pulse::Gone(_)));
+    assert!(!matches!(vitals.poll(seconds(63)), LivenessAction::Gone(_)));
 
     // If the master really is gone too, the minion detects that soon afterwards.
     let gone = (630..900)
         .map(|tenths| Duration::from_millis(tenths * 100))
-        .find(|now| matches!(vitals.poll(*now), Pulse::Gone(_)));
+        .find(|now| matches!(vitals.poll(*now), LivenessAction::Gone(_)));
     assert!(gone.is_some_and(|gone| gone <= seconds(75)), "{gone:?}");
 }
 
@@ -491,10 +498,10 @@ fn a_silent_fanout_is_noticed_after_three_of_its_intervals() {
 
         let gone = (0..200).map(|tenths| Duration::from_millis(tenths * 100)).find(|now| {
             let pulse = vitals.poll(*now);
-            if let Pulse::Ping(sequence) = pulse {
+            if let LivenessAction::Ping(sequence) = pulse {
                 vitals.handle_pong(sequence, true, *now);
             }
-            matches!(pulse, Pulse::Gone(_))
+            matches!(pulse, LivenessAction::Gone(_))
         });
         assert_eq!(gone, Some(seconds(gone_after)), "{next_ms}");
     }
@@ -503,12 +510,12 @@ fn a_silent_fanout_is_noticed_after_three_of_its_intervals() {
 #[test]
 fn a_busy_minion_pings_now_and_then() {
     let mut vitals = vitals();
-    vitals.set_hasty(true);
+    vitals.set_has_standby(true);
 
     let mut pings = Vec::new();
     for at in 1..=60 {
-        vitals.handle_heard(seconds(at));
-        if let Pulse::Ping(sequence) = vitals.poll(seconds(at)) {
+        vitals.handle_session_message(seconds(at));
+        if let LivenessAction::Ping(sequence) = vitals.poll(seconds(at)) {
             vitals.handle_pong(sequence, true, seconds(at));
             pings.push(at);
         }
@@ -519,15 +526,19 @@ fn a_busy_minion_pings_now_and_then() {
         [2, 10, 18, 26, 34, 42, 50, 58],
         "the first one, and then what the round trip is measured by"
     );
-    assert_eq!(vitals.poll(seconds(62)), Pulse::Ping(9), "an interval after the last word");
+    assert_eq!(
+        vitals.poll(seconds(62)),
+        LivenessAction::Ping(9),
+        "an interval after the last word"
+    );
 }
 
 #[test]
-fn pings_wait_for_keepalives_but_not_for_ever() {
+fn keepalives_postpone_pings_by_a_bounded_time() {
     // Simulates 30 s of a session with a keepalive every `keepalive_seconds`, and returns the
     // seconds in which the minion sends a ping.
     let pings = |keepalive_seconds: u64, ping_interval: Duration| {
-        let mut vitals = Vitals::new(Patience { ping_interval, ..PATIENCE }, seconds(0));
+        let mut vitals = Vitals::new(LivenessTimeouts { ping_interval, ..PATIENCE }, seconds(0));
         vitals.handle_subscribed(seconds(0));
 
         let mut pings = Vec::new();
@@ -536,7 +547,7 @@ fn pings_wait_for_keepalives_but_not_for_ever() {
             if tenths % (keepalive_seconds * 10) == 0 {
                 vitals.handle_keepalive(&keepalive(5_000, true), now);
             }
-            if let Pulse::Ping(sequence) = vitals.poll(now) {
+            if let LivenessAction::Ping(sequence) = vitals.poll(now) {
                 vitals.handle_pong(sequence, true, now);
                 pings.push(now.as_secs());
             }
@@ -572,10 +583,12 @@ fn a_master_without_quorum_is_left_for_one_that_may_have_it() {
     for at in 0..30 {
         vitals.handle_keepalive(&keepalive(5_000, false), seconds(at));
         match vitals.poll(seconds(at)) {
-            Pulse::Ping(sequence) => drop(vitals.handle_pong(sequence, false, seconds(at))),
-            Pulse::NoQuorum(_) => first_reported_at = first_reported_at.or(Some(at)),
-            Pulse::Fine => {}
-            Pulse::Gone(reason) => panic!("{reason}"),
+            LivenessAction::Ping(sequence) => {
+                drop(vitals.handle_pong(sequence, false, seconds(at)))
+            }
+            LivenessAction::NoQuorum(_) => first_reported_at = first_reported_at.or(Some(at)),
+            LivenessAction::Fine => {}
+            LivenessAction::Gone(reason) => panic!("{reason}"),
         }
     }
 
@@ -584,14 +597,14 @@ fn a_master_without_quorum_is_left_for_one_that_may_have_it() {
     // The minion leaves an unusable master only while another one is not known to be unusable.
     let mut candidates = candidates("web-1");
     let all = addresses();
-    assert!(candidates.handle_useless(&all[0], seconds(1)));
-    assert!(candidates.handle_useless(&all[1], seconds(2)));
-    assert!(!candidates.handle_useless(&all[2], seconds(3)), "none is known to be better: stay");
-    assert!(candidates.handle_useless(&all[2], seconds(70)), "what is known grows old");
+    assert!(candidates.handle_unusable(&all[0], seconds(1)));
+    assert!(candidates.handle_unusable(&all[1], seconds(2)));
+    assert!(!candidates.handle_unusable(&all[2], seconds(3)), "none is known to be better: stay");
+    assert!(candidates.handle_unusable(&all[2], seconds(70)), "what is known grows old");
 }
 
 #[test]
-fn a_slot_is_waited_for_and_is_no_failure_of_the_master() {
+fn the_minion_waits_for_a_reserved_slot_and_counts_no_failure() {
     let mut candidates = candidates("web-1");
     let millis = Duration::from_millis;
     let first = candidates.choose(millis(0)).expect("one").address;
@@ -601,7 +614,7 @@ fn a_slot_is_waited_for_and_is_no_failure_of_the_master() {
     candidates.handle_slot(&first, Slot { wait_ms: 1_500, ticket: Some(ticket) }, millis(0), 0);
     assert_eq!(
         candidates.choose(millis(10)),
-        Some(Choice { address: first.clone(), at: millis(1_500) }),
+        Some(DialChoice { address: first.clone(), at: millis(1_500) }),
         "no other master is asked"
     );
     assert_eq!(candidates.take_ticket(&first), Some(ticket));
@@ -629,7 +642,7 @@ fn a_slot_is_waited_for_and_is_no_failure_of_the_master() {
 
     assert_eq!(
         candidates.choose(millis(1_700)),
-        Some(Choice { address: first.clone(), at: millis(21_600) }),
+        Some(DialChoice { address: first.clone(), at: millis(21_600) }),
         "it expects us"
     );
 
@@ -640,21 +653,21 @@ fn a_slot_is_waited_for_and_is_no_failure_of_the_master() {
 }
 
 #[test]
-fn a_master_says_while_it_lives_how_its_minions_spread_when_it_dies() {
+fn keepalives_set_the_reconnect_window_up_to_a_limit() {
     let mut vitals = Vitals::new(PATIENCE, seconds(0));
-    assert_eq!(vitals.window(), Duration::ZERO, "nothing unless it says so");
+    assert_eq!(vitals.reconnect_window(), Duration::ZERO, "nothing unless it says so");
     vitals.handle_keepalive(
         &Keepalive { reconnect_window_ms: 1_500, ..keepalive(5_000, true) },
         seconds(1),
     );
-    assert_eq!(vitals.window(), Duration::from_millis(1_500));
+    assert_eq!(vitals.reconnect_window(), Duration::from_millis(1_500));
 
     vitals.handle_keepalive(
         &Keepalive { reconnect_window_ms: u64::MAX, ..keepalive(5_000, true) },
         seconds(2),
     );
-    assert_eq!(vitals.window(), WINDOW_MAX, "a mistake costs no more");
+    assert_eq!(vitals.reconnect_window(), RECONNECT_WINDOW_MAX, "a mistake costs no more");
 
     vitals.handle_keepalive(&keepalive(5_000, true), seconds(3));
-    assert_eq!(vitals.window(), Duration::ZERO, "the newest word counts");
+    assert_eq!(vitals.reconnect_window(), Duration::ZERO, "the newest word counts");
 }

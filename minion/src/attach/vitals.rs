@@ -5,13 +5,13 @@
 //! every other connection that shares the link. While such a message is making progress, the link
 //! counts as *congested*, and the minion waits a little longer for signs of life.
 
-use super::STABLE;
+use super::STABLE_SESSION_AGE;
 use saltern_wire::fanout::Keepalive;
 use std::time::Duration;
 
 /// The minimum time for which a minion stays with a master that has no quorum. A Raft election
 /// takes much less.
-pub const NO_QUORUM_PATIENCE: Duration = Duration::from_secs(5);
+pub const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The period over which minions spread their departures from a master that has no quorum.
 pub const NO_QUORUM_SPREAD: Duration = Duration::from_secs(5);
@@ -26,7 +26,7 @@ pub(super) const SUBSCRIBE_WITHIN: Duration = Duration::from_secs(12);
 
 /// The longest reconnect window that the minion obeys. A master announces this window so that its
 /// minions do not all reconnect at once when it fails.
-pub(super) const WINDOW_MAX: Duration = Duration::from_secs(30);
+pub(super) const RECONNECT_WINDOW_MAX: Duration = Duration::from_secs(30);
 
 /// The delay of a poll from which the minion assumes that its own process was stalled, and does not
 /// count the delay against the master.
@@ -36,11 +36,11 @@ const OWN_LATENESS_MAX: Duration = Duration::from_millis(1_500);
 ///
 /// It covers several of the longest round trips between regions, plus slack for a busy machine. If
 /// it is too short, minions merely switch masters and lose nothing.
-const DENY_WITHIN: Duration = Duration::from_millis(1_000);
+const SUSPECT_PONG_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 /// The fraction (numerator, denominator) to which the ping timeout is reduced while a standby
 /// session is ready. Wrongly giving up on the master costs nothing then.
-const HASTE: (u32, u32) = (2, 3);
+const TIMEOUT_FRACTION_WITH_STANDBY: (u32, u32) = (2, 3);
 
 /// The factor by which the ping interval of a standby session is longer than normal. The session is
 /// checked again when it is needed.
@@ -48,17 +48,17 @@ const STANDBY_PING_FACTOR: u32 = 5;
 
 /// The factor by which the ping interval may grow while other messages from the master show that it
 /// is alive.
-const WORKING_PING_FACTOR: u32 = 4;
+const BUSY_PING_FACTOR: u32 = 4;
 
 /// The longest time to which the interval between pings is stretched. A master drops a session that
 /// is silent for 20 s.
-const PING_WITHIN: Duration = Duration::from_secs(15);
+const STRETCHED_PING_INTERVAL_MAX: Duration = Duration::from_secs(15);
 
 /// The maximum number of ping intervals between two pings while keepalives arrive.
 ///
 /// A keepalive shows that the master is alive, so it postpones the next ping. Pings are still
 /// needed, because the session and the fan-out are separate connections.
-const PING_PUT_OFF_MAX: u32 = 2;
+const KEEPALIVE_PING_FACTOR: u32 = 2;
 
 /// The time that a message must take to arrive for the link to count as congested.
 const SLOW_MESSAGE: Duration = Duration::from_millis(100);
@@ -69,7 +69,7 @@ const CONGESTION_GRACE_MAX: Duration = Duration::from_secs(20);
 
 /// The intervals and timeouts by which a minion judges whether its master is alive.
 #[derive(Debug, Clone, Copy)]
-pub struct Patience {
+pub struct LivenessTimeouts {
     /// The normal time between two pings.
     pub ping_interval: Duration,
     /// The time after which the master counts as gone if a ping is unanswered and nothing else has
@@ -85,7 +85,7 @@ pub struct Patience {
 
 /// The action that a master's signs of life call for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Pulse {
+pub enum LivenessAction {
     /// Nothing needs to be done.
     Fine,
     /// Send a ping with this sequence number.
@@ -96,10 +96,10 @@ pub enum Pulse {
     NoQuorum(Duration),
 }
 
-impl Patience {
+impl LivenessTimeouts {
     /// Returns the timeouts for a standby session, which is pinged less often.
-    pub fn of_standby(self) -> Self {
-        let stretched = (self.ping_interval * STANDBY_PING_FACTOR).min(PING_WITHIN);
+    pub fn for_standby(self) -> Self {
+        let stretched = (self.ping_interval * STANDBY_PING_FACTOR).min(STRETCHED_PING_INTERVAL_MAX);
         Self { ping_interval: stretched.max(self.ping_interval), ..self }
     }
 }
@@ -108,21 +108,21 @@ impl Patience {
 /// when to ping the master and when to give up on it.
 #[derive(Debug, Clone)]
 pub struct Vitals {
-    patience: Patience,
+    timeouts: LivenessTimeouts,
     /// The time at which the session was opened.
-    attached: Duration,
+    attached_at: Duration,
     /// The sequence number of the latest ping.
     sequence: u64,
     /// The time at which the latest ping was sent.
-    pinged: Duration,
+    pinged_at: Duration,
     /// The lowest ping sequence number that the master must answer, and the deadline for that. Set
     /// when the master has been reported as down, or has just become the primary master.
-    doubted: Option<(u64, Duration)>,
+    required_pong: Option<(u64, Duration)>,
     /// The period over which this master's minions spread their reconnects if it fails, from its
     /// last keepalive.
-    window: Duration,
+    reconnect_window: Duration,
     /// Whether a standby session is ready, which shortens the ping timeout.
-    hasty: bool,
+    has_standby: bool,
     /// The time since which the minion has been waiting for a pong without any other message on the
     /// session. `None` if no ping is outstanding.
     waiting_since: Option<Duration>,
@@ -133,43 +133,43 @@ pub struct Vitals {
     no_quorum_since: Option<Duration>,
     /// The deadline for the next step of setting up the session (the key status or the
     /// subscription), and the reason to give if the master misses it.
-    owes: Option<(Duration, &'static str)>,
+    setup_deadline: Option<(Duration, &'static str)>,
     /// Whether the session has already been reported as stable.
     stable: bool,
     /// The arrival time of the first chunk of the message that is still being received.
     receiving_since: Option<Duration>,
     /// The time at which the link was last seen to be congested.
-    congested: Option<Duration>,
+    congested_at: Option<Duration>,
 }
 
 impl Vitals {
     /// Starts tracking a session that was opened at `now`.
-    pub fn new(timeouts: Patience, now: Duration) -> Self {
+    pub fn new(timeouts: LivenessTimeouts, now: Duration) -> Self {
         Self {
-            patience: timeouts,
-            attached: now,
+            timeouts,
+            attached_at: now,
             sequence: 0,
-            pinged: Duration::ZERO,
-            doubted: None,
-            hasty: false,
-            window: Duration::ZERO,
+            pinged_at: Duration::ZERO,
+            required_pong: None,
+            has_standby: false,
+            reconnect_window: Duration::ZERO,
             waiting_since: None,
             next_ping: now + timeouts.ping_interval,
             keepalive_due: None,
             no_quorum_since: None,
-            owes: Some((
+            setup_deadline: Some((
                 now + KEY_STATUS_WITHIN,
                 "it did not send the status of this minion's key",
             )),
             stable: false,
             receiving_since: None,
-            congested: None,
+            congested_at: None,
         }
     }
 
     /// Returns the time at which the session was opened.
-    pub fn attached(&self) -> Duration {
-        self.attached
+    pub fn attached_at(&self) -> Duration {
+        self.attached_at
     }
 
     /// Records that a message has arrived on the session. This shows that the master is alive, even
@@ -178,11 +178,11 @@ impl Vitals {
     /// If a standby session is ready, this also postpones the next ping, because a busy session
     /// needs pings only to measure the round trip. Without a standby session, the minion pings at
     /// its usual rate, because it then takes longer to give up on a silent master.
-    pub fn handle_heard(&mut self, now: Duration) {
+    pub fn handle_session_message(&mut self, now: Duration) {
         self.receiving_since = None;
         self.waiting_since = self.waiting_since.map(|_| now);
-        if self.hasty {
-            self.put_off_ping(self.patience.ping_interval * WORKING_PING_FACTOR, now);
+        if self.has_standby {
+            self.postpone_ping(self.timeouts.ping_interval * BUSY_PING_FACTOR, now);
         }
     }
 
@@ -190,27 +190,27 @@ impl Vitals {
     /// message is arriving so slowly that the link counts as congested.
     pub fn handle_chunk(&mut self, now: Duration) -> bool {
         let since = self.receiving_since.unwrap_or(now);
-        self.handle_heard(now);
+        self.handle_session_message(now);
         self.receiving_since = Some(since);
         now.saturating_sub(since) >= SLOW_MESSAGE
     }
 
     /// Records a job on the fan-out, or a part of one, as a sign of life. This restarts the
     /// keepalive timeout, because the next keepalive may be queued behind the job.
-    pub fn handle_fanout_heard(&mut self, now: Duration) {
+    pub fn handle_fanout_activity(&mut self, now: Duration) {
         self.keepalive_due = self.keepalive_due.map(|(_, timeout)| (now + timeout, timeout));
     }
 
     /// Records that a long message is making slow progress on any connection of this minion, in
     /// either direction.
     pub fn handle_congestion(&mut self, now: Duration) {
-        self.congested = Some(now);
+        self.congested_at = Some(now);
     }
 
     /// Returns the deadline `due`, postponed until `timeout` after the link was last congested. It
     /// is postponed by at most [`CONGESTION_GRACE_MAX`].
     fn with_grace(&self, due: Duration, timeout: Duration) -> Duration {
-        self.congested
+        self.congested_at
             .map_or(due, |congested| (congested + timeout).clamp(due, due + CONGESTION_GRACE_MAX))
     }
 
@@ -224,10 +224,10 @@ impl Vitals {
     ///
     /// Does not postpone the first ping, which measures the round trip, or a ping to a master that
     /// was reported as down.
-    fn put_off_ping(&mut self, gap_max: Duration, now: Duration) {
-        if self.doubted.is_none() && self.sequence > 0 {
-            let latest = self.pinged + gap_max.min(PING_WITHIN);
-            self.next_ping = self.next_ping.max((now + self.patience.ping_interval).min(latest));
+    fn postpone_ping(&mut self, gap_max: Duration, now: Duration) {
+        if self.required_pong.is_none() && self.sequence > 0 {
+            let latest = self.pinged_at + gap_max.min(STRETCHED_PING_INTERVAL_MAX);
+            self.next_ping = self.next_ping.max((now + self.timeouts.ping_interval).min(latest));
         }
     }
 
@@ -241,49 +241,50 @@ impl Vitals {
         // Sequence 0 is an unsolicited pong. It only reports the quorum and shows that the master
         // is alive.
         if sequence == 0 {
-            self.handle_heard(now);
+            self.handle_session_message(now);
             return None;
         }
 
         // A pong for an older ping restarts the timeout, because later pings may still be in
         // transit on a slow link.
         self.waiting_since = (sequence < self.sequence).then_some(now);
-        self.doubted = self.doubted.filter(|(required, _)| sequence < *required);
-        let was_delayed = self.congested.is_some_and(|congested| congested >= self.pinged);
-        (sequence == self.sequence && !was_delayed).then(|| now.saturating_sub(self.pinged))
+        self.required_pong = self.required_pong.filter(|(required, _)| sequence < *required);
+        let was_delayed = self.congested_at.is_some_and(|congested| congested >= self.pinged_at);
+        (sequence == self.sequence && !was_delayed).then(|| now.saturating_sub(self.pinged_at))
     }
 
     /// Records that other masters report this master as down. The next poll then pings it.
     ///
     /// The master counts as gone if it has not answered within `slot`, the delay assigned to this
     /// minion's switch. It always gets at least [`SUSPECT_PONG_TIMEOUT`].
-    pub fn handle_doubt(&mut self, slot: Duration, now: Duration) {
-        if self.doubted.is_none() {
-            self.doubted = Some((self.sequence + 1, now + slot.max(DENY_WITHIN)));
+    pub fn handle_reported_down(&mut self, slot: Duration, now: Duration) {
+        if self.required_pong.is_none() {
+            self.required_pong = Some((self.sequence + 1, now + slot.max(SUSPECT_PONG_TIMEOUT)));
             self.next_ping = now;
         }
     }
 
     /// Sets whether a standby session is ready. If so, the minion gives up on a silent master
     /// sooner.
-    pub fn set_hasty(&mut self, has_standby: bool) {
-        self.hasty = has_standby;
+    pub fn set_has_standby(&mut self, has_standby: bool) {
+        self.has_standby = has_standby;
     }
 
     /// Records that this standby session has become the primary session, with new `timeouts`.
     ///
     /// The session was pinged only rarely, so the master must now answer a ping promptly. The
     /// subscription to its fan-out must also succeed in time.
-    pub fn handle_promoted(&mut self, timeouts: Patience, now: Duration) {
-        self.patience = timeouts;
-        self.owes = Some((now + SUBSCRIBE_WITHIN, "it did not let us listen to its fan-out"));
-        self.handle_doubt(timeouts.ping_interval, now);
+    pub fn handle_promoted(&mut self, timeouts: LivenessTimeouts, now: Duration) {
+        self.timeouts = timeouts;
+        self.setup_deadline =
+            Some((now + SUBSCRIBE_WITHIN, "it did not let us listen to its fan-out"));
+        self.handle_reported_down(timeouts.ping_interval, now);
     }
 
     /// Returns the period over which this master's minions spread their reconnects if it is lost.
     /// The period is zero in a small fleet.
-    pub fn window(&self) -> Duration {
-        self.window
+    pub fn reconnect_window(&self) -> Duration {
+        self.reconnect_window
     }
 
     /// Returns whether the master has a quorum, according to its last pong or keepalive. Returns
@@ -293,24 +294,28 @@ impl Vitals {
     }
 
     fn ping_timeout(&self) -> Duration {
-        let timeout = self.patience.ping_timeout;
-        if self.hasty { timeout * HASTE.0 / HASTE.1 } else { timeout }
+        let timeout = self.timeouts.ping_timeout;
+        if self.has_standby {
+            timeout * TIMEOUT_FRACTION_WITH_STANDBY.0 / TIMEOUT_FRACTION_WITH_STANDBY.1
+        } else {
+            timeout
+        }
     }
 
     /// Records that the master has reported whether the minion's key is `accepted`. If it is, and
     /// the minion is not yet subscribed to the fan-out, starts the deadline for subscribing.
     pub fn handle_key_status(&mut self, accepted: bool, now: Duration) {
         let must_subscribe = accepted && self.keepalive_due.is_none();
-        self.owes = must_subscribe
+        self.setup_deadline = must_subscribe
             .then_some((now + SUBSCRIBE_WITHIN, "it did not let us listen to its fan-out"));
     }
 
     /// Records that the subscription to the fan-out is open, so keepalives are expected from now
     /// on.
     pub fn handle_subscribed(&mut self, now: Duration) {
-        self.owes = None;
+        self.setup_deadline = None;
         self.keepalive_due =
-            Some((now + self.patience.keepalive_silence_max, self.patience.keepalive_silence_max));
+            Some((now + self.timeouts.keepalive_silence_max, self.timeouts.keepalive_silence_max));
     }
 
     /// Records an authenticated keepalive. Restarts the keepalive timeout, postpones the next ping,
@@ -320,10 +325,11 @@ impl Vitals {
         // late.
         let timeout =
             Duration::from_millis(keepalive.next_ms.saturating_mul(3)).max(Duration::from_secs(1));
-        let timeout = timeout.min(self.patience.keepalive_silence_max);
+        let timeout = timeout.min(self.timeouts.keepalive_silence_max);
         self.keepalive_due = Some((now + timeout, timeout));
-        self.window = Duration::from_millis(keepalive.reconnect_window_ms).min(WINDOW_MAX);
-        self.put_off_ping(self.patience.ping_interval * PING_PUT_OFF_MAX, now);
+        self.reconnect_window =
+            Duration::from_millis(keepalive.reconnect_window_ms).min(RECONNECT_WINDOW_MAX);
+        self.postpone_ping(self.timeouts.ping_interval * KEEPALIVE_PING_FACTOR, now);
         self.handle_quorum(keepalive.quorum, now);
     }
 
@@ -339,77 +345,79 @@ impl Vitals {
 
     /// Returns `true` exactly once, when the session has lasted long enough to count as stable.
     pub fn poll_stable(&mut self, now: Duration) -> bool {
-        let stable = now.saturating_sub(self.attached) >= STABLE;
+        let stable = now.saturating_sub(self.attached_at) >= STABLE_SESSION_AGE;
         stable && !std::mem::replace(&mut self.stable, true)
     }
 
     /// Checks all timeouts at `now`, and returns the action to take. If the action is a ping, it is
     /// recorded as sent.
-    pub fn poll(&mut self, now: Duration) -> Pulse {
-        self.forgive(now);
+    pub fn poll(&mut self, now: Duration) -> LivenessAction {
+        self.compensate_for_own_stall(now);
 
         // The master is gone if any expected sign of life is overdue.
         if let Some(since) = self.waiting_since
             && now >= self.pong_due(since)
         {
-            return Pulse::Gone(format!(
+            return LivenessAction::Gone(format!(
                 "no answer on the session for {} ms",
                 now.saturating_sub(since).as_millis()
             ));
         }
 
-        if let Some((_, due)) = self.doubted
-            && now >= self.with_grace(due, DENY_WITHIN)
+        if let Some((_, due)) = self.required_pong
+            && now >= self.with_grace(due, SUSPECT_PONG_TIMEOUT)
         {
-            return Pulse::Gone("it was reported as down and did not answer a ping".to_owned());
+            return LivenessAction::Gone(
+                "it was reported as down and did not answer a ping".to_owned(),
+            );
         }
         if let Some((due, timeout)) = self.keepalive_due
             && now >= self.with_grace(due, timeout)
         {
-            return Pulse::Gone(format!("no keepalive for {} ms", timeout.as_millis()));
+            return LivenessAction::Gone(format!("no keepalive for {} ms", timeout.as_millis()));
         }
-        if let Some((due, reason)) = self.owes
+        if let Some((due, reason)) = self.setup_deadline
             && now >= self.with_grace(due, self.ping_timeout())
         {
-            return Pulse::Gone(reason.to_owned());
+            return LivenessAction::Gone(reason.to_owned());
         }
 
         if now >= self.next_ping {
-            self.next_ping = now + self.patience.ping_interval;
+            self.next_ping = now + self.timeouts.ping_interval;
             self.waiting_since = self.waiting_since.or(Some(now));
             self.sequence += 1;
-            self.pinged = now;
-            return Pulse::Ping(self.sequence);
+            self.pinged_at = now;
+            return LivenessAction::Ping(self.sequence);
         }
 
         match self.no_quorum_since {
-            Some(since) if now.saturating_sub(since) >= self.patience.no_quorum => {
+            Some(since) if now.saturating_sub(since) >= self.timeouts.no_quorum => {
                 // Restart the timer, so that this is reported again after another timeout.
                 self.no_quorum_since = Some(now);
-                Pulse::NoQuorum(now.saturating_sub(since))
+                LivenessAction::NoQuorum(now.saturating_sub(since))
             }
-            Some(_) | None => Pulse::Fine,
+            Some(_) | None => LivenessAction::Fine,
         }
     }
 
     /// Extends all deadlines if this poll is late because the minion itself was stalled, for
     /// example by a frozen process or a slow disk. The master's signs of life may be waiting unread
     /// in the minion's queues.
-    fn forgive(&mut self, now: Duration) {
-        let late = now.saturating_sub(self.sign_due());
+    fn compensate_for_own_stall(&mut self, now: Duration) {
+        let late = now.saturating_sub(self.next_liveness_deadline());
         if late < OWN_LATENESS_MAX {
             return;
         }
 
         self.waiting_since = self.waiting_since.map(|since| since + late);
         self.keepalive_due = self.keepalive_due.map(|(due, timeout)| (due + late, timeout));
-        self.owes = self.owes.map(|(due, reason)| (due + late, reason));
-        self.doubted = self.doubted.map(|(required, due)| (required, due + late));
+        self.setup_deadline = self.setup_deadline.map(|(due, reason)| (due + late, reason));
+        self.required_pong = self.required_pong.map(|(required, due)| (required, due + late));
     }
 
     /// Returns the earliest time at which a ping must be sent or a sign of life is overdue. Right
     /// after a poll, this time is in the future.
-    fn sign_due(&self) -> Duration {
+    fn next_liveness_deadline(&self) -> Duration {
         let mut due = self.next_ping;
         if let Some(since) = self.waiting_since {
             due = due.min(self.pong_due(since));
@@ -417,11 +425,11 @@ impl Vitals {
         if let Some((keepalive_due, timeout)) = self.keepalive_due {
             due = due.min(self.with_grace(keepalive_due, timeout));
         }
-        if let Some((setup_due, _)) = self.owes {
+        if let Some((setup_due, _)) = self.setup_deadline {
             due = due.min(self.with_grace(setup_due, self.ping_timeout()));
         }
-        if let Some((_, pong_due)) = self.doubted {
-            due = due.min(self.with_grace(pong_due, DENY_WITHIN));
+        if let Some((_, pong_due)) = self.required_pong {
+            due = due.min(self.with_grace(pong_due, SUSPECT_PONG_TIMEOUT));
         }
 
         due
@@ -429,12 +437,12 @@ impl Vitals {
 
     /// Returns the time at which the tracker should next be polled.
     pub fn deadline(&self) -> Duration {
-        let mut deadline = self.sign_due();
+        let mut deadline = self.next_liveness_deadline();
         if let Some(since) = self.no_quorum_since {
-            deadline = deadline.min(since + self.patience.no_quorum);
+            deadline = deadline.min(since + self.timeouts.no_quorum);
         }
         if !self.stable {
-            deadline = deadline.min(self.attached + STABLE);
+            deadline = deadline.min(self.attached_at + STABLE_SESSION_AGE);
         }
         deadline
     }

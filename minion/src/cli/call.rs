@@ -2,15 +2,15 @@
 //! come either from the masters or from directories on this host.
 
 use super::{EXIT_USAGE, MinionCliError, SettingsArgs, nested, run_once, start_logging};
-use crate::dir::Directory;
+use crate::dir::MinionDataDir;
 use crate::grains;
 use crate::modules::{Context, Invocation};
 use clap::{Args, ValueEnum};
 use saltern_pubsub::clock::SystemClock;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_sls::BASE;
-use saltern_states::Site;
-use saltern_states::masters::Socket;
+use saltern_states::RunLocation;
+use saltern_states::masters::SocketMasters;
 use saltern_wire::job::Outcome;
 use std::io::Write;
 use std::path::PathBuf;
@@ -65,8 +65,8 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
     let config = args.settings.load()?;
     let call = Invocation::from_words(&args.function, &args.arguments);
     let call =
-        call.map_err(|error| MinionCliError { line: error.to_string(), code: EXIT_USAGE })?;
-    let dir = Directory::at(Arc::new(SystemDisk), &config.data_dir);
+        call.map_err(|error| MinionCliError { message: error.to_string(), code: EXIT_USAGE })?;
+    let dir = MinionDataDir::at(Arc::new(SystemDisk), &config.data_dir);
 
     // A user who cannot read the data directory gets the grains without those that were set by
     // hand.
@@ -78,7 +78,7 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
         _ => config.id.clone(),
     };
 
-    let grains = Arc::new(grains::merged(
+    let grains = Arc::new(grains::merge_layers(
         &id,
         &grains::facts_with_tree(&dir),
         &config.grains,
@@ -94,7 +94,7 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
 
     // Take files and pillar from this host, or from the masters through the running minion.
     let mut settings = config.states;
-    let mut location = Site::local(config.data_dir);
+    let mut location = RunLocation::local(config.data_dir);
     if args.local
         || config.masters.is_empty()
         || !args.file_root.is_empty()
@@ -102,7 +102,7 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
     {
         settings.local = true;
     } else {
-        location.masters = Some(Arc::new(Socket::of_running(&location.data_dir)));
+        location.masters = Some(Arc::new(SocketMasters::interactive(&location.data_dir)));
     }
 
     // Roots on the command line replace the configured ones.
@@ -142,5 +142,5 @@ async fn unless_signalled(work: impl Future<Output = Outcome>) -> Result<Outcome
         _ = interrupt.recv() => 130,
         _ = term.recv() => 143,
     };
-    Err(MinionCliError { line: "the call was stopped by a signal".into(), code })
+    Err(MinionCliError { message: "the call was stopped by a signal".into(), code })
 }

@@ -18,10 +18,10 @@ mod watchdog;
 use crate::agent::Agent;
 use crate::config::keys::{MinionKeys, OneOrMany};
 use crate::config::{Config, Flags, load};
-use crate::dir::{Directory, lock};
+use crate::dir::{MinionDataDir, lock};
 use crate::grains;
 use crate::reserve::Reserve;
-use crate::supervisor::{Supervised, supervise};
+use crate::supervisor::{SupervisedExecutor, supervise};
 use clap::{Args, Parser, Subcommand};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
@@ -136,19 +136,19 @@ impl SettingsArgs {
 
 /// A failure of the program: a one-line message and a non-zero exit code.
 struct MinionCliError {
-    line: String,
+    message: String,
     code: u8,
 }
 
 impl MinionCliError {
     /// Creates an error with the exit code for an invalid configuration.
     fn config(error: impl Display) -> Self {
-        Self { line: error.to_string(), code: EXIT_CONFIG }
+        Self { message: error.to_string(), code: EXIT_CONFIG }
     }
 
     /// Creates an error with the general exit code 1.
     fn other(error: impl Display) -> Self {
-        Self { line: error.to_string(), code: 1 }
+        Self { message: error.to_string(), code: 1 }
     }
 }
 
@@ -168,16 +168,16 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
         Command::Call(arguments) => call::run(arguments),
         Command::Tree(arguments) => tree::run(arguments),
         Command::Fingerprint { settings } => {
-            settings.load().and_then(|config| fingerprint(&config))
+            settings.load().and_then(|config| print_fingerprint(&config))
         }
-        Command::Supervise { data_dir } => supervise_here(data_dir),
+        Command::Supervise { data_dir } => run_supervisor(data_dir),
     };
 
     match result {
         Ok(code) => code,
         Err(failure) => {
             // A supervisor's standard error may be a pipe whose reader is gone.
-            let _ = writeln!(std::io::stderr(), "saltern-minion: {}", failure.line);
+            let _ = writeln!(std::io::stderr(), "saltern-minion: {}", failure.message);
             ExitCode::from(failure.code)
         }
     }
@@ -185,7 +185,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
 
 /// Builds a single-threaded Tokio runtime. One thread is enough, because the minion consists of a
 /// few tasks that mostly wait.
-fn runtime() -> Result<tokio::runtime::Runtime, MinionCliError> {
+fn build_runtime() -> Result<tokio::runtime::Runtime, MinionCliError> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder
         .enable_all()
@@ -199,7 +199,7 @@ fn runtime() -> Result<tokio::runtime::Runtime, MinionCliError> {
 /// If the work was cancelled, its blocking thread gets two more seconds. This is enough to finish
 /// writing a file, but a long loop in a template cannot delay the exit further.
 fn run_once<T>(work: impl Future<Output = T>) -> Result<T, MinionCliError> {
-    let runtime = runtime()?;
+    let runtime = build_runtime()?;
     let result = runtime.block_on(work);
     runtime.shutdown_timeout(Duration::from_secs(2));
     Ok(result)
@@ -247,8 +247,8 @@ fn is_placeholder(id: &MinionId) -> bool {
 /// the id saved by the last run, then the host name.
 ///
 /// Fails if the id is a placeholder such as `localhost`, or if it cannot be read or saved.
-fn settle_id(config: &Config) -> Result<MinionId, MinionCliError> {
-    let dir = Directory::at(Arc::new(Reserve::of(&config.data_dir)), &config.data_dir);
+fn resolve_id(config: &Config) -> Result<MinionId, MinionCliError> {
+    let dir = MinionDataDir::at(Arc::new(Reserve::of(&config.data_dir)), &config.data_dir);
     let saved_id =
         if config.id_is_hostname { dir.id().map_err(MinionCliError::config)? } else { None };
     let id = saved_id.unwrap_or_else(|| config.id.clone());
@@ -259,12 +259,12 @@ fn settle_id(config: &Config) -> Result<MinionId, MinionCliError> {
 
         // The host may get its name later during boot, so let systemd try again.
         return Err(MinionCliError {
-            line,
+            message: line,
             code: if config.id_is_hostname { EXIT_TEMPORARY } else { EXIT_CONFIG },
         });
     }
 
-    dir.keep_id(&id).map_err(MinionCliError::config)?;
+    dir.store_id(&id).map_err(MinionCliError::config)?;
     Ok(id)
 }
 
@@ -275,12 +275,12 @@ fn run(mut config: Config) -> Result<ExitCode, MinionCliError> {
         return Err(MinionCliError::config(crate::agent::StartError::NoMaster));
     }
     if config.ca_fingerprint.is_none() {
-        return Err(MinionCliError::config(crate::agent::StartError::NoPin));
+        return Err(MinionCliError::config(crate::agent::StartError::NoCaFingerprint));
     }
 
     let _lock = lock(&config.data_dir).map_err(MinionCliError::config)?;
-    config.id = settle_id(&config)?;
-    let runtime = runtime()?;
+    config.id = resolve_id(&config)?;
+    let runtime = build_runtime()?;
     let result = runtime.block_on(serve(config));
 
     // A function that hangs in the kernel must not delay the exit. Blocking threads hold nothing
@@ -310,8 +310,9 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
 
     // Start the agent, which runs each job in a supervisor process, and report readiness to
     // systemd.
-    let dir = Directory::open(io.disk.clone(), &config.data_dir).map_err(MinionCliError::config)?;
-    let executor = Arc::new(Supervised::new("/proc/self/exe", dir));
+    let dir =
+        MinionDataDir::open(io.disk.clone(), &config.data_dir).map_err(MinionCliError::config)?;
+    let executor = Arc::new(SupervisedExecutor::new("/proc/self/exe", dir));
     let id = config.id.clone();
     let masters = config.masters.clone();
     let data_dir = config.data_dir.clone();
@@ -336,7 +337,7 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
         // manager restarts it.
         () = agent.ended() => {
             return Err(MinionCliError {
-                line: "the agent's loop ended with an internal error".into(),
+                message: "the agent's loop ended with an internal error".into(),
                 code: EXIT_SOFTWARE,
             });
         }
@@ -349,8 +350,8 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
 }
 
 /// Prints the fingerprint of the minion's key, generating the key first if there is none.
-fn fingerprint(config: &Config) -> Result<ExitCode, MinionCliError> {
-    let dir = Directory::at(Arc::new(SystemDisk), &config.data_dir);
+fn print_fingerprint(config: &Config) -> Result<ExitCode, MinionCliError> {
+    let dir = MinionDataDir::at(Arc::new(SystemDisk), &config.data_dir);
     let has_key = dir.has_identity().map_err(MinionCliError::config)?;
 
     // Take the lock before generating a key, because a running minion may be generating one too.
@@ -363,8 +364,8 @@ fn fingerprint(config: &Config) -> Result<ExitCode, MinionCliError> {
 
 /// Acts as the supervisor of one job, which is read from standard input. `root` is the minion's
 /// data directory.
-fn supervise_here(root: PathBuf) -> Result<ExitCode, MinionCliError> {
-    let dir = Directory::at(Arc::new(Reserve::of(&root)), root);
+fn run_supervisor(root: PathBuf) -> Result<ExitCode, MinionCliError> {
+    let dir = MinionDataDir::at(Arc::new(Reserve::of(&root)), root);
     let clock = Arc::new(SystemClock::new());
     run_once(supervise(dir, clock))?.map_err(MinionCliError::other)?;
     Ok(ExitCode::SUCCESS)
@@ -375,7 +376,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_sound() {
+    fn the_clap_definition_is_valid() {
         use clap::CommandFactory;
         Cli::command().debug_assert();
     }

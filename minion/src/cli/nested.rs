@@ -5,13 +5,13 @@ use saltern_wire::Value;
 /// Formats `value` as Salt's `nested` outputter does, with each line indented by `indent` spaces.
 pub(super) fn render(value: &Value, indent: usize) -> String {
     let mut lines = Vec::new();
-    put(&mut lines, value, indent, "");
+    append_lines(&mut lines, value, indent, "");
     lines.join("\n")
 }
 
 /// Appends the lines for `value` to `lines`, indented by `indent` spaces. `prefix` is a list marker
 /// that goes before the value, or is empty.
-fn put(lines: &mut Vec<String>, value: &Value, indent: usize, prefix: &str) {
+fn append_lines(lines: &mut Vec<String>, value: &Value, indent: usize, prefix: &str) {
     let pad = " ".repeat(indent);
     match value {
         Value::Null => lines.push(format!("{pad}{prefix}None")),
@@ -30,10 +30,10 @@ fn put(lines: &mut Vec<String>, value: &Value, indent: usize, prefix: &str) {
                 match item {
                     Value::Object(_) | Value::Array(_) => {
                         lines.push(format!("{pad}{prefix}|_"));
-                        put(lines, item, indent + 2, "");
+                        append_lines(lines, item, indent + 2, "");
                     }
                     Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
-                        put(lines, item, indent, "- ")
+                        append_lines(lines, item, indent, "- ")
                     }
                 }
             }
@@ -42,7 +42,7 @@ fn put(lines: &mut Vec<String>, value: &Value, indent: usize, prefix: &str) {
             lines.push(format!("{pad}{prefix}----------"));
             for (key, value) in map {
                 lines.push(format!("{pad}{key}:"));
-                put(lines, value, indent + 4, "");
+                append_lines(lines, value, indent + 4, "");
             }
         }
     }

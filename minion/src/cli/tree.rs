@@ -9,8 +9,8 @@ use crate::modules::Context;
 use clap::{Args, ValueEnum};
 use saltern_pubsub::clock::SystemClock;
 use saltern_sls::{BASE, data};
-use saltern_states::testing::{case, sls_of};
-use saltern_states::{Engine, STACK_BYTES, Site, StateSettings, assess};
+use saltern_states::testing::{sls_of, test_case_from};
+use saltern_states::{Engine, RunLocation, STACK_BYTES, StateSettings, assess};
 use saltern_wire::migration::TestCase;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 #[derive(Debug, Args)]
 pub(super) struct TreeArgs {
     #[arg(value_enum)]
-    task: Task,
+    task: TreeTask,
     /// The SLS names whose tests are run. Without any, all tests are run.
     sls: Vec<String>,
     #[arg(long, value_parser = dir)]
@@ -42,7 +42,7 @@ pub(super) struct TreeArgs {
 
 /// The work to do on the state tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Task {
+enum TreeTask {
     Assess,
     AssessAgainstSalt,
     TestRendering,
@@ -54,7 +54,7 @@ enum Task {
 pub(super) fn run(args: TreeArgs) -> Result<ExitCode, MinionCliError> {
     let thread = std::thread::Builder::new()
         .stack_size(STACK_BYTES)
-        .spawn(move || args.work())
+        .spawn(move || args.run_task())
         .map_err(MinionCliError::other)?;
     let document = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
     writeln!(std::io::stdout(), "{document}").map_err(MinionCliError::other)?;
@@ -64,9 +64,9 @@ pub(super) fn run(args: TreeArgs) -> Result<ExitCode, MinionCliError> {
 impl TreeArgs {
     /// Assesses the state tree or runs its tests, as `self.task` selects, and returns the result as
     /// JSON.
-    fn work(&self) -> Result<Value, MinionCliError> {
+    fn run_task(&self) -> Result<Value, MinionCliError> {
         let config = self.settings.clone().load()?;
-        let grains = Arc::new(grains::merged(
+        let grains = Arc::new(grains::merge_layers(
             &config.id,
             &grains::host_facts(),
             &config.grains,
@@ -95,16 +95,18 @@ impl TreeArgs {
         settings.options.extend(self.saltenv.clone().map(|name| ("saltenv".into(), name.into())));
 
         let scratch = tempfile::tempdir().map_err(MinionCliError::other)?;
-        if !matches!(self.task, Task::Assess | Task::AssessAgainstSalt) {
-            return Ok(json!(self.test(&context, &settings, scratch.path())?));
+        if !matches!(self.task, TreeTask::Assess | TreeTask::AssessAgainstSalt) {
+            return Ok(json!(self.run_tests(&context, &settings, scratch.path())?));
         }
 
         // Assess the tree for each minion in the grains file, or else for this host alone.
         let minions = match &self.grains {
-            Some(path) => minions(path, &context.grains).map_err(|reason| MinionCliError {
-                line: format!("{}: {reason}", path.display()),
-                code: EXIT_USAGE,
-            })?,
+            Some(path) => {
+                read_minion_grains(path, &context.grains).map_err(|reason| MinionCliError {
+                    message: format!("{}: {reason}", path.display()),
+                    code: EXIT_USAGE,
+                })?
+            }
             None => Map::from_iter([(context.id.to_string(), json!(*context.grains))]),
         };
 
@@ -114,7 +116,7 @@ impl TreeArgs {
                 settings,
                 scratch.path().into(),
                 &minions,
-                self.task == Task::AssessAgainstSalt
+                self.task == TreeTask::AssessAgainstSalt
             )
             .map_err(MinionCliError::other)?
         ))
@@ -125,13 +127,13 @@ impl TreeArgs {
     ///
     /// Fails if the tests would change a host in shadow mode, if the test files cannot be listed,
     /// or if a throwaway root is needed but cannot be set up.
-    fn test(
+    fn run_tests(
         &self,
         context: &Context,
         settings: &StateSettings,
         scratch: &Path,
     ) -> Result<Vec<TestCase>, MinionCliError> {
-        if self.task == Task::TestHere && settings.salt.shadow {
+        if self.task == TreeTask::TestHere && settings.salt.shadow {
             return Err(MinionCliError::config(
                 "--here would change a host whose minion has `shadow: true`: leave it out",
             ));
@@ -143,7 +145,7 @@ impl TreeArgs {
 
         // An SLS that was selected by name but has no test file counts as a failed case.
         for sls in self.sls.iter().filter(|sls| !files.iter().any(|path| sls_of(path) == **sls)) {
-            cases.push(case(
+            cases.push(test_case_from(
                 sls,
                 "has a test file",
                 Err("no *.test.yaml stands beside this SLS".into()),
@@ -156,9 +158,9 @@ impl TreeArgs {
             files.iter().filter(|path| self.sls.is_empty() || self.sls.contains(&sls_of(path)))
         {
             cases.extend(match engine.test_file(BASE, path) {
-                Err(error) => vec![case(path, "is a test", Err(error.to_string()))],
-                Ok(test) if self.task == Task::TestThrowaway && test.needs_host() => {
-                    self.on_throwaway_root(&sls_of(path), scratch).map_err(|cause| {
+                Err(error) => vec![test_case_from(path, "is a test", Err(error.to_string()))],
+                Ok(test) if self.task == TreeTask::TestThrowaway && test.needs_host() => {
+                    self.test_on_throwaway_root(&sls_of(path), scratch).map_err(|cause| {
                         MinionCliError::other(format!(
                             "no throwaway root: {cause}; \
                              it needs root and overlayfs: see --render-only and --here"
@@ -168,8 +170,8 @@ impl TreeArgs {
                 Ok(test) => test.run(
                     context.clone(),
                     settings.clone(),
-                    Site::local(scratch.into()),
-                    self.task == Task::TestHere,
+                    RunLocation::local(scratch.into()),
+                    self.task == TreeTask::TestHere,
                 ),
             });
         }
@@ -183,7 +185,7 @@ impl TreeArgs {
     ///
     /// Fails if the child cannot be started or prints no results. In the second case the error
     /// holds the child's standard error.
-    fn on_throwaway_root(&self, sls: &str, scratch: &Path) -> std::io::Result<Vec<TestCase>> {
+    fn test_on_throwaway_root(&self, sls: &str, scratch: &Path) -> std::io::Result<Vec<TestCase>> {
         // In new namespaces, the script mounts the overlay and then runs this program inside it.
         let mut command = Command::new("unshare");
         command.args([
@@ -226,7 +228,7 @@ impl TreeArgs {
 /// machine's `host_grains`.
 ///
 /// Fails if the file cannot be read, names no minion, or has an entry that is not a mapping.
-fn minions(path: &Path, host_grains: &Map) -> Result<Map, String> {
+fn read_minion_grains(path: &Path, host_grains: &Map) -> Result<Map, String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
     let document = data::to_json(&data::load(&text, true).map_err(|error| error.to_string())?);
 

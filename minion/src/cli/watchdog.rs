@@ -11,7 +11,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 /// The time between status updates if no watchdog is configured. A watchdog can only shorten it.
-const STATUS_EVERY: Duration = Duration::from_secs(10);
+const STATUS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Sends systemd a watchdog ping and a status line periodically, as long as the agent responds.
 /// Never returns, and does nothing if the minion was not started by systemd.
@@ -22,10 +22,10 @@ pub(super) async fn feed(agent: &AgentHandle) -> Infallible {
 
     // Ping twice as often as required, so that one late response does not trigger the watchdog.
     let interval = sd_notify::watchdog_enabled()
-        .map_or(STATUS_EVERY, |timeout| (timeout / 2).min(STATUS_EVERY));
+        .map_or(STATUS_INTERVAL, |timeout| (timeout / 2).min(STATUS_INTERVAL));
     loop {
-        agent.pulse().await;
-        let status = line(&agent.status());
+        agent.ping_loop().await;
+        let status = status_line(&agent.status());
         // If notifications do not arrive, systemd kills this process. Nothing better can be done
         // here.
         let _ = sd_notify::notify(&[NotifyState::Watchdog, NotifyState::Status(&status)]);
@@ -34,8 +34,8 @@ pub(super) async fn feed(agent: &AgentHandle) -> Infallible {
 }
 
 /// Formats the minion's status as one line for `systemctl status`.
-fn line(status: &Status) -> String {
-    let connection = match (&status.attached, status.standing) {
+fn status_line(status: &Status) -> String {
+    let connection = match (&status.attached, status.key_status) {
         (None, _) => "looking for a master".to_owned(),
         (Some(master), Some(KeyStatus::Accepted { .. })) => {
             format!("works through {}", master.name)

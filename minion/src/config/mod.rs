@@ -125,7 +125,7 @@ impl MineFunction {
 
         let kind = match kind {
             None | Some(Value::Null) => TargetKind::Glob,
-            Some(named) => named.as_str().and_then(TargetKind::named).ok_or_else(|| {
+            Some(named) => named.as_str().and_then(TargetKind::from_name).ok_or_else(|| {
                 format!("{ALLOW_KIND} {named} is none of glob, pcre, list, grain, compound")
             })?,
         };

@@ -2,8 +2,8 @@
 //! get its key accepted, and the states that it applies at startup.
 
 use super::keys::{MinionKeys, OneOrMany};
-use saltern_wire::enrolment::{PROOFS_MAX, Secret};
-use saltern_wire::plan::Startup;
+use saltern_wire::enrolment::{EnrolmentSecret, PROOFS_MAX};
+use saltern_wire::plan::StartupStates;
 
 /// The settings for getting the minion's key accepted automatically and for applying states at
 /// startup.
@@ -11,18 +11,18 @@ use saltern_wire::plan::Startup;
 pub struct StartupSettings {
     /// A token from `saltern enrolment token`, which gets the minion's key accepted without an
     /// operator.
-    pub enrolment_token: Option<Secret>,
+    pub enrolment_token: Option<EnrolmentSecret>,
     /// The names of the grains whose values can get the minion's key accepted.
     pub autosign_grains: Vec<String>,
     /// The states that the minion applies at every start, once its key is accepted.
-    pub states: Option<Startup>,
+    pub states: Option<StartupStates>,
 }
 
 impl StartupSettings {
     /// Builds the startup settings from `keys`.
     ///
     /// Fails with the name of an invalid key and the reason.
-    pub(super) fn of(keys: &MinionKeys) -> Result<Self, (&'static str, String)> {
+    pub(super) fn from_keys(keys: &MinionKeys) -> Result<Self, (&'static str, String)> {
         let list =
             |list: &Option<OneOrMany>| list.as_ref().map(OneOrMany::texts).unwrap_or_default();
         let autosign_grains = list(&keys.autosign_grains);
@@ -37,13 +37,13 @@ impl StartupSettings {
         let token = keys
             .enrolment_token
             .as_ref()
-            .map(|text| Secret::of_token(text).ok_or_else(malformed_token));
+            .map(|text| EnrolmentSecret::parse_token(text).ok_or_else(malformed_token));
 
         let states = match (keys.startup_states.as_deref().unwrap_or_default(), &keys.top_file) {
             ("", _) => None,
-            ("highstate", _) => Some(Startup::Highstate),
-            ("sls", _) if !sls_names.is_empty() => Some(Startup::Sls(sls_names.join(","))),
-            ("top", Some(file)) => Some(Startup::Top(file.clone())),
+            ("highstate", _) => Some(StartupStates::Highstate),
+            ("sls", _) if !sls_names.is_empty() => Some(StartupStates::Sls(sls_names.join(","))),
+            ("top", Some(file)) => Some(StartupStates::Top(file.clone())),
             (other, _) => {
                 return Err((
                     "startup_states",

@@ -63,7 +63,7 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         if let Some(configured) = configured {
             *roots = configured
                 .iter()
-                .map(environment)
+                .map(parse_environment_roots)
                 .collect::<Result<_, _>>()
                 .map_err(|cause| (key, cause))?;
         }
@@ -91,7 +91,9 @@ fn link_targets(
 
 /// Parses one entry of `file_roots` or `pillar_roots` into the environment's name and its
 /// directories. Fails unless the value is a list of absolute paths.
-fn environment((name, value): (&String, &Value)) -> Result<(String, Vec<PathBuf>), String> {
+fn parse_environment_roots(
+    (name, value): (&String, &Value),
+) -> Result<(String, Vec<PathBuf>), String> {
     match Vec::<PathBuf>::deserialize(value) {
         Ok(dirs) if dirs.iter().all(|dir| dir.is_absolute()) => Ok((name.clone(), dirs)),
         Ok(_) | Err(_) => Err(format!("{name}: {value} is not a list of absolute paths")),

@@ -23,7 +23,7 @@
 
 mod slot;
 
-use crate::ledger::{Entry, Known, Ledger};
+use crate::ledger::{Entry, Ledger, LedgerStatus};
 use crate::trust::{JobRefusal, Trust};
 use saltern_states::{SaltSettings, policy};
 use saltern_wire::catalog::{self, Flag, Runner};
@@ -53,7 +53,7 @@ pub enum Action {
     /// Starts the job in a supervisor process.
     Start(Box<Job>),
     /// Runs the job inside the agent itself. The job is already in the journal.
-    Inside(Box<Job>),
+    RunInAgent(Box<Job>),
     /// Runs a job without side effects in this process, without a journal entry.
     RunPure(Box<Job>),
     /// Reports to the masters that the minion has accepted the job.
@@ -64,15 +64,15 @@ pub enum Action {
     /// Writes to the outbox the outcome of a job that is in the journal but will not start.
     Conclude(JobId, Box<Outcome>),
     /// Sends the masters an outcome that is held only in memory, not in the outbox.
-    Answer(JobId, Box<Outcome>),
+    SendOutcome(JobId, Box<Outcome>),
     /// Ignores the offer, and the agent reports the reason. The job id is `None` if the offer could
     /// not be decoded.
-    Ignore(Option<JobId>, Ignored),
+    Ignore(Option<JobId>, IgnoreReason),
 }
 
 /// The reason why the minion ignored the offer of a job.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Ignored {
+pub enum IgnoreReason {
     /// The job is malformed or is not signed by a trusted master.
     #[error(transparent)]
     Refused(#[from] JobRefusal),
@@ -87,7 +87,7 @@ pub enum Ignored {
     Expired,
     /// The job was offered to this minion before.
     #[error("it was offered before")]
-    Known,
+    AlreadyOffered,
     /// The job is older than the journal's records, so the minion cannot tell whether it already
     /// ran.
     #[error("it is too old to tell whether it ran here before")]
@@ -103,10 +103,10 @@ pub enum Ignored {
 
 /// The minion's capacity for another job, which the agent determines and passes in with each offer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Room {
+pub struct JobCapacity {
     /// The reason why the minion must refuse new jobs now, such as a full outbox. `None` if it can
     /// take them.
-    pub refuse: Option<String>,
+    pub refusal_reason: Option<String>,
 }
 
 /// The pure state machine that decides whether a minion runs, refuses or ignores each offered job.
@@ -175,15 +175,15 @@ impl Rules {
             return vec![Action::Journal(vec![entry])];
         }
 
-        self.ledger.forget(self.time);
+        self.ledger.forget_old_jobs(self.time);
         Vec::new()
     }
 
     /// Decides what to do with a job that a master offers, either in the session or by broadcast.
     /// Returns the actions to perform, in order.
-    pub fn handle_offer(&mut self, offer: &Offer, capacity: &Room) -> Vec<Action> {
+    pub fn handle_offer(&mut self, offer: &Offer, capacity: &JobCapacity) -> Vec<Action> {
         // Decode the job without verifying its signature yet.
-        let peeked = match offer.job.peek() {
+        let peeked = match offer.job.decode_unverified() {
             Ok(job) => job,
             Err(error) => {
                 let refusal = JobRefusal::Malformed(error.to_string());
@@ -193,32 +193,34 @@ impl Rules {
 
         let jid = peeked.jid;
         let Some(ordinal) = self.ordinal else {
-            return vec![Action::Ignore(Some(jid), Ignored::NotAccepted)];
+            return vec![Action::Ignore(Some(jid), IgnoreReason::NotAccepted)];
         };
 
         // Broadcasts also carry jobs for other minions. These are ignored before the costly
         // signature check, which is safe because nothing is done with them.
         if !peeked.is_for(ordinal) {
-            return vec![Action::Ignore(Some(jid), Ignored::ForOthers)];
+            return vec![Action::Ignore(Some(jid), IgnoreReason::ForOthers)];
         }
 
         match self.trust.check_job(&offer.job, &peeked) {
             Err(refusal) => vec![Action::Ignore(Some(jid), refusal.into())],
-            Ok(_) if offer.remaining_ms == 0 => vec![Action::Ignore(Some(jid), Ignored::Expired)],
+            Ok(_) if offer.remaining_ms == 0 => {
+                vec![Action::Ignore(Some(jid), IgnoreReason::Expired)]
+            }
             Ok(job) => self.decide(job.into_inner(), capacity),
         }
     }
 
     /// Decides what to do with an offered job that is verified, targets this minion and has not
     /// expired.
-    fn decide(&mut self, job: Job, capacity: &Room) -> Vec<Action> {
+    fn decide(&mut self, job: Job, capacity: &JobCapacity) -> Vec<Action> {
         let jid = job.jid;
 
         // A job that is already claimed or started is never refused. In a batch, the masters would
         // ignore the refusal and keep the slot occupied.
-        let is_taken = self.ledger.get(jid).is_some_and(Known::is_open);
-        if !is_taken && let Some(reason) = unjudged_call(&job) {
-            return vec![Action::Answer(jid, Box::new(refused(reason)))];
+        let is_taken = self.ledger.get(jid).is_some_and(LedgerStatus::is_open);
+        if !is_taken && let Some(reason) = unchecked_call_reason(&job) {
+            return vec![Action::SendOutcome(jid, Box::new(refused_outcome(reason)))];
         }
 
         let catalog_entry = catalog::find(&job.function);
@@ -238,18 +240,18 @@ impl Rules {
         match self.ledger.get(jid) {
             // The master has not received or not yet applied the acceptance. Repeating it is
             // harmless.
-            Some(Known::Accepted { .. }) => return vec![Action::Accept(jid)],
-            Some(Known::Refused { reason, .. }) => {
-                return vec![Action::Answer(jid, Box::new(refused(reason)))];
+            Some(LedgerStatus::Accepted { .. }) => return vec![Action::Accept(jid)],
+            Some(LedgerStatus::Refused { reason, .. }) => {
+                return vec![Action::SendOutcome(jid, Box::new(refused_outcome(reason)))];
             }
-            Some(Known::Claimed { .. } | Known::Settled { .. }) => {
-                return vec![Action::Ignore(Some(jid), Ignored::Known)];
+            Some(LedgerStatus::Claimed { .. } | LedgerStatus::Settled { .. }) => {
+                return vec![Action::Ignore(Some(jid), IgnoreReason::AlreadyOffered)];
             }
             None if self.ledger.is_lost() => {
-                return vec![Action::Ignore(Some(jid), Ignored::JournalLost)];
+                return vec![Action::Ignore(Some(jid), IgnoreReason::JournalLost)];
             }
             None if self.ledger.is_below_floor(job.opened, job.expires()) => {
-                return vec![Action::Ignore(Some(jid), Ignored::TooOld)];
+                return vec![Action::Ignore(Some(jid), IgnoreReason::TooOld)];
             }
             None => {}
         }
@@ -258,7 +260,7 @@ impl Rules {
         let opened = job.opened;
         let expires = job.expires();
         let refusal = capacity
-            .refuse
+            .refusal_reason
             .clone()
             .or_else(|| policy::shadow_refusal(&self.salt, &job.invocation()));
         if let Some(reason) = &refusal {
@@ -266,7 +268,7 @@ impl Rules {
             self.ledger.apply(&entry);
             return vec![
                 Action::Journal(vec![entry]),
-                Action::Answer(jid, Box::new(refused(reason))),
+                Action::SendOutcome(jid, Box::new(refused_outcome(reason))),
             ];
         }
 
@@ -279,7 +281,7 @@ impl Rules {
 
         let entry = Entry::Accepted { jid, opened, expires, function: job.function.clone() };
         self.ledger.apply(&entry);
-        vec![Action::Journal(vec![entry]), start(job), Action::Accept(jid)]
+        vec![Action::Journal(vec![entry]), start_action(job), Action::Accept(jid)]
     }
 
     /// Runs a job without side effects, unless it was seen before or too many such jobs are
@@ -287,10 +289,10 @@ impl Rules {
     fn decide_pure(&mut self, job: Job) -> Vec<Action> {
         let jid = job.jid;
         if self.pure_answered.contains(&jid) || self.pure_running.contains(&jid) {
-            return vec![Action::Ignore(Some(jid), Ignored::Known)];
+            return vec![Action::Ignore(Some(jid), IgnoreReason::AlreadyOffered)];
         }
         if self.pure_running.len() >= PURE_RUNNING_MAX {
-            return vec![Action::Ignore(Some(jid), Ignored::Busy(self.pure_running.len()))];
+            return vec![Action::Ignore(Some(jid), IgnoreReason::Busy(self.pure_running.len()))];
         }
 
         self.pure_running.insert(jid);
@@ -340,7 +342,7 @@ impl Rules {
 
             // Replace the job's unwritten record with a refusal.
             self.ledger.retract(jid);
-            actions.push(Action::Answer(jid, Box::new(refused(&reason))));
+            actions.push(Action::SendOutcome(jid, Box::new(refused_outcome(&reason))));
             self.ledger.apply(&Entry::Refused { jid, expires, reason });
         }
 
@@ -352,7 +354,7 @@ impl Rules {
     /// Returns the entries that must be written to the journal before the outcomes are deleted from
     /// the outbox.
     pub fn handle_settled(&mut self, jids: &[JobId]) -> Vec<Entry> {
-        let open = |jid: &&JobId| self.ledger.get(**jid).is_some_and(Known::is_open);
+        let open = |jid: &&JobId| self.ledger.get(**jid).is_some_and(LedgerStatus::is_open);
         let entries: Vec<Entry> =
             jids.iter().filter(open).map(|jid| Entry::Settled { jid: *jid }).collect();
 
@@ -371,21 +373,21 @@ impl Rules {
 }
 
 /// Returns the action that starts a journalled job.
-fn start(job: Job) -> Action {
+fn start_action(job: Job) -> Action {
     let runs_in_agent = catalog::runner_of(&job.function) == Some(Runner::Agent);
-    if runs_in_agent { Action::Inside(Box::new(job)) } else { Action::Start(Box::new(job)) }
+    if runs_in_agent { Action::RunInAgent(Box::new(job)) } else { Action::Start(Box::new(job)) }
 }
 
 /// Returns a reason to refuse `job` if the function calls nested in its arguments differ from those
 /// for which the masters checked permissions. Returns `None` if they match.
-fn unjudged_call(job: &Job) -> Option<&'static str> {
+fn unchecked_call_reason(job: &Job) -> Option<&'static str> {
     let reason = "its arguments name a call that the masters did not judge; \
                   run the same version on both sides";
     (job.invocation().nested() != job.nested).then_some(reason)
 }
 
 /// Builds the outcome of a job that the minion refused for `reason`.
-pub fn refused(reason: &str) -> Outcome {
+pub fn refused_outcome(reason: &str) -> Outcome {
     Outcome {
         kind: OutcomeKind::Refused,
         success: false,
@@ -396,7 +398,7 @@ pub fn refused(reason: &str) -> Outcome {
 }
 
 /// Builds the outcome of a job that was accepted but lost in a crash before it had a result.
-pub fn interrupted(function: &str) -> Outcome {
+pub fn interrupted_outcome(function: &str) -> Outcome {
     let text = format!(
         "{function} was accepted and a crash took it before it had a result. It was not run again; \
          what it had done by then, it did."

@@ -12,8 +12,8 @@
 //! sends it again. The confirmation is written before the job starts, so the job starts at most
 //! once.
 
-use super::{Action, Rules, start, unjudged_call};
-use crate::ledger::{Entry, Known};
+use super::{Action, Rules, start_action, unchecked_call_reason};
+use crate::ledger::{Entry, LedgerStatus};
 use saltern_states::policy;
 use saltern_wire::batch::SlotVerdict;
 use saltern_wire::crypto::Signed;
@@ -26,7 +26,7 @@ impl Rules {
     ///
     /// Returns no action unless the job still waits for that answer.
     pub fn handle_slot(&mut self, jid: JobId, verdict: &SlotVerdict) -> Vec<Action> {
-        if !matches!(self.ledger.get(jid), Some(Known::Claimed { .. })) {
+        if !matches!(self.ledger.get(jid), Some(LedgerStatus::Claimed { .. })) {
             return Vec::new();
         }
 
@@ -45,7 +45,7 @@ impl Rules {
         let entry = Entry::Confirmed { jid };
         self.ledger.apply(&entry);
         let action = match startable {
-            Ok(job) => start(job),
+            Ok(job) => start_action(job),
             Err(reason) => Action::Conclude(jid, Box::new(not_started(&reason))),
         };
         vec![Action::Journal(vec![entry]), action]
@@ -57,7 +57,7 @@ impl Rules {
     /// The checks of the offer are repeated because the agent may have restarted since, with
     /// another version or configuration.
     fn check_confirmed(&self, jid: JobId, signed: &Signed<Job>) -> Result<Job, String> {
-        let peeked = signed.peek().map_err(|error| error.to_string())?;
+        let peeked = signed.decode_unverified().map_err(|error| error.to_string())?;
         let job = self
             .trust
             .check_job(signed, &peeked)
@@ -72,7 +72,7 @@ impl Rules {
             ));
         }
 
-        if let Some(reason) = unjudged_call(&job) {
+        if let Some(reason) = unchecked_call_reason(&job) {
             return Err(reason.to_owned());
         }
         if let Some(reason) = policy::shadow_refusal(&self.salt, &job.invocation()) {
@@ -94,7 +94,7 @@ fn not_started(reason: &str) -> Outcome {
 mod tests {
     use super::*;
     use crate::ledger::Ledger;
-    use crate::rules::Room;
+    use crate::rules::JobCapacity;
     use crate::testing::{job, master, offer, rules, time};
 
     fn batched(function: &str) -> Job {
@@ -108,7 +108,7 @@ mod tests {
     /// Returns rules that were offered `job` and have claimed its slot.
     fn claiming(job: &Job) -> Rules {
         let mut rules = rules(Ledger::default());
-        let actions = rules.handle_offer(&offer(job, &master(1)), &Room::default());
+        let actions = rules.handle_offer(&offer(job, &master(1)), &JobCapacity::default());
         assert!(matches!(actions[..], [Action::Journal(_), Action::Claim(_)]), "{actions:?}");
         rules
     }
@@ -125,7 +125,7 @@ mod tests {
         for function in ["cmd.run", "test.ping", "no.such_function"] {
             let job = batched(function);
             let mut rules = restarted(&claiming(&job));
-            let again = rules.handle_offer(&offer(&job, &master(1)), &Room::default());
+            let again = rules.handle_offer(&offer(&job, &master(1)), &JobCapacity::default());
             assert!(matches!(again[..], [Action::Ignore(..)]), "{again:?}");
 
             let actions = rules.handle_slot(job.jid, &confirmed(&job));
@@ -134,7 +134,7 @@ mod tests {
             let mut rules = restarted(&rules);
             assert_eq!(rules.handle_slot(job.jid, &confirmed(&job)), []);
             assert_eq!(
-                rules.handle_offer(&offer(&job, &master(1)), &Room::default()),
+                rules.handle_offer(&offer(&job, &master(1)), &JobCapacity::default()),
                 [Action::Accept(job.jid)]
             );
         }

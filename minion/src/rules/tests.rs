@@ -13,12 +13,15 @@ fn rules() -> Rules {
 }
 
 /// Counts the actions that start a journalled job.
-fn starts(actions: &[Action]) -> usize {
-    actions.iter().filter(|action| matches!(action, Action::Start(_) | Action::Inside(_))).count()
+fn count_starts(actions: &[Action]) -> usize {
+    actions
+        .iter()
+        .filter(|action| matches!(action, Action::Start(_) | Action::RunInAgent(_)))
+        .count()
 }
 
 /// Returns the reason if the only action is to ignore the offer.
-fn ignored(actions: &[Action]) -> Option<&Ignored> {
+fn ignore_reason(actions: &[Action]) -> Option<&IgnoreReason> {
     match actions {
         [Action::Ignore(_, reason)] => Some(reason),
         _ => None,
@@ -26,44 +29,58 @@ fn ignored(actions: &[Action]) -> Option<&Ignored> {
 }
 
 #[test]
-fn a_job_is_journalled_before_it_starts_and_told_after() {
-    let actions = rules().handle_offer(&offer(&job(1, "cmd.run"), &master(1)), &Room::default());
+fn a_job_is_journalled_then_started_then_acknowledged() {
+    let actions =
+        rules().handle_offer(&offer(&job(1, "cmd.run"), &master(1)), &JobCapacity::default());
     assert!(
         matches!(actions[..], [Action::Journal(_), Action::Start(_), Action::Accept(_)]),
         "{actions:?}"
     );
 
-    let actions = rules().handle_offer(&offer(&job(1, "mine.send"), &master(1)), &Room::default());
+    let actions =
+        rules().handle_offer(&offer(&job(1, "mine.send"), &master(1)), &JobCapacity::default());
     assert!(
-        matches!(actions[..], [Action::Journal(_), Action::Inside(_), Action::Accept(_)]),
+        matches!(actions[..], [Action::Journal(_), Action::RunInAgent(_), Action::Accept(_)]),
         "{actions:?}"
     );
 }
 
 #[test]
-fn a_call_that_the_job_does_not_name_is_not_made() {
+fn a_job_with_an_undeclared_nested_call_is_refused() {
     let undeclared = Job { arguments: vec!["cmd.run".into(), "id".into()], ..job(1, "mine.send") };
-    let actions = rules().handle_offer(&offer(&undeclared, &master(1)), &Room::default());
+    let actions = rules().handle_offer(&offer(&undeclared, &master(1)), &JobCapacity::default());
     assert!(
         matches!(
             &actions[..],
-            [Action::Answer(_, outcome)] if outcome.kind == OutcomeKind::Refused
+            [Action::SendOutcome(_, outcome)] if outcome.kind == OutcomeKind::Refused
         ),
         "{actions:?}"
     );
 
     let declared = Job { nested: undeclared.invocation().nested(), ..undeclared };
-    assert_eq!(starts(&rules().handle_offer(&offer(&declared, &master(1)), &Room::default())), 1);
+    assert_eq!(
+        count_starts(&rules().handle_offer(&offer(&declared, &master(1)), &JobCapacity::default())),
+        1
+    );
 }
 
 #[test]
-fn a_pure_job_runs_without_a_journal_and_once_per_life() {
+fn a_pure_job_runs_without_a_journal_and_once_per_process() {
     let mut rules = rules();
     let offer = offer(&job(1, "test.ping"), &master(1));
-    assert!(matches!(rules.handle_offer(&offer, &Room::default())[..], [Action::RunPure(_)]));
-    assert_eq!(ignored(&rules.handle_offer(&offer, &Room::default())), Some(&Ignored::Known));
+    assert!(matches!(
+        rules.handle_offer(&offer, &JobCapacity::default())[..],
+        [Action::RunPure(_)]
+    ));
+    assert_eq!(
+        ignore_reason(&rules.handle_offer(&offer, &JobCapacity::default())),
+        Some(&IgnoreReason::AlreadyOffered)
+    );
     rules.handle_pure_done(job(1, "").jid);
-    assert_eq!(ignored(&rules.handle_offer(&offer, &Room::default())), Some(&Ignored::Known));
+    assert_eq!(
+        ignore_reason(&rules.handle_offer(&offer, &JobCapacity::default())),
+        Some(&IgnoreReason::AlreadyOffered)
+    );
     assert!(rules.ledger().is_empty());
 }
 
@@ -87,8 +104,8 @@ fn only_genuine_jobs_for_this_minion_run() {
         (&job(5, "cmd.run"), Identity::from_seed([99; 32])),
     ] {
         let mut rules = rules();
-        let actions = rules.handle_offer(&offer(job, &signer), &Room::default());
-        assert!(matches!(ignored(&actions), Some(Ignored::Refused(_))), "{actions:?}");
+        let actions = rules.handle_offer(&offer(job, &signer), &JobCapacity::default());
+        assert!(matches!(ignore_reason(&actions), Some(IgnoreReason::Refused(_))), "{actions:?}");
         assert!(rules.ledger().is_empty());
     }
 
@@ -96,30 +113,38 @@ fn only_genuine_jobs_for_this_minion_run() {
     // minion's key is not accepted.
     let mut for_other_minion = job(6, "cmd.run");
     for_other_minion.targets = RoaringBitmap::from_iter([6]);
-    let actions = rules().handle_offer(&offer(&for_other_minion, &master(1)), &Room::default());
-    assert_eq!(ignored(&actions), Some(&Ignored::ForOthers));
+    let actions =
+        rules().handle_offer(&offer(&for_other_minion, &master(1)), &JobCapacity::default());
+    assert_eq!(ignore_reason(&actions), Some(&IgnoreReason::ForOthers));
 
     let mut expired = offer(&job(7, "cmd.run"), &master(1));
     expired.remaining_ms = 0;
-    assert_eq!(ignored(&rules().handle_offer(&expired, &Room::default())), Some(&Ignored::Expired));
+    assert_eq!(
+        ignore_reason(&rules().handle_offer(&expired, &JobCapacity::default())),
+        Some(&IgnoreReason::Expired)
+    );
 
     let mut unaccepted = rules();
     unaccepted.handle_ordinal(None);
     let actions =
-        unaccepted.handle_offer(&offer(&job(8, "test.ping"), &master(1)), &Room::default());
-    assert_eq!(ignored(&actions), Some(&Ignored::NotAccepted));
+        unaccepted.handle_offer(&offer(&job(8, "test.ping"), &master(1)), &JobCapacity::default());
+    assert_eq!(ignore_reason(&actions), Some(&IgnoreReason::NotAccepted));
 }
 
 #[test]
-fn a_master_that_was_removed_signs_in_vain() {
+fn jobs_signed_by_a_removed_master_are_rejected() {
     let mut rules = rules();
     rules
         .trust
         .handle_master_list(ca().public_key(), &master_list(3, 2, &[2]))
         .expect("genuine")
         .expect("newer");
-    let actions = rules.handle_offer(&offer(&job(1, "cmd.run"), &master(1)), &Room::default());
-    assert_eq!(ignored(&actions), Some(&Ignored::Refused(JobRefusal::Signer(MasterId(1)))));
+    let actions =
+        rules.handle_offer(&offer(&job(1, "cmd.run"), &master(1)), &JobCapacity::default());
+    assert_eq!(
+        ignore_reason(&actions),
+        Some(&IgnoreReason::Refused(JobRefusal::UnknownSigner(MasterId(1))))
+    );
 
     let old = rules
         .trust
@@ -132,7 +157,7 @@ fn a_master_that_was_removed_signs_in_vain() {
 }
 
 #[test]
-fn a_restored_cluster_is_followed_and_the_former_one_is_left_for_good() {
+fn a_minion_follows_a_restored_cluster_and_never_returns_to_the_old_one() {
     let mut rules = rules();
     let successor = ClusterId::from_bytes([8; 16]);
     let restored = |generation, succeeds| {
@@ -156,8 +181,12 @@ fn a_restored_cluster_is_followed_and_the_former_one_is_left_for_good() {
     assert_eq!(rules.trust.expectation().cluster, Some(successor));
 
     // The jobs and master lists of the old cluster are now rejected.
-    let actions = rules.handle_offer(&offer(&job(1, "cmd.run"), &master(1)), &Room::default());
-    assert_eq!(ignored(&actions), Some(&Ignored::Refused(JobRefusal::Signer(MasterId(1)))));
+    let actions =
+        rules.handle_offer(&offer(&job(1, "cmd.run"), &master(1)), &JobCapacity::default());
+    assert_eq!(
+        ignore_reason(&actions),
+        Some(&IgnoreReason::Refused(JobRefusal::UnknownSigner(MasterId(1))))
+    );
     let rollback = rules.trust.handle_master_list(ca().public_key(), &master_list(99, 9, &[1, 2]));
     assert!(rollback.is_err(), "a minion never goes back: {rollback:?}");
 }
@@ -166,25 +195,25 @@ fn a_restored_cluster_is_followed_and_the_former_one_is_left_for_good() {
 fn a_refusal_is_remembered_and_repeated() {
     let mut rules = rules();
     let offer = offer(&job(1, "cmd.run"), &master(1));
-    let full = Room { refuse: Some("the outbox is full".into()) };
+    let full = JobCapacity { refusal_reason: Some("the outbox is full".into()) };
     let actions = rules.handle_offer(&offer, &full);
-    assert!(matches!(actions[..], [Action::Journal(_), Action::Answer(..)]), "{actions:?}");
+    assert!(matches!(actions[..], [Action::Journal(_), Action::SendOutcome(..)]), "{actions:?}");
 
-    let actions = rules.handle_offer(&offer, &Room::default());
-    let [Action::Answer(_, outcome)] = &actions[..] else { panic!("{actions:?}") };
+    let actions = rules.handle_offer(&offer, &JobCapacity::default());
+    let [Action::SendOutcome(_, outcome)] = &actions[..] else { panic!("{actions:?}") };
     assert_eq!(outcome.kind, OutcomeKind::Refused);
     assert!(outcome.value.to_string().contains("the outbox is full"));
 }
 
 #[test]
-fn a_job_that_did_not_reach_the_disk_is_refused_for_good_and_the_reason_is_told() {
+fn a_job_that_cannot_be_journalled_is_refused_permanently_with_the_reason() {
     let mut rules = rules();
     let first = offer(&job(1, "cmd.run"), &master(1));
-    let actions = rules.handle_offer(&first, &Room::default());
+    let actions = rules.handle_offer(&first, &JobCapacity::default());
     let [Action::Journal(entries), ..] = &actions[..] else { panic!("{actions:?}") };
     let answers = rules.handle_unwritable(entries, "/data/journal: No space left on device");
-    for actions in [answers, rules.handle_offer(&first, &Room::default())] {
-        let [Action::Answer(_, outcome)] = &actions[..] else { panic!("{actions:?}") };
+    for actions in [answers, rules.handle_offer(&first, &JobCapacity::default())] {
+        let [Action::SendOutcome(_, outcome)] = &actions[..] else { panic!("{actions:?}") };
         assert_eq!(outcome.kind, OutcomeKind::Refused);
         assert!(outcome.value.to_string().contains("No space left on device"), "{outcome:?}");
     }
@@ -194,7 +223,9 @@ fn a_job_that_did_not_reach_the_disk_is_refused_for_good_and_the_reason_is_told(
         "the next write has it"
     );
     assert_eq!(
-        starts(&rules.handle_offer(&offer(&job(2, "cmd.run"), &master(1)), &Room::default())),
+        count_starts(
+            &rules.handle_offer(&offer(&job(2, "cmd.run"), &master(1)), &JobCapacity::default())
+        ),
         1,
         "the next is taken"
     );
@@ -205,20 +236,28 @@ fn a_lost_journal_runs_nothing_older_than_the_next_keepalive() {
     let mut rules = rules();
     rules.handle_journal_lost();
     let old = offer(&job(10, "cmd.run"), &master(1));
-    assert_eq!(ignored(&rules.handle_offer(&old, &Room::default())), Some(&Ignored::JournalLost));
+    assert_eq!(
+        ignore_reason(&rules.handle_offer(&old, &JobCapacity::default())),
+        Some(&IgnoreReason::JournalLost)
+    );
 
     let actions = rules.handle_time(time(20));
     assert!(matches!(actions[..], [Action::Journal(_)]));
-    assert_eq!(ignored(&rules.handle_offer(&old, &Room::default())), Some(&Ignored::TooOld));
     assert_eq!(
-        starts(&rules.handle_offer(&offer(&job(21, "cmd.run"), &master(1)), &Room::default())),
+        ignore_reason(&rules.handle_offer(&old, &JobCapacity::default())),
+        Some(&IgnoreReason::TooOld)
+    );
+    assert_eq!(
+        count_starts(
+            &rules.handle_offer(&offer(&job(21, "cmd.run"), &master(1)), &JobCapacity::default())
+        ),
         1
     );
 }
 
 /// An event in the life of a minion, for the property test. Jobs are identified by a small number.
 #[derive(Debug, Clone)]
-enum Happening {
+enum MinionEvent {
     /// An offer of a job. The flag selects the second master instead of the first.
     Offer(u64, bool),
     /// An offer of a job while the minion has no capacity.
@@ -233,15 +272,15 @@ enum Happening {
     Time(u64),
 }
 
-fn happening() -> impl Strategy<Value = Happening> {
+fn any_event() -> impl Strategy<Value = MinionEvent> {
     prop_oneof![
-        5 => (0..6u64, any::<bool>()).prop_map(|(number, second)| Happening::Offer(number, second)),
-        1 => (0..6u64).prop_map(Happening::OfferWhenFull),
+        5 => (0..6u64, any::<bool>()).prop_map(|(number, second)| MinionEvent::Offer(number, second)),
+        1 => (0..6u64).prop_map(MinionEvent::OfferWhenFull),
         2 => (0..6u64, any::<bool>())
-            .prop_map(|(number, on_disk)| Happening::OfferUnwritable(number, on_disk)),
-        2 => (0..6u64).prop_map(Happening::Settle),
-        2 => Just(Happening::Restart),
-        2 => (0..400_000u64).prop_map(Happening::Time),
+            .prop_map(|(number, on_disk)| MinionEvent::OfferUnwritable(number, on_disk)),
+        2 => (0..6u64).prop_map(MinionEvent::Settle),
+        2 => Just(MinionEvent::Restart),
+        2 => (0..400_000u64).prop_map(MinionEvent::Time),
     ]
 }
 
@@ -251,48 +290,48 @@ proptest! {
     /// Checks that no job starts twice when two masters offer the same jobs in any order, mixed
     /// with restarts, failed writes, commits and the expiry of journal entries.
     #[test]
-    fn no_job_starts_twice(events in prop::collection::vec(happening(), 1..60)) {
+    fn no_job_starts_twice(events in prop::collection::vec(any_event(), 1..60)) {
         let mut rules = rules();
         let mut disk: Vec<Entry> = Vec::new();
         let mut started = [0u32; 6];
 
         for event in events {
             let actions = match event {
-                Happening::Offer(number, from_second_master) => {
+                MinionEvent::Offer(number, from_second_master) => {
                     let mut job = job(number, "cmd.run");
                     let id = if from_second_master { 2 } else { 1 };
                     job.master = MasterId(id);
-                    rules.handle_offer(&offer(&job, &master(id)), &Room::default())
+                    rules.handle_offer(&offer(&job, &master(id)), &JobCapacity::default())
                 }
-                Happening::OfferWhenFull(number) => {
-                    let full = Room { refuse: Some("full".into()) };
+                MinionEvent::OfferWhenFull(number) => {
+                    let full = JobCapacity { refusal_reason: Some("full".into()) };
                     rules.handle_offer(&offer(&job(number, "cmd.run"), &master(1)), &full)
                 }
-                Happening::OfferUnwritable(number, on_disk) => {
+                MinionEvent::OfferUnwritable(number, on_disk) => {
                     let offer = offer(&job(number, "cmd.run"), &master(1));
-                    let actions = rules.handle_offer(&offer, &Room::default());
+                    let actions = rules.handle_offer(&offer, &JobCapacity::default());
                     match &actions[..] {
                         [Action::Journal(entries), ..] => {
                             let answers = rules.handle_unwritable(entries, "full");
                             let entries = entries.clone();
                             // The next write that succeeds writes the whole ledger.
                             disk = if on_disk { [disk, entries].concat() } else { disk };
-                            prop_assert_eq!(starts(&answers), 0);
+                            prop_assert_eq!(count_starts(&answers), 0);
                             answers
                         }
                         _ => actions,
                     }
                 }
-                Happening::Settle(number) => {
+                MinionEvent::Settle(number) => {
                     vec![Action::Journal(rules.handle_settled(&[job(number, "").jid]))]
                 }
-                Happening::Time(seconds) => {
+                MinionEvent::Time(seconds) => {
                     let actions = rules.handle_time(time(seconds));
                     // Rewriting the journal also removes the forgotten jobs from the disk.
                     disk = rules.ledger().entries();
                     actions
                 }
-                Happening::Restart => {
+                MinionEvent::Restart => {
                     let mut ledger = Ledger::default();
                     disk.iter().for_each(|entry| ledger.apply(entry));
                     rules = Rules::new(rules.trust.clone(), ledger);
@@ -311,8 +350,8 @@ proptest! {
                             .expect("ours");
                         started[usize::try_from(number).expect("small")] += 1;
                     }
-                    Action::Inside(_) | Action::RunPure(_) | Action::Accept(_) => {}
-                    Action::Answer(..) | Action::Ignore(..) => {}
+                    Action::RunInAgent(_) | Action::RunPure(_) | Action::Accept(_) => {}
+                    Action::SendOutcome(..) | Action::Ignore(..) => {}
                     Action::Claim(_) | Action::Conclude(..) => {}
                 }
             }

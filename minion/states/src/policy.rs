@@ -12,7 +12,7 @@ use saltern_wire::catalog::{self, Flag};
 /// The modules whose functions are never passed to stock Salt. In Salt, these modules have further
 /// functions that can run any state or function, or reveal the pillar. A permission such as
 /// `state.*` is not meant to allow that.
-const CLOSED_MODULES: [&str; 6] = ["state", "pillar", "config", "cp", "test", "__filter__"];
+const NEVER_BRIDGED_MODULES: [&str; 6] = ["state", "pillar", "config", "cp", "test", "__filter__"];
 
 /// Returns whether a call of `function` is passed to stock Salt through the bridge.
 ///
@@ -21,9 +21,11 @@ const CLOSED_MODULES: [&str; 6] = ["state", "pillar", "config", "cp", "test", "_
 pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
     settings.bridge
         && catalog::find(function).is_none()
-        && !Renderer::has(function)
+        && !Renderer::has_function(function)
         && !saltern_bridge::needs_daemons(function)
-        && function.split_once('.').is_some_and(|(module, _)| !CLOSED_MODULES.contains(&module))
+        && function
+            .split_once('.')
+            .is_some_and(|(module, _)| !NEVER_BRIDGED_MODULES.contains(&module))
 }
 
 /// Returns the error message if shadow mode, which forbids changes to the host, rejects `call`.

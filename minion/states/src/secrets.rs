@@ -10,7 +10,7 @@
 //!
 //! Root on this host can read the minion's identity, and can therefore decrypt the file.
 
-use saltern_modules::dir::Directory;
+use saltern_modules::dir::MinionDataDir;
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_sls::secrets::Secrets;
@@ -35,20 +35,20 @@ const CONTEXT: &str = "known secrets";
 
 /// The maximum total size of the stored secrets, in bytes. The size is limited because every job
 /// searches its result for all of them. The least recently used secrets are dropped first.
-const KEPT_BYTES_MAX: usize = 256 << 10;
+const STORED_BYTES_MAX: usize = 256 << 10;
 
 /// The secret strings that must be masked in the result of a call. They include the secrets of the
 /// current call, and those that earlier calls stored in the minion's data directory.
 pub struct KnownSecrets {
     secrets: Secrets,
-    dir: Directory,
+    dir: MinionDataDir,
     /// The encryption key of the secrets file, derived on first use. It is `None` if the data
     /// directory has no identity, as for a simulated minion in a swarm. Nothing is stored in that
     /// case.
     key: OnceLock<Option<[u8; 32]>>,
     /// The number of secrets that were in memory when they were last loaded or saved. A higher
     /// count means that some are not saved yet.
-    kept: AtomicUsize,
+    saved_count: AtomicUsize,
 }
 
 impl KnownSecrets {
@@ -57,13 +57,13 @@ impl KnownSecrets {
     pub fn load(data_dir: &Path) -> Self {
         let known = Self {
             secrets: Secrets::default(),
-            dir: Directory::at(Arc::new(SystemDisk), data_dir),
+            dir: MinionDataDir::at(Arc::new(SystemDisk), data_dir),
             key: OnceLock::new(),
-            kept: AtomicUsize::new(0),
+            saved_count: AtomicUsize::new(0),
         };
 
         known.hide(known.read());
-        known.kept.store(known.len(), Ordering::Relaxed);
+        known.saved_count.store(known.len(), Ordering::Relaxed);
         known
     }
 
@@ -71,12 +71,12 @@ impl KnownSecrets {
     /// Otherwise does no I/O.
     ///
     /// Fails with a message for the operator if the file cannot be written.
-    pub fn keep_new(&self) -> Result<(), String> {
-        if self.len() > self.kept.load(Ordering::Relaxed) {
-            self.keep().map_err(|error| {
+    pub fn save_if_new(&self) -> Result<(), String> {
+        if self.len() > self.saved_count.load(Ordering::Relaxed) {
+            self.save().map_err(|error| {
                 format!("The secrets cannot be noted in the data directory: {error}")
             })?;
-            self.kept.store(self.len(), Ordering::Relaxed);
+            self.saved_count.store(self.len(), Ordering::Relaxed);
         }
         Ok(())
     }
@@ -85,7 +85,7 @@ impl KnownSecrets {
     /// set has changed. Stores nothing if the minion has no identity.
     ///
     /// Fails if the file cannot be locked or written.
-    pub fn keep(&self) -> io::Result<()> {
+    pub fn save(&self) -> io::Result<()> {
         // With nothing to save, only pick up the secrets that other calls have stored.
         if self.is_empty() {
             self.hide(self.read());
@@ -108,7 +108,7 @@ impl KnownSecrets {
         let mut bytes = 0;
         let last_to_drop = texts.iter().rposition(|text| {
             bytes += text.len();
-            bytes > KEPT_BYTES_MAX
+            bytes > STORED_BYTES_MAX
         });
         texts.drain(..last_to_drop.map_or(0, |index| index + 1));
         if BTreeSet::from_iter(&texts) == BTreeSet::from_iter(&stored) {

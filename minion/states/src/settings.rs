@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 /// A list of Salt environments, each with its directories, as in `file_roots`. Both environments
 /// and directories are in search order.
-pub type Directories = Vec<(String, Vec<PathBuf>)>;
+pub type EnvironmentRoots = Vec<(String, Vec<PathBuf>)>;
 
 /// The minion settings that determine where states and pillar come from and how they are rendered.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -15,9 +15,9 @@ pub struct StateSettings {
     /// `file_client: local` or `salt-call --local`.
     pub local: bool,
     /// The local directories of the state tree.
-    pub file_roots: Directories,
+    pub file_roots: EnvironmentRoots,
     /// The local directories of the pillar tree.
-    pub pillar_roots: Directories,
+    pub pillar_roots: EnvironmentRoots,
     /// The files and directories outside `file_roots` to which symbolic links in the state tree may
     /// point.
     #[serde(default)]

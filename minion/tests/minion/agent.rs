@@ -1,7 +1,7 @@
 //! Tests of one minion against scripted masters, over an in-memory network and mostly in Tokio's
 //! paused time.
 
-use crate::common::{Cluster, ORDINAL};
+use crate::common::{FakeCluster, ORDINAL};
 use saltern_minion::Status;
 use saltern_minion::config::MineFunction;
 use saltern_wire::crypto::Identity;
@@ -13,22 +13,22 @@ use std::time::Duration;
 
 /// Waits until the minion's key is accepted and it has subscribed to broadcasts. Returns its
 /// status.
-async fn ready(minion: &saltern_minion::AgentHandle) -> Status {
+async fn wait_until_ready(minion: &saltern_minion::AgentHandle) -> Status {
     let wait = minion.wait_for(|status| {
-        status.subscribed && matches!(status.standing, Some(KeyStatus::Accepted { .. }))
+        status.subscribed && matches!(status.key_status, Some(KeyStatus::Accepted { .. }))
     });
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running")
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_pending_key_waits_in_its_session_and_works_once_accepted() {
-    let mut cluster = Cluster::new(&[1]);
-    cluster.standing.send_replace(KeyStatus::Pending);
+    let mut cluster = FakeCluster::new(&[1]);
+    cluster.key_status.send_replace(KeyStatus::Pending);
     let master = cluster.master(1).await;
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     let status = minion
-        .wait_for(|status| status.standing == Some(KeyStatus::Pending))
+        .wait_for(|status| status.key_status == Some(KeyStatus::Pending))
         .await
         .expect("running");
     assert!(status.attached.is_some() && !status.subscribed);
@@ -37,27 +37,27 @@ async fn a_pending_key_waits_in_its_session_and_works_once_accepted() {
     let job = cluster.job("test.ping", vec![]);
     master.offer(&job, &master.identity);
     tokio::time::sleep(Duration::from_secs(20)).await;
-    assert_eq!(cluster.truth().attaches, 1, "it stays");
-    assert!(cluster.truth().returns.is_empty(), "nothing runs before the key is accepted");
+    assert_eq!(cluster.state().attaches, 1, "it stays");
+    assert!(cluster.state().returns.is_empty(), "nothing runs before the key is accepted");
 
     // Once the key is accepted, the minion runs the job and reports its grains.
-    cluster.standing.send_replace(KeyStatus::Accepted { ordinal: ORDINAL });
-    ready(&minion).await;
+    cluster.key_status.send_replace(KeyStatus::Accepted { ordinal: ORDINAL });
+    wait_until_ready(&minion).await;
     master.offer(&job, &master.identity);
     assert_eq!(cluster.outcome(job.jid).await.value, json!(true));
 
-    let os = cluster.until("the facts", |state| state.facts.as_ref()?.get("os").cloned()).await;
+    let os = cluster.wait_for("the facts", |state| state.facts.as_ref()?.get("os").cloned()).await;
     assert_eq!(os, json!("Debian"));
     minion.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn jobs_come_by_session_and_by_fanout_and_run_once() {
-    let mut cluster = Cluster::new(&[1]);
+async fn a_job_offered_by_session_and_by_broadcast_runs_once() {
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
 
     let job = cluster.job("test.sleep", vec![json!(3)]);
     for _ in 0..3 {
@@ -65,7 +65,9 @@ async fn jobs_come_by_session_and_by_fanout_and_run_once() {
         master.offer(&job, &master.identity);
     }
 
-    cluster.until("the acceptance", |state| state.accepted.contains(&job.jid).then_some(())).await;
+    cluster
+        .wait_for("the acceptance", |state| state.accepted.contains(&job.jid).then_some(()))
+        .await;
     assert_eq!(minion.status().running, 1);
     let outcome = cluster.outcome(job.jid).await;
     assert!(outcome.success && (3_000..3_100).contains(&outcome.duration_ms), "{outcome:?}");
@@ -73,7 +75,7 @@ async fn jobs_come_by_session_and_by_fanout_and_run_once() {
     // An offer after the job has finished does not run it again.
     master.offer(&job, &master.identity);
     tokio::time::sleep(Duration::from_secs(10)).await;
-    assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
+    assert_eq!(cluster.state().returns[&job.jid].len(), 1);
 
     let outbox_files = std::fs::read_dir(dir.path().join("outbox")).expect("a directory").count();
     assert_eq!((minion.status().waiting, outbox_files), (0, 0));
@@ -83,11 +85,11 @@ async fn jobs_come_by_session_and_by_fanout_and_run_once() {
 // Time is not paused, because the test runs a real command.
 #[tokio::test]
 async fn a_large_return_travels_in_parts() {
-    let mut cluster = Cluster::new(&[1]);
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
     let mut job = cluster.job("cmd.run", vec![json!("head -c 3000000 /dev/zero | tr '\\0' x")]);
     job.keywords.insert("timeout".into(), json!(60));
     master.offer(&job, &master.identity);
@@ -99,18 +101,18 @@ async fn a_large_return_travels_in_parts() {
 // Time is not paused, because the test runs a real command.
 #[tokio::test]
 async fn a_large_return_waits_for_credit_and_small_ones_do_not() {
-    let mut cluster = Cluster::new(&[1]);
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
 
     // A small return is sent even though the master grants no credit (bytes that it may send).
-    master.tell(ToMinion::Credit { bytes: 0 });
+    master.send(ToMinion::Credit { bytes: 0 });
     let small = cluster.job("test.ping", vec![]);
     master.offer(&small, &master.identity);
     assert!(cluster.outcome(small.jid).await.success);
-    assert!(cluster.truth().wants.is_empty(), "it fits the window");
+    assert!(cluster.state().credit_requests.is_empty(), "it fits the window");
 
     // For a large return, the minion must request credit, which it gets 1 MiB at a time.
     let mut large = cluster.job("cmd.run", vec![json!("head -c 3000000 /dev/zero | tr '\\0' x")]);
@@ -121,13 +123,13 @@ async fn a_large_return_waits_for_credit_and_small_ones_do_not() {
     minion.wait_for(|status| status.waiting == 0).await.expect("running");
 
     {
-        let state = cluster.truth();
+        let state = cluster.state();
         assert!(
-            state.wants.len() >= 3 && state.wants[0] >= 3_000_000,
+            state.credit_requests.len() >= 3 && state.credit_requests[0] >= 3_000_000,
             "a mebibyte at a time: {:?}",
-            state.wants
+            state.credit_requests
         );
-        assert!(state.wants.len() < 10, "{:?}", state.wants);
+        assert!(state.credit_requests.len() < 10, "{:?}", state.credit_requests);
         assert_eq!(state.overdrawn, 0, "nothing went that was not given");
     }
 
@@ -136,17 +138,19 @@ async fn a_large_return_waits_for_credit_and_small_ones_do_not() {
 
 #[tokio::test(start_paused = true)]
 async fn a_frozen_master_is_left_and_the_return_goes_through_another() {
-    let mut cluster = Cluster::new(&[1, 2]);
+    let mut cluster = FakeCluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
-    let first = ready(&minion).await.attached.expect("attached").master;
+    let first = wait_until_ready(&minion).await.attached.expect("attached").master;
     let first_index = usize::from(first == MasterId(2));
 
     // Start a job through the attached master, then freeze that master.
     let job = cluster.job("test.sleep", vec![json!(5)]);
     masters[first_index].offer(&job, &masters[0].identity);
-    cluster.until("the acceptance", |state| state.accepted.contains(&job.jid).then_some(())).await;
+    cluster
+        .wait_for("the acceptance", |state| state.accepted.contains(&job.jid).then_some(()))
+        .await;
     cluster.network.freeze(&format!("m{first}"));
 
     // The minion moves to the other master and sends the return there.
@@ -159,7 +163,7 @@ async fn a_frozen_master_is_left_and_the_return_goes_through_another() {
         .expect("running");
     assert!(cluster.outcome(job.jid).await.success);
 
-    let returns = cluster.truth().returns[&job.jid].clone();
+    let returns = cluster.state().returns[&job.jid].clone();
     assert_eq!(returns.len(), 1);
     assert_ne!(returns[0].1, first);
 
@@ -167,17 +171,17 @@ async fn a_frozen_master_is_left_and_the_return_goes_through_another() {
     // start a second time.
     masters[1 - first_index].offer(&job, &masters[0].identity);
     tokio::time::sleep(Duration::from_secs(10)).await;
-    assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
+    assert_eq!(cluster.state().returns[&job.jid].len(), 1);
     minion.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_killed_master_is_left_at_once() {
-    let cluster = Cluster::new(&[1, 2]);
+    let cluster = FakeCluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
-    let first = ready(&minion).await.attached.expect("attached").master;
+    let first = wait_until_ready(&minion).await.attached.expect("attached").master;
 
     masters[usize::from(first == MasterId(2))].kill();
     let moved = minion.wait_for(|status| {
@@ -192,15 +196,17 @@ async fn a_killed_master_is_left_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn an_agent_that_stops_in_the_middle_reports_the_job_as_interrupted_once() {
-    let mut cluster = Cluster::new(&[1]);
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
 
     let job = cluster.job("test.sleep", vec![json!(1_000_000)]);
     master.offer(&job, &master.identity);
-    cluster.until("the acceptance", |state| state.accepted.contains(&job.jid).then_some(())).await;
+    cluster
+        .wait_for("the acceptance", |state| state.accepted.contains(&job.jid).then_some(()))
+        .await;
     minion.stop().await;
 
     // The job died with the old agent's in-process executor, and the new executor has no record of
@@ -210,50 +216,50 @@ async fn an_agent_that_stops_in_the_middle_reports_the_job_as_interrupted_once()
     assert_eq!(outcome.kind, OutcomeKind::Interrupted);
 
     // A repeated offer neither starts the job nor produces a second return.
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
     master.offer(&job, &master.identity);
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!((cluster.truth().returns[&job.jid].len(), minion.status().running), (1, 0));
+    assert_eq!((cluster.state().returns[&job.jid].len(), minion.status().running), (1, 0));
     minion.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn returns_wait_while_there_is_no_quorum() {
-    let mut cluster = Cluster::new(&[1]);
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
 
     // Without a quorum, the returns stay in the outbox.
-    cluster.truth().refuse = Some(CallError::NoQuorum);
+    cluster.state().call_error = Some(CallError::NoQuorum);
     let jobs: Vec<_> = (0..5).map(|_| cluster.job("test.sleep", vec![json!(0)])).collect();
     jobs.iter().for_each(|job| master.offer(job, &master.identity));
     minion.wait_for(|status| status.waiting == 5 && status.running == 0).await.expect("running");
     tokio::time::sleep(Duration::from_secs(30)).await;
-    assert!(cluster.truth().returns.is_empty() && minion.status().waiting == 5);
+    assert!(cluster.state().returns.is_empty() && minion.status().waiting == 5);
 
     // They survive a restart and are sent once the quorum is back.
     minion.stop().await;
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
-    ready(&minion).await;
-    cluster.truth().refuse = None;
+    wait_until_ready(&minion).await;
+    cluster.state().call_error = None;
     for job in &jobs {
         assert!(cluster.outcome(job.jid).await.success);
     }
 
     minion.wait_for(|status| status.waiting == 0).await.expect("running");
-    assert!(cluster.truth().returns.values().all(|outcomes| outcomes.len() == 1));
+    assert!(cluster.state().returns.values().all(|outcomes| outcomes.len() == 1));
     minion.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn forged_jobs_and_those_of_another_cluster_do_not_run() {
-    let mut cluster = Cluster::new(&[1]);
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
 
     let forged = cluster.job("test.ping", vec![]);
     master.offer(&forged, &Identity::from_seed([99; 32]));
@@ -268,29 +274,29 @@ async fn forged_jobs_and_those_of_another_cluster_do_not_run() {
     let good = cluster.job("test.ping", vec![]);
     master.offer(&good, &master.identity);
     assert!(cluster.outcome(good.jid).await.success);
-    assert_eq!(cluster.truth().returns.len(), 1, "only the genuine one ran");
+    assert_eq!(cluster.state().returns.len(), 1, "only the genuine one ran");
     minion.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_master_of_another_ca_is_never_told_anything() {
-    let cluster = Cluster::new(&[1]);
+async fn a_minion_never_attaches_to_a_master_of_another_ca() {
+    let cluster = FakeCluster::new(&[1]);
     let _evil = cluster.master_certified_by(1, &Identity::from_seed([66; 32])).await;
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!(minion.status().attached, None);
-    assert_eq!((cluster.truth().attaches, minion.status().standing), (0, None));
+    assert_eq!((cluster.state().attaches, minion.status().key_status), (0, None));
     minion.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_master_that_was_removed_from_the_master_list_is_left_and_not_obeyed() {
-    let mut cluster = Cluster::new(&[1, 2]);
+    let mut cluster = FakeCluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
 
     // Remove master 1 from the master list. The minion moves to master 2.
     cluster.publish_master_list(1, 2, &[2]);
@@ -298,7 +304,7 @@ async fn a_master_that_was_removed_from_the_master_list_is_left_and_not_obeyed()
         status.attached.as_ref().is_some_and(|attached| attached.master == MasterId(2))
     });
     tokio::time::timeout(Duration::from_secs(10), moved).await.expect("in time").expect("running");
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
 
     // A job signed by master 1 no longer runs, but a job signed by master 2 does.
     let job = cluster.job("test.ping", vec![]);
@@ -308,7 +314,7 @@ async fn a_master_that_was_removed_from_the_master_list_is_left_and_not_obeyed()
     masters[1].offer(&good, &masters[1].identity);
     cluster.outcome(good.jid).await;
     assert!(
-        !cluster.truth().returns.contains_key(&job.jid),
+        !cluster.state().returns.contains_key(&job.jid),
         "its signature is worth nothing any more"
     );
 
@@ -322,39 +328,42 @@ async fn a_master_that_was_removed_from_the_master_list_is_left_and_not_obeyed()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rejected_key_keeps_away_and_a_deleted_one_enrols_again() {
-    let cluster = Cluster::new(&[1]);
+async fn a_rejected_minion_backs_off_and_enrols_again_once_its_key_is_deleted() {
+    let cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
 
-    cluster.standing.send_replace(KeyStatus::Rejected);
-    minion.wait_for(|status| status.standing == Some(KeyStatus::Rejected)).await.expect("running");
-    master.tell(ToMinion::Bye { reason: "the key was rejected".into(), retry_after_ms: 0 });
+    cluster.key_status.send_replace(KeyStatus::Rejected);
+    minion
+        .wait_for(|status| status.key_status == Some(KeyStatus::Rejected))
+        .await
+        .expect("running");
+    master.send(ToMinion::Bye { reason: "the key was rejected".into(), retry_after_ms: 0 });
     minion.wait_for(|status| status.attached.is_none()).await.expect("running");
 
-    let before = cluster.truth().attaches;
+    let before = cluster.state().attaches;
     tokio::time::sleep(Duration::from_secs(9)).await;
-    assert_eq!(cluster.truth().attaches, before, "it does not hammer");
+    assert_eq!(cluster.state().attaches, before, "it does not hammer");
 
-    cluster.standing.send_replace(KeyStatus::Pending);
-    minion.wait_for(|status| status.standing == Some(KeyStatus::Pending)).await.expect("running");
+    cluster.key_status.send_replace(KeyStatus::Pending);
+    minion.wait_for(|status| status.key_status == Some(KeyStatus::Pending)).await.expect("running");
     minion.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_full_outbox_refuses_new_jobs_and_keeps_old_results() {
-    let mut cluster = Cluster::new(&[1]);
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let dir = tempfile::tempdir().expect("a directory");
     let mut config = cluster.config(dir.path(), &[1]);
     config.outbox_bytes_max = 10;
     let minion = cluster.minion(config);
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
 
     // The first return cannot be sent and fills the outbox, so the second job is refused.
-    cluster.truth().refuse = Some(CallError::NoQuorum);
+    cluster.state().call_error = Some(CallError::NoQuorum);
     let first = cluster.job("test.sleep", vec![json!(0)]);
     master.offer(&first, &master.identity);
     minion.wait_for(|status| status.waiting == 1).await.expect("running");
@@ -362,7 +371,7 @@ async fn a_full_outbox_refuses_new_jobs_and_keeps_old_results() {
     master.offer(&second, &master.identity);
     minion.wait_for(|status| status.waiting == 2).await.expect("running");
 
-    cluster.truth().refuse = None;
+    cluster.state().call_error = None;
     assert!(cluster.outcome(first.jid).await.success);
 
     let refused = cluster.outcome(second.jid).await;
@@ -372,8 +381,8 @@ async fn a_full_outbox_refuses_new_jobs_and_keeps_old_results() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_mine_is_filled_by_itself_and_by_hand_and_survives_a_move() {
-    let mut cluster = Cluster::new(&[1, 2]);
+async fn the_mine_is_filled_automatically_and_by_mine_send_and_survives_a_failover() {
+    let mut cluster = FakeCluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
     let dir = tempfile::tempdir().expect("a directory");
     let mut config = cluster.config(dir.path(), &[1, 2]);
@@ -392,9 +401,9 @@ async fn the_mine_is_filled_by_itself_and_by_hand_and_survives_a_move() {
         mine_function("hello", "test.echo", vec![json!("hi")]),
     ];
     let minion = cluster.minion(config);
-    let first = ready(&minion).await.attached.expect("attached").master;
-    cluster.until("both values", |state| (state.mine.len() == 2).then_some(())).await;
-    assert_eq!(cluster.truth().mine["hello"].1, Some(json!("hi")));
+    let first = wait_until_ready(&minion).await.attached.expect("attached").master;
+    cluster.wait_for("both values", |state| (state.mine.len() == 2).then_some(())).await;
+    assert_eq!(cluster.state().mine["hello"].1, Some(json!("hi")));
 
     // `mine.send` adds a value.
     let first_index = usize::from(first == MasterId(2));
@@ -403,7 +412,7 @@ async fn the_mine_is_filled_by_itself_and_by_hand_and_survives_a_move() {
     assert_eq!(cluster.outcome(send.jid).await.value, json!(true));
 
     // After a failover, a new value replaces the old one and has a later stamp.
-    let stamp = cluster.truth().mine["test.echo"].0;
+    let stamp = cluster.state().mine["test.echo"].0;
     masters[first_index].kill();
     minion
         .wait_for(|status| {
@@ -411,11 +420,11 @@ async fn the_mine_is_filled_by_itself_and_by_hand_and_survives_a_move() {
         })
         .await
         .expect("running");
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
     let send = cluster.job("mine.send", vec![json!("test.echo"), json!("two")]);
     masters[1 - first_index].offer(&send, &masters[0].identity);
     assert_eq!(cluster.outcome(send.jid).await.value, json!(true));
-    assert!(cluster.truth().mine["test.echo"].0 > stamp);
+    assert!(cluster.state().mine["test.echo"].0 > stamp);
 
     let get = cluster.job("mine.get", vec![json!("*"), json!("test.echo")]);
     masters[1 - first_index].offer(&get, &masters[0].identity);
@@ -425,29 +434,29 @@ async fn the_mine_is_filled_by_itself_and_by_hand_and_survives_a_move() {
     let flush = cluster.job("mine.flush", vec![]);
     masters[1 - first_index].offer(&flush, &masters[0].identity);
     assert_eq!(cluster.outcome(flush.jid).await.value, json!(true));
-    assert!(cluster.truth().mine.values().all(|(_, value)| value.is_none()));
+    assert!(cluster.state().mine.values().all(|(_, value)| value.is_none()));
     minion.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn grains_are_set_kept_and_reported() {
-    let mut cluster = Cluster::new(&[1]);
+async fn a_grain_that_is_set_is_reported_and_survives_a_restart() {
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
 
     let set = cluster.job("grains.setval", vec![json!("role"), json!("web")]);
     master.offer(&set, &master.identity);
     assert_eq!(cluster.outcome(set.jid).await.value, json!({"role": "web"}));
     assert_eq!(
-        cluster.truth().facts.as_ref().and_then(|facts| facts.get("role").cloned()),
+        cluster.state().facts.as_ref().and_then(|facts| facts.get("role").cloned()),
         Some(json!("web"))
     );
 
     minion.stop().await;
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
     let get = cluster.job("grains.get", vec![json!("role")]);
     master.offer(&get, &master.identity);
     assert_eq!(cluster.outcome(get.jid).await.value, json!("web"));
@@ -455,17 +464,17 @@ async fn grains_are_set_kept_and_reported() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn running_jobs_are_seen_and_ended() {
-    let mut cluster = Cluster::new(&[1]);
+async fn running_jobs_can_be_found_and_killed() {
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
 
     let long_job = cluster.job("test.sleep", vec![json!(1_000_000)]);
     master.offer(&long_job, &master.identity);
     cluster
-        .until("the acceptance", |state| state.accepted.contains(&long_job.jid).then_some(()))
+        .wait_for("the acceptance", |state| state.accepted.contains(&long_job.jid).then_some(()))
         .await;
 
     let find = cluster.job("saltutil.find_job", vec![json!(long_job.jid)]);
@@ -487,12 +496,12 @@ async fn running_jobs_are_seen_and_ended() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unknown_functions_and_wrong_arguments_come_back_in_words() {
-    let mut cluster = Cluster::new(&[1]);
+async fn unknown_functions_and_wrong_arguments_return_an_error_message() {
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
 
     let unknown = cluster.job("no.such_fn", vec![]);
     master.offer(&unknown, &master.identity);

@@ -24,21 +24,21 @@ fn program() -> Command {
 
 /// Writes `yaml` to a configuration file in `root`, and runs the program with that file and
 /// `arguments`.
-fn configured(root: &Path, yaml: &str, arguments: &[&str]) -> Output {
+fn run_with_config(root: &Path, yaml: &str, arguments: &[&str]) -> Output {
     let path = root.join("minion.yaml");
     std::fs::write(&path, yaml).expect("written");
     program().args(arguments).arg("-c").arg(path).output().expect("ran")
 }
 
 /// Returns the program's standard error, and asserts that it is exactly one line.
-fn complaint(output: &Output) -> String {
+fn error_line(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(text.lines().count(), 1, "one line: {text}");
     text
 }
 
 #[test]
-fn wrong_configurations_end_with_78_and_one_line() {
+fn an_invalid_configuration_exits_with_78_and_one_error_line() {
     let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
     let valid =
@@ -52,15 +52,15 @@ fn wrong_configurations_end_with_78_and_one_line() {
         (valid.replace("id: a", "id: A"), "\"A\" is not a minion id"),
         (format!("{valid}log_level: 'a=b=c'\n"), "log_level"),
     ] {
-        let output = configured(root.path(), &yaml, &["run"]);
-        let text = complaint(&output);
+        let output = run_with_config(root.path(), &yaml, &["run"]);
+        let text = error_line(&output);
         assert!(text.contains(expect), "{text}");
         assert_eq!(output.status.code(), Some(78), "{text}");
         assert!(!data.exists(), "no trace left of {yaml}");
     }
 
     let output = program().args(["run", "-c", "/nowhere/minion.yaml"]).output().expect("ran");
-    assert!(complaint(&output).contains("/nowhere/minion.yaml"));
+    assert!(error_line(&output).contains("/nowhere/minion.yaml"));
     assert_eq!(output.status.code(), Some(78));
 }
 
@@ -73,8 +73,8 @@ fn a_data_directory_that_cannot_be_used_is_named() {
         "id: a\nmaster: localhost\nca_fingerprint: {PIN}\ndata_dir: {}/data\n",
         file.display()
     );
-    let output = configured(root.path(), &yaml, &["run"]);
-    let text = complaint(&output);
+    let output = run_with_config(root.path(), &yaml, &["run"]);
+    let text = error_line(&output);
     assert!(text.contains("/file") && output.status.code() == Some(78), "{text}");
 }
 
@@ -85,8 +85,8 @@ fn a_second_process_on_the_same_directory_is_refused() {
     let lock = saltern_minion::dir::lock(&data).expect("free");
     let yaml =
         format!("id: a\nmaster: localhost\nca_fingerprint: {PIN}\ndata_dir: {}\n", data.display());
-    let output = configured(root.path(), &yaml, &["run"]);
-    let text = complaint(&output);
+    let output = run_with_config(root.path(), &yaml, &["run"]);
+    let text = error_line(&output);
     let pid = format!("pid {}", std::process::id());
     assert!(text.contains("another minion") && text.contains(&pid), "{text}");
     assert_eq!(output.status.code(), Some(78));
@@ -95,7 +95,7 @@ fn a_second_process_on_the_same_directory_is_refused() {
 }
 
 #[test]
-fn wrong_usage_ends_with_64() {
+fn wrong_usage_exits_with_64() {
     for arguments in [&["--nonsense"][..], &["call"], &["frobnicate"]] {
         let output = program().args(arguments).output().expect("ran");
         assert_eq!(output.status.code(), Some(64), "{arguments:?}");
@@ -104,7 +104,7 @@ fn wrong_usage_ends_with_64() {
 }
 
 #[test]
-fn the_fingerprint_stays() {
+fn the_fingerprint_is_the_same_on_every_run() {
     let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
     let print = || program().args(["fingerprint", "--data-dir"]).arg(&data).output().expect("ran");
@@ -126,7 +126,7 @@ fn call(arguments: &[&str]) -> (Value, i32) {
 }
 
 #[test]
-fn functions_answer_in_salts_shapes() {
+fn functions_return_values_in_salts_format() {
     assert_eq!(call(&["test.ping"]), (json!(true), 0));
     assert_eq!(call(&["test.echo", "hi there"]), (json!("hi there"), 0));
     assert_eq!(call(&["test.arg", "1", "a=b"]), (json!({"args": [1], "kwargs": {"a": "b"}}), 0));
@@ -185,7 +185,7 @@ fn functions_answer_in_salts_shapes() {
 }
 
 #[test]
-fn commands_run_as_they_are_told() {
+fn cmd_run_honours_its_arguments() {
     assert_eq!(call(&["cmd.run", "echo out; echo err >&2; exit 3"]), (json!("out\nerr"), 1));
     let (all, code) = call(&["cmd.run_all", "echo out; echo err >&2; exit 3"]);
     assert_eq!(
@@ -209,7 +209,7 @@ fn commands_run_as_they_are_told() {
 }
 
 #[tokio::test]
-async fn a_timeout_ends_the_command_and_its_children() {
+async fn a_timeout_kills_the_command_and_its_children() {
     let root = tempfile::tempdir().expect("a directory");
     let pid_file = root.path().join("child");
 
@@ -242,7 +242,7 @@ async fn a_timeout_ends_the_command_and_its_children() {
 }
 
 #[test]
-fn output_is_limited_and_says_what_was_cut() {
+fn long_output_is_truncated_with_a_note() {
     let root = tempfile::tempdir().expect("a directory");
     std::fs::write(root.path().join("minion.yaml"), "output_bytes_max: 2048\nid: a\n")
         .expect("written");

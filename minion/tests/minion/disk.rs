@@ -3,10 +3,10 @@
 //! The agent's own writes go to a disk that fails on demand. A job's supervisor process writes to
 //! the real disk, so a test makes it fail by creating a directory at the path of its file.
 
-use crate::common::{Cluster, ORDINAL};
+use crate::common::{FakeCluster, ORDINAL};
 use parking_lot::Mutex;
-use saltern_minion::dir::Directory;
-use saltern_minion::supervisor::Supervised;
+use saltern_minion::dir::MinionDataDir;
+use saltern_minion::supervisor::SupervisedExecutor;
 use saltern_minion::{Agent, AgentHandle, Executor};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_wire::io::Disk;
@@ -23,11 +23,11 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_saltern-minion");
 /// A real disk with fault injection. While a fault is set, changes to paths that contain the given
 /// substring fail with the given error kind.
 #[derive(Clone, Default)]
-struct Moody(Arc<Mutex<Option<(&'static str, ErrorKind)>>>);
+struct FaultyDisk(Arc<Mutex<Option<(&'static str, ErrorKind)>>>);
 
-impl Moody {
+impl FaultyDisk {
     /// Makes all changes to paths that contain `substring` fail with `kind`.
-    fn refuse(&self, substring: &'static str, kind: ErrorKind) {
+    fn fail_writes(&self, substring: &'static str, kind: ErrorKind) {
         *self.0.lock() = Some((substring, kind));
     }
 
@@ -45,7 +45,7 @@ impl Moody {
     }
 }
 
-impl Disk for Moody {
+impl Disk for FaultyDisk {
     fn read(&self, path: &Path, bytes_max: u64) -> Result<Option<Vec<u8>>> {
         SystemDisk.read(path, bytes_max)
     }
@@ -74,14 +74,14 @@ impl Disk for Moody {
     }
 }
 
-async fn ready(minion: &AgentHandle) {
+async fn wait_until_ready(minion: &AgentHandle) {
     let accepted = Some(KeyStatus::Accepted { ordinal: ORDINAL });
-    let wait = minion.wait_for(|status| status.subscribed && status.standing == accepted);
+    let wait = minion.wait_for(|status| status.subscribed && status.key_status == accepted);
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running");
 }
 
 /// Waits until the minion has no running jobs and no unsent returns.
-async fn at_rest(minion: &AgentHandle) {
+async fn wait_until_idle(minion: &AgentHandle) {
     let wait = minion.wait_for(|status| status.waiting == 0 && status.running == 0);
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running");
 }
@@ -95,16 +95,16 @@ async fn a_journal_that_cannot_be_written_refuses_jobs_with_the_reason_and_recov
         ErrorKind::IsADirectory,
         ErrorKind::Other,
     ] {
-        let mut cluster = Cluster::new(&[1]);
+        let mut cluster = FakeCluster::new(&[1]);
         let master = cluster.master(1).await;
         let root = tempfile::tempdir().expect("a directory");
-        let disk = Moody::default();
+        let disk = FaultyDisk::default();
         let config = cluster.config(root.path(), &[1]);
-        let minion = cluster.minion_on(config.clone(), Arc::new(disk.clone()));
-        ready(&minion).await;
+        let minion = cluster.minion_with_disk(config.clone(), Arc::new(disk.clone()));
+        wait_until_ready(&minion).await;
 
         // While the journal fails, a job that needs it is refused, but a ping still runs.
-        disk.refuse("journal", kind);
+        disk.fail_writes("journal", kind);
         let refused = cluster.job("test.sleep", vec![json!(0)]);
         let ping = cluster.job("test.ping", vec![]);
         for job in [&refused, &ping, &refused] {
@@ -126,30 +126,31 @@ async fn a_journal_that_cannot_be_written_refuses_jobs_with_the_reason_and_recov
         [&refused, &taken].iter().for_each(|job| master.offer(job, &master.identity));
         assert!(cluster.outcome(taken.jid).await.success, "{kind}: it works again");
 
-        at_rest(&minion).await;
+        wait_until_idle(&minion).await;
         minion.stop().await;
 
         // The refusal is in the journal by now, so a restarted minion does not run the job either.
         let minion = cluster.minion(config);
-        ready(&minion).await;
+        wait_until_ready(&minion).await;
         master.offer(&refused, &master.identity);
         let ping = cluster.job("test.ping", vec![]);
         master.offer(&ping, &master.identity);
         cluster.outcome(ping.jid).await;
-        assert_eq!(cluster.truth().returns[&refused.jid].len(), 1, "{kind}: one outcome");
+        assert_eq!(cluster.state().returns[&refused.jid].len(), 1, "{kind}: one outcome");
         minion.stop().await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_outbox_that_cannot_be_written_loses_nothing_and_settles_without_a_restart() {
-    let mut cluster = Cluster::new(&[1]);
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let root = tempfile::tempdir().expect("a directory");
-    let disk = Moody::default();
-    let minion = cluster.minion_on(cluster.config(root.path(), &[1]), Arc::new(disk.clone()));
-    ready(&minion).await;
-    disk.refuse("outbox", ErrorKind::StorageFull);
+    let disk = FaultyDisk::default();
+    let minion =
+        cluster.minion_with_disk(cluster.config(root.path(), &[1]), Arc::new(disk.clone()));
+    wait_until_ready(&minion).await;
+    disk.fail_writes("outbox", ErrorKind::StorageFull);
 
     // The agent runs this job itself, so writing its outcome fails.
     let agent_job = cluster.job("grains.setval", vec![json!("role"), json!("web")]);
@@ -163,7 +164,7 @@ async fn an_outbox_that_cannot_be_written_loses_nothing_and_settles_without_a_re
     // The outcome that could not be written is held in memory and is not sent.
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert!(
-        !cluster.truth().returns.contains_key(&agent_job.jid),
+        !cluster.state().returns.contains_key(&agent_job.jid),
         "it is not on disk, so no master hears of it"
     );
     assert_eq!(minion.status().running, 1, "it is kept");
@@ -171,7 +172,7 @@ async fn an_outbox_that_cannot_be_written_loses_nothing_and_settles_without_a_re
     // Once the disk works again, that outcome is sent and the outbox is emptied.
     disk.heal();
     assert_eq!(cluster.outcome(agent_job.jid).await.value, json!({"role": "web"}));
-    at_rest(&minion).await;
+    wait_until_idle(&minion).await;
     let emptied = async {
         while std::fs::read_dir(root.path().join("outbox")).expect("a directory").count() > 0 {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -180,24 +181,25 @@ async fn an_outbox_that_cannot_be_written_loses_nothing_and_settles_without_a_re
     tokio::time::timeout(Duration::from_secs(10), emptied)
         .await
         .expect("committed outcomes go without a restart");
-    assert!(cluster.truth().returns.values().all(|outcomes| outcomes.len() == 1));
+    assert!(cluster.state().returns.values().all(|outcomes| outcomes.len() == 1));
     minion.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_committed_while_the_journal_cannot_be_written_goes_once_it_can() {
-    let mut cluster = Cluster::new(&[1]);
+async fn a_committed_outcome_stays_on_disk_until_the_journal_is_writable() {
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let root = tempfile::tempdir().expect("a directory");
-    let disk = Moody::default();
-    let minion = cluster.minion_on(cluster.config(root.path(), &[1]), Arc::new(disk.clone()));
-    ready(&minion).await;
+    let disk = FaultyDisk::default();
+    let minion =
+        cluster.minion_with_disk(cluster.config(root.path(), &[1]), Arc::new(disk.clone()));
+    wait_until_ready(&minion).await;
 
     // Make the journal fail while a job is running.
     let job = cluster.job("test.sleep", vec![json!(5)]);
     master.offer(&job, &master.identity);
     minion.wait_for(|status| status.running == 1).await.expect("running");
-    disk.refuse("journal", ErrorKind::ReadOnlyFilesystem);
+    disk.fail_writes("journal", ErrorKind::ReadOnlyFilesystem);
     assert!(cluster.outcome(job.jid).await.success, "its outcome needs no journal to travel");
 
     tokio::time::sleep(Duration::from_secs(5)).await;
@@ -211,25 +213,25 @@ async fn what_is_committed_while_the_journal_cannot_be_written_goes_once_it_can(
         }
     };
     tokio::time::timeout(Duration::from_secs(10), gone).await.expect("and goes then");
-    assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
+    assert_eq!(cluster.state().returns[&job.jid].len(), 1);
     minion.stop().await;
 }
 
 /// Starts a minion whose jobs run in real supervisor processes, and waits until it is ready.
-async fn supervised(cluster: &Cluster, root: &Path) -> AgentHandle {
-    let dir = Directory::open(Arc::new(SystemDisk), root).expect("opens");
-    let executor: Arc<dyn Executor> = Arc::new(Supervised::new(PROGRAM, dir));
+async fn start_supervised_minion(cluster: &FakeCluster, root: &Path) -> AgentHandle {
+    let dir = MinionDataDir::open(Arc::new(SystemDisk), root).expect("opens");
+    let executor: Arc<dyn Executor> = Arc::new(SupervisedExecutor::new(PROGRAM, dir));
     let minion = Agent::start(cluster.config(root, &[1]), cluster.io(), executor).expect("starts");
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
     minion
 }
 
 #[tokio::test]
-async fn a_supervisor_keeps_the_result_until_the_outbox_takes_it() {
-    let mut cluster = Cluster::new(&[1]);
+async fn a_supervisor_holds_the_result_until_the_outbox_is_writable() {
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let root = tempfile::tempdir().expect("a directory");
-    let minion = supervised(&cluster, root.path()).await;
+    let minion = start_supervised_minion(&cluster, root.path()).await;
     let run_log = root.path().join("marks");
     let job = cluster
         .job("cmd.run", vec![json!(format!("echo start >> {}; echo done", run_log.display()))]);
@@ -247,12 +249,12 @@ async fn a_supervisor_keeps_the_result_until_the_outbox_takes_it() {
 
     // The job has run, but it has no return and still counts as running.
     tokio::time::sleep(Duration::from_millis(500)).await;
-    assert!(!cluster.truth().returns.contains_key(&job.jid));
+    assert!(!cluster.state().returns.contains_key(&job.jid));
     assert_eq!(minion.status().running, 1);
 
     // The result also survives a restart of the agent.
     minion.stop().await;
-    let minion = supervised(&cluster, root.path()).await;
+    let minion = start_supervised_minion(&cluster, root.path()).await;
     assert_eq!(minion.status().running, 1, "its supervisor lives");
 
     // Without the obstacle, the result arrives, and the job has run only once.
@@ -261,16 +263,16 @@ async fn a_supervisor_keeps_the_result_until_the_outbox_takes_it() {
     assert_eq!((outcome.kind, outcome.value), (OutcomeKind::Finished, json!("done")));
     assert_eq!(std::fs::read_to_string(&run_log).expect("read"), "start\n");
 
-    at_rest(&minion).await;
+    wait_until_idle(&minion).await;
     minion.stop().await;
 }
 
 #[tokio::test]
-async fn a_job_whose_mark_cannot_be_written_is_not_started_and_says_why() {
-    let mut cluster = Cluster::new(&[1]);
+async fn a_job_whose_start_marker_cannot_be_written_fails_without_running() {
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let root = tempfile::tempdir().expect("a directory");
-    let minion = supervised(&cluster, root.path()).await;
+    let minion = start_supervised_minion(&cluster, root.path()).await;
     let job = cluster.job("cmd.run", vec![json!(format!("touch {}/ran", root.path().display()))]);
     std::fs::create_dir(root.path().join("jobs").join(format!("{}.started.tmp~", job.jid)))
         .expect("made");
@@ -286,17 +288,17 @@ async fn a_job_whose_mark_cannot_be_written_is_not_started_and_says_why() {
 }
 
 #[tokio::test]
-async fn whatever_bit_rots_nothing_starts_twice_and_every_job_has_one_outcome() {
-    let mut cluster = Cluster::new(&[1]);
+async fn after_corruption_of_any_file_no_job_starts_twice_and_each_has_an_outcome() {
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let root = tempfile::tempdir().expect("a directory");
     let run_log = root.path().join("marks");
-    let mut minion = supervised(&cluster, root.path()).await;
+    let mut minion = start_supervised_minion(&cluster, root.path()).await;
     let mut jobs = Vec::new();
 
     // Each round leaves a result in the outbox, stops the minion, corrupts one file and restarts.
     for (round, name) in ["outbox", "started", "lock", "journal"].into_iter().enumerate() {
-        cluster.truth().refuse = Some(saltern_wire::session::CallError::NoQuorum);
+        cluster.state().call_error = Some(saltern_wire::session::CallError::NoQuorum);
         let job =
             cluster.job("cmd.run", vec![json!(format!("echo {round} >> {}", run_log.display()))]);
         master.offer(&job, &master.identity);
@@ -324,8 +326,8 @@ async fn whatever_bit_rots_nothing_starts_twice_and_every_job_has_one_outcome() 
         std::fs::write(&path, &bytes).expect("bent");
 
         // After the restart, the real outcome arrives unless its own file was corrupted.
-        cluster.truth().refuse = None;
-        minion = supervised(&cluster, root.path()).await;
+        cluster.state().call_error = None;
+        minion = start_supervised_minion(&cluster, root.path()).await;
         master.offer(&job, &master.identity);
         let outcome = cluster.outcome(job.jid).await;
         let expect =
@@ -333,7 +335,7 @@ async fn whatever_bit_rots_nothing_starts_twice_and_every_job_has_one_outcome() 
         assert_eq!(outcome.kind, expect, "{name}: {outcome:?}");
 
         master.offer(&job, &master.identity);
-        at_rest(&minion).await;
+        wait_until_idle(&minion).await;
         jobs.push(job.jid);
 
         // A corrupted journal or outcome is set aside for the operator to inspect.
@@ -360,7 +362,7 @@ async fn whatever_bit_rots_nothing_starts_twice_and_every_job_has_one_outcome() 
     );
 
     {
-        let state = cluster.truth();
+        let state = cluster.state();
         // A damaged journal may have lost the record that an older job was settled. The minion then
         // also reports that job as interrupted, but the cluster keeps the first outcome.
         for outcomes in jobs.iter().map(|jid| &state.returns[jid]) {

@@ -3,38 +3,40 @@
 
 use parking_lot::Mutex;
 use saltern_sls::Tree as _;
-use saltern_states::files::Remote;
-use saltern_states::masters::{Masters, Pending, Request, Response, Socket};
-use saltern_wire::fetch::{FileAnswer, FileCall, ObjectName, Part, Read, Revisions};
+use saltern_states::files::RemoteFiles;
+use saltern_states::masters::{Masters, Pending, Request, Response, SocketMasters};
+use saltern_wire::fetch::{
+    FileRequest, FileResponse, ObjectName, ObjectPart, ObjectReadRequest, Revisions,
+};
 use saltern_wire::files::{
     Commit, Entry, EntryKind, Environment, Object, ObjectId, ObjectKind, Root, Tree,
 };
 use saltern_wire::function::Invocation;
 use saltern_wire::limits::FETCH_PART_BYTES_MAX;
-use saltern_wire::session::{Answer, Call};
+use saltern_wire::session::{Call, CallResponse};
 use std::io::{Read as _, Write};
 use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::sync::Arc;
 
 /// A hook that can change the parts of a fake master's response to a file read, or fail the read.
-type Fault = fn(&Read, &mut Vec<Part>) -> Result<(), String>;
+type Fault = fn(&ObjectReadRequest, &mut Vec<ObjectPart>) -> Result<(), String>;
 
 /// The fault hook that leaves every response intact.
-pub const SOUND: Fault = |_, _| Ok(());
+pub const NO_FAULT: Fault = |_, _| Ok(());
 
 /// A fake master that serves one directory of files and records the read requests that it receives.
-pub struct Master {
+pub struct FakeFileMaster {
     objects: Vec<(ObjectName, Object)>,
     commit: ObjectId,
     fault: Fault,
-    reads: Mutex<Vec<Read>>,
+    reads: Mutex<Vec<ObjectReadRequest>>,
 }
 
-impl Master {
+impl FakeFileMaster {
     /// Creates a master that serves `files`, given as name and content, and applies `fault` to each
     /// response.
-    pub fn of(files: &[(&str, &[u8])], fault: Fault) -> Arc<Self> {
+    pub fn new(files: &[(&str, &[u8])], fault: Fault) -> Arc<Self> {
         let mut objects = Vec::new();
         let mut dir = Tree::default();
         let mut add = |name, object: Object| {
@@ -65,19 +67,19 @@ impl Master {
     }
 
     /// Returns a file client that reads from this master and keeps its cache in `dir`.
-    fn remote(self: &Arc<Self>, dir: &Path, cache_bytes_max: u64) -> Remote {
-        Remote::new(self.clone(), Some(self.revisions()), dir, cache_bytes_max)
+    fn remote(self: &Arc<Self>, dir: &Path, cache_bytes_max: u64) -> RemoteFiles {
+        RemoteFiles::new(self.clone(), Some(self.revisions()), dir, cache_bytes_max)
     }
 
     /// Returns the read requests received since the last call.
-    pub fn take_reads(&self) -> Vec<Read> {
+    pub fn take_reads(&self) -> Vec<ObjectReadRequest> {
         std::mem::take(&mut self.reads.lock())
     }
 }
 
-impl Masters for Master {
+impl Masters for FakeFileMaster {
     fn request(&self, request: Request) -> Pending<'_, Response> {
-        let Request::Master(Call::Files(FileCall::Read(read))) = request else {
+        let Request::Master(Call::Files(FileRequest::Read(read))) = request else {
             panic!("{request:?}")
         };
 
@@ -90,30 +92,30 @@ impl Masters for Master {
             };
             let (_, Object { content, .. }) =
                 self.objects.iter().find(|(known, _)| known == name).expect("known");
-            Part {
+            ObjectPart {
                 size: content.len() as u64,
                 body: content[read.offset as usize..].iter().take(read.length).copied().collect(),
             }
         };
 
         let mut parts = read.objects.iter().map(part).collect();
-        let result =
-            (self.fault)(&read, &mut parts).map(|()| Answer::Files(FileAnswer::Parts(parts)));
+        let result = (self.fault)(&read, &mut parts)
+            .map(|()| CallResponse::Files(FileResponse::Parts(parts)));
         self.reads.lock().push(read);
         Box::new(|| Ok(Response::Master(result)))
     }
 }
 
 /// Returns 2,000,000 bytes of file content without a repeating pattern.
-pub fn large() -> Vec<u8> {
+pub fn large_content() -> Vec<u8> {
     (0..500_000u32).flat_map(u32::to_be_bytes).collect()
 }
 
 #[test]
-fn what_is_lacking_comes_in_one_message_and_an_unchanged_tree_in_none() {
+fn missing_files_are_fetched_in_one_request_and_an_unchanged_tree_in_none() {
     let dir = tempfile::tempdir().expect("a directory");
     let objects_per_request = |content_of_c: &[u8]| {
-        let master = Master::of(&[("a", b"1"), ("b", b""), ("c", content_of_c)], SOUND);
+        let master = FakeFileMaster::new(&[("a", b"1"), ("b", b""), ("c", content_of_c)], NO_FAULT);
         let revision =
             master.remote(dir.path(), u64::MAX).revision("base").expect("named").expect("there");
         revision
@@ -128,7 +130,7 @@ fn what_is_lacking_comes_in_one_message_and_an_unchanged_tree_in_none() {
 }
 
 #[test]
-fn a_wrong_answer_is_an_error_and_no_absent_file() {
+fn a_wrong_response_is_an_error_rather_than_a_missing_file() {
     // The faults are an error, a missing part, a wrong size and wrong content.
     let faults: [(Fault, &str); 4] = [
         (
@@ -154,7 +156,7 @@ fn a_wrong_answer_is_an_error_and_no_absent_file() {
 
     for (fault, expected_message) in faults {
         let dir = tempfile::tempdir().expect("a directory");
-        let error = Master::of(&[], fault)
+        let error = FakeFileMaster::new(&[], fault)
             .remote(dir.path(), u64::MAX)
             .read("base", "absent")
             .expect_err(expected_message);
@@ -163,15 +165,15 @@ fn a_wrong_answer_is_an_error_and_no_absent_file() {
 }
 
 #[test]
-fn the_next_call_continues_a_broken_transfer_also_in_shorter_parts() {
+fn the_next_call_resumes_a_broken_transfer_even_with_shorter_parts() {
     let dir = tempfile::tempdir().expect("a directory");
-    let content = large();
-    let fails_after_1_mib = Master::of(&[("a", &content)], |read, _| {
+    let content = large_content();
+    let fails_after_1_mib = FakeFileMaster::new(&[("a", &content)], |read, _| {
         if read.offset < 1 << 20 { Ok(()) } else { Err("gone".into()) }
     });
     assert!(fails_after_1_mib.remote(dir.path(), u64::MAX).read("base", "a").is_err());
 
-    let slow = Master::of(&[("a", &content)], |_, parts| {
+    let slow = FakeFileMaster::new(&[("a", &content)], |_, parts| {
         parts[0].body.truncate(50_000);
         Ok(())
     });
@@ -183,10 +185,10 @@ fn the_next_call_continues_a_broken_transfer_also_in_shorter_parts() {
 }
 
 #[test]
-fn calls_share_the_cache_and_none_removes_what_another_one_uses() {
+fn calls_share_the_cache_and_do_not_evict_files_in_use() {
     let dir = tempfile::tempdir().expect("a directory");
-    let content = large();
-    let master = Master::of(&[("a", &content), ("b", b"small")], SOUND);
+    let content = large_content();
+    let master = FakeFileMaster::new(&[("a", &content), ("b", b"small")], NO_FAULT);
     master.remote(dir.path(), u64::MAX).file("base", "b").expect("fetched");
 
     // This client allows a cache of zero bytes. It uses the cached file `b` and adds nothing
@@ -224,8 +226,8 @@ fn calls_share_the_cache_and_none_removes_what_another_one_uses() {
 #[test]
 fn a_file_begins_with_a_small_part_and_parts_grow_on_a_fast_link() {
     let dir = tempfile::tempdir().expect("a directory");
-    let content = large();
-    let master = Master::of(&[("a", &content)], SOUND);
+    let content = large_content();
+    let master = FakeFileMaster::new(&[("a", &content)], NO_FAULT);
 
     assert!(master.remote(dir.path(), u64::MAX).read("base", "a").expect("read") == Some(content));
 
@@ -242,7 +244,7 @@ fn a_file_begins_with_a_small_part_and_parts_grow_on_a_fast_link() {
 }
 
 #[test]
-fn the_next_agent_gets_no_call_that_might_act_twice() {
+fn only_idempotent_calls_are_retried_after_the_agent_dies() {
     // The fake agent closes the first connection without a response, and serves the second.
     let call_dying_agent = |function: &str, argument: &str| {
         let dir = tempfile::tempdir().expect("a directory");
@@ -262,7 +264,7 @@ fn the_next_agent_gets_no_call_that_might_act_twice() {
             arguments: vec![argument.into()],
             ..Invocation::default()
         };
-        Socket::of(dir.path()).call_agent(call)
+        SocketMasters::new(dir.path()).call_agent(call)
     };
 
     // Idempotent calls are retried and succeed.

@@ -1,7 +1,7 @@
 //! Tests of a minion that cannot reach the masters' own addresses, but only a gateway with
 //! forwarded ports or a load balancer.
 
-use crate::common::{Cluster, Master};
+use crate::common::{FakeCluster, Master};
 use parking_lot::Mutex;
 use saltern_minion::config::publish_port::PublishPort;
 use saltern_minion::{Agent, AgentHandle, InProcess, Status};
@@ -18,24 +18,24 @@ use std::time::Duration;
 /// A transport that simulates the network of a minion outside the masters' network. The ports
 /// `gw:N4506` and `gw:N4505` are forwarded to master N, and `lb` is a round-robin load balancer.
 /// Connections to any other address time out.
-struct Outside {
+struct ForwardingNetwork {
     inner: Arc<dyn Transport>,
-    state: Mutex<OutsideState>,
+    state: Mutex<ForwardingState>,
 }
 
 #[derive(Default)]
-struct OutsideState {
+struct ForwardingState {
     /// The masters that the balancer chooses from.
     pool: Vec<u16>,
     /// The round-robin position of the load balancer on each port.
-    turns: BTreeMap<u16, usize>,
+    round_robin: BTreeMap<u16, usize>,
     /// Whether a firewall drops connections to the masters' broadcast (fan-out) ports.
     drops_fanout: bool,
     /// The addresses at which a session was dialled, in order.
     dialled: Vec<Address>,
 }
 
-impl Outside {
+impl ForwardingNetwork {
     /// Returns the master address to which `address` is forwarded, or `None` if the connection is
     /// dropped.
     fn destination(&self, address: &Address) -> Option<Address> {
@@ -45,7 +45,8 @@ impl Outside {
             _ if port == 4505 && state.drops_fanout => return None,
             "gw" if address.port() > 10_000 => address.port() / 10_000,
             "lb" => {
-                let turn = *state.turns.entry(port).and_modify(|turn| *turn += 1).or_default();
+                let turn =
+                    *state.round_robin.entry(port).and_modify(|turn| *turn += 1).or_default();
                 state.pool[turn % state.pool.len()]
             }
             _ => return None,
@@ -65,7 +66,7 @@ impl Outside {
 }
 
 #[async_trait::async_trait]
-impl Transport for Outside {
+impl Transport for ForwardingNetwork {
     async fn dial(&self, address: &Address) -> Result<Link, TransportError> {
         self.state.lock().dialled.push(address.clone());
         self.inner.dial(&self.forward(address).await?).await
@@ -89,24 +90,25 @@ impl Transport for Outside {
 }
 
 /// A test fixture with three masters, and the forwarding network and data directory of one minion.
-struct Scene {
-    cluster: Cluster,
+struct ForwardingFixture {
+    cluster: FakeCluster,
     masters: Vec<Master>,
-    outside: Arc<Outside>,
+    network: Arc<ForwardingNetwork>,
     dir: tempfile::TempDir,
 }
 
 const GATEWAY: [&str; 3] = ["gw:14506", "gw:24506", "gw:34506"];
 const BALANCER: [&str; 1] = ["lb:4506"];
 
-impl Scene {
+impl ForwardingFixture {
     async fn new() -> Self {
-        let cluster = Cluster::new(&[1, 2, 3]);
+        let cluster = FakeCluster::new(&[1, 2, 3]);
         let masters =
             vec![cluster.master(1).await, cluster.master(2).await, cluster.master(3).await];
-        let state = Mutex::new(OutsideState { pool: vec![1, 2, 3], ..OutsideState::default() });
-        let outside = Arc::new(Outside { inner: cluster.io().transport, state });
-        Self { cluster, masters, outside, dir: tempfile::tempdir().expect("a directory") }
+        let state =
+            Mutex::new(ForwardingState { pool: vec![1, 2, 3], ..ForwardingState::default() });
+        let outside = Arc::new(ForwardingNetwork { inner: cluster.io().transport, state });
+        Self { cluster, masters, network: outside, dir: tempfile::tempdir().expect("a directory") }
     }
 
     /// Starts the minion with `addresses` as its masters. The broadcast port for each address is
@@ -123,7 +125,7 @@ impl Scene {
             config.data_dir.join("outbox"),
             Default::default(),
         );
-        let io = Io { transport: self.outside.clone(), ..self.cluster.io() };
+        let io = Io { transport: self.network.clone(), ..self.cluster.io() };
         Agent::start(config, io, Arc::new(executor)).expect("starts")
     }
 
@@ -134,7 +136,7 @@ impl Scene {
     /// Kills a master and takes it out of the balancer's pool.
     fn kill(&self, id: MasterId) {
         self.master(id).kill();
-        self.outside.state.lock().pool.retain(|master| u64::from(*master) != id.0);
+        self.network.state.lock().pool.retain(|master| u64::from(*master) != id.0);
     }
 
     /// Asserts that the minion runs a job that `master` sends only by broadcast.
@@ -147,7 +149,7 @@ impl Scene {
     /// Counts the minion's attempts to connect to the masters' own addresses, which it cannot
     /// reach.
     fn dials_of_own_addresses(&self) -> usize {
-        self.outside
+        self.network
             .state
             .lock()
             .dialled
@@ -159,7 +161,11 @@ impl Scene {
 
 /// Waits until the minion is attached to a master, is subscribed and has a status that satisfies
 /// `predicate`. Returns that status, or panics after `seconds` on the paused clock.
-async fn wait(minion: &AgentHandle, seconds: u64, predicate: impl Fn(&Status) -> bool) -> Status {
+async fn wait_for_status(
+    minion: &AgentHandle,
+    seconds: u64,
+    predicate: impl Fn(&Status) -> bool,
+) -> Status {
     let wait = minion
         .wait_for(|status| status.subscribed && status.attached.is_some() && predicate(status));
     let status = tokio::time::timeout(Duration::from_secs(seconds), wait).await;
@@ -179,9 +185,9 @@ fn standby(status: &Status) -> Option<MasterId> {
 #[tokio::test(start_paused = true)]
 async fn the_standby_session_is_with_another_master_and_takes_over() {
     for addresses in [GATEWAY.as_slice(), &BALANCER] {
-        let mut fixture = Scene::new().await;
+        let mut fixture = ForwardingFixture::new().await;
         let minion = fixture.start(addresses, true);
-        let before = wait(&minion, 11, |status| status.standby.is_some()).await;
+        let before = wait_for_status(&minion, 11, |status| status.standby.is_some()).await;
         assert_ne!(standby(&before), Some(primary(&before)));
         fixture.assert_fanout_works(primary(&before)).await;
 
@@ -189,10 +195,11 @@ async fn the_standby_session_is_with_another_master_and_takes_over() {
 
         // The standby takes over within a second. The minion then opens a new standby with the
         // third master.
-        let after = wait(&minion, 1, |status| Some(primary(status)) == standby(&before)).await;
+        let after =
+            wait_for_status(&minion, 1, |status| Some(primary(status)) == standby(&before)).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
         fixture.assert_fanout_works(primary(&after)).await;
-        let again = wait(&minion, 30, |status| status.standby.is_some()).await;
+        let again = wait_for_status(&minion, 30, |status| status.standby.is_some()).await;
         assert_eq!(
             BTreeSet::from([Some(primary(&before)), Some(primary(&again)), standby(&again)]).len(),
             3
@@ -205,16 +212,16 @@ async fn the_standby_session_is_with_another_master_and_takes_over() {
 #[tokio::test(start_paused = true)]
 async fn failover_and_restart_do_not_wait_for_the_masters_own_addresses() {
     for addresses in [GATEWAY.as_slice(), &BALANCER] {
-        let fixture = Scene::new().await;
+        let fixture = ForwardingFixture::new().await;
         let minion = fixture.start(addresses, false);
-        let first = primary(&wait(&minion, 1, |_| true).await);
+        let first = primary(&wait_for_status(&minion, 1, |_| true).await);
 
         fixture.kill(first);
-        wait(&minion, 1, |status| primary(status) != first).await;
+        wait_for_status(&minion, 1, |status| primary(status) != first).await;
         minion.stop().await;
 
         let minion = fixture.start(addresses, false);
-        wait(&minion, 1, |_| true).await;
+        wait_for_status(&minion, 1, |_| true).await;
         assert_eq!(fixture.dials_of_own_addresses(), 0, "{addresses:?}");
         minion.stop().await;
     }
@@ -223,17 +230,17 @@ async fn failover_and_restart_do_not_wait_for_the_masters_own_addresses() {
 #[tokio::test(start_paused = true)]
 async fn a_move_reaches_the_named_master_and_a_drain_any_other() {
     for addresses in [GATEWAY.as_slice(), &BALANCER] {
-        let fixture = Scene::new().await;
+        let fixture = ForwardingFixture::new().await;
         let minion = fixture.start(addresses, false);
-        let mut current = primary(&wait(&minion, 1, |_| true).await);
+        let mut current = primary(&wait_for_status(&minion, 1, |_| true).await);
 
         for to in [Some(3), Some(1), Some(2), Some(1), None] {
             let to = to.map(MasterId);
             let reason = if to.is_some() { MoveReason::Asked } else { MoveReason::Drain };
-            fixture.master(current).tell(ToMinion::Move { to, reason, within_ms: 10_000 });
+            fixture.master(current).send(ToMinion::Move { to, reason, within_ms: 10_000 });
             let arrived =
                 |status: &Status| to.map_or(primary(status) != current, |to| primary(status) == to);
-            current = primary(&wait(&minion, 1, arrived).await);
+            current = primary(&wait_for_status(&minion, 1, arrived).await);
         }
         minion.stop().await;
     }
@@ -241,31 +248,31 @@ async fn a_move_reaches_the_named_master_and_a_drain_any_other() {
 
 #[tokio::test(start_paused = true)]
 async fn addresses_that_failed_while_their_masters_were_down_are_tried_again() {
-    let mut fixture = Scene::new().await;
+    let mut fixture = ForwardingFixture::new().await;
     fixture.masters.iter().for_each(Master::kill);
     let minion = fixture.start(&GATEWAY, false);
     tokio::time::sleep(Duration::from_secs(20)).await;
     fixture.masters[0] = fixture.cluster.master(1).await;
-    wait(&minion, 6, |_| true).await;
+    wait_for_status(&minion, 6, |_| true).await;
 
     // Master 2 stays down. The minion cannot know which of its two untested addresses leads to
     // master 3.
     fixture.masters[2] = fixture.cluster.master(3).await;
     let to = Some(MasterId(3));
-    fixture.masters[0].tell(ToMinion::Move { to, reason: MoveReason::Asked, within_ms: 10_000 });
+    fixture.masters[0].send(ToMinion::Move { to, reason: MoveReason::Asked, within_ms: 10_000 });
 
-    wait(&minion, 1, |status| Some(primary(status)) == to).await;
+    wait_for_status(&minion, 1, |status| Some(primary(status)) == to).await;
     minion.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_minion_without_a_fanout_keeps_its_session_and_subscribes_once_it_can() {
-    let mut fixture = Scene::new().await;
-    fixture.outside.state.lock().drops_fanout = true;
+    let mut fixture = ForwardingFixture::new().await;
+    fixture.network.state.lock().drops_fanout = true;
     let minion = fixture.start(&GATEWAY, true);
-    let before = wait(&minion, 30, |status| status.standby.is_some()).await;
+    let before = wait_for_status(&minion, 30, |status| status.standby.is_some()).await;
     assert!(
-        fixture.cluster.truth().fanout_error.as_ref().is_some_and(|error| error.contains("gw:"))
+        fixture.cluster.state().fanout_error.as_ref().is_some_and(|error| error.contains("gw:"))
     );
 
     // The minion stays with its master for ten minutes, without broadcasts.
@@ -274,18 +281,18 @@ async fn a_minion_without_a_fanout_keeps_its_session_and_subscribes_once_it_can(
 
     // Moving to another master works without broadcasts too.
     let to = standby(&before);
-    fixture.master(primary(&before)).tell(ToMinion::Move {
+    fixture.master(primary(&before)).send(ToMinion::Move {
         to,
         reason: MoveReason::Asked,
         within_ms: 10_000,
     });
-    let moved = wait(&minion, 10, |status| Some(primary(status)) == to).await;
+    let moved = wait_for_status(&minion, 10, |status| Some(primary(status)) == to).await;
 
     // Once the firewall opens, the minion subscribes without reconnecting.
-    fixture.outside.state.lock().drops_fanout = false;
+    fixture.network.state.lock().drops_fanout = false;
     fixture
         .cluster
-        .until("the subscription", |state| state.fanout_error.is_none().then_some(()))
+        .wait_for("the subscription", |state| state.fanout_error.is_none().then_some(()))
         .await;
     fixture.assert_fanout_works(primary(&moved)).await;
     assert_eq!(minion.status().attempts, 1);
@@ -294,16 +301,16 @@ async fn a_minion_without_a_fanout_keeps_its_session_and_subscribes_once_it_can(
 
 #[tokio::test(start_paused = true)]
 async fn a_minion_with_one_forwarded_master_stays_and_seldom_looks_for_the_others() {
-    let mut fixture = Scene::new().await;
+    let mut fixture = ForwardingFixture::new().await;
     let minion = fixture.start(&GATEWAY[..1], true);
-    wait(&minion, 1, |_| true).await;
+    wait_for_status(&minion, 1, |_| true).await;
 
     // Count the connection attempts in the second half hour.
     tokio::time::sleep(Duration::from_secs(1_800)).await;
-    let dials = fixture.outside.state.lock().dialled.len();
+    let dials = fixture.network.state.lock().dialled.len();
     tokio::time::sleep(Duration::from_secs(1_800)).await;
 
-    let dials = fixture.outside.state.lock().dialled.len() - dials;
+    let dials = fixture.network.state.lock().dialled.len() - dials;
     assert!(dials <= 70, "{dials} dials in half an hour");
     assert_eq!((minion.status().attempts, minion.status().standby), (1, None));
     fixture.assert_fanout_works(MasterId(1)).await;
@@ -313,13 +320,13 @@ async fn a_minion_with_one_forwarded_master_stays_and_seldom_looks_for_the_other
     fixture.master(MasterId(1)).kill();
     tokio::time::sleep(Duration::from_secs(120)).await;
     fixture.masters[0] = fixture.cluster.master(1).await;
-    wait(&minion, 11, |_| true).await;
+    wait_for_status(&minion, 11, |_| true).await;
     minion.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_minion_that_knows_one_master_by_an_alias_still_finds_the_others() {
-    let cluster = Cluster::new(&[1, 2, 3]);
+    let cluster = FakeCluster::new(&[1, 2, 3]);
     let masters = [cluster.master(1).await, cluster.master(2).await, cluster.master(3).await];
     let dir = tempfile::tempdir().expect("a directory");
     let mut config = cluster.config(dir.path(), &[]);
@@ -331,8 +338,8 @@ async fn a_minion_that_knows_one_master_by_an_alias_still_finds_the_others() {
     let io = Io { transport: Arc::new(cluster.network.host("m1")), ..cluster.io() };
     let minion = Agent::start(config, io, Arc::new(executor)).expect("starts");
 
-    let before = wait(&minion, 11, |status| status.standby.is_some()).await;
+    let before = wait_for_status(&minion, 11, |status| status.standby.is_some()).await;
     masters[0].kill();
-    wait(&minion, 1, |status| Some(primary(status)) == standby(&before)).await;
+    wait_for_status(&minion, 1, |status| Some(primary(status)) == standby(&before)).await;
     minion.stop().await;
 }

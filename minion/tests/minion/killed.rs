@@ -1,10 +1,10 @@
 //! Tests that run a real minion process over loopback, mostly to kill it with SIGKILL in the middle
 //! of its jobs.
 
-use crate::common::Cluster;
+use crate::common::FakeCluster;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, prlimit};
-use saltern_minion::dir::Directory;
-use saltern_minion::executor::Work;
+use saltern_minion::dir::MinionDataDir;
+use saltern_minion::executor::JobSpec;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_wire::io::Disk;
 use saltern_wire::job::OutcomeKind;
@@ -16,16 +16,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A running minion process, which is killed when this value is dropped.
-struct Process(Child);
+struct MinionProcess(Child);
 
-impl Process {
-    fn start(cluster: &Cluster, root: &Path) -> Self {
-        Self::start_with(cluster, root, "")
+impl MinionProcess {
+    fn start(cluster: &FakeCluster, root: &Path) -> Self {
+        Self::start_with_faults(cluster, root, "")
     }
 
     /// Starts a minion process with its files in `root`. `faults` is the value of `SALTERN_FAULTS`,
     /// which injects faults into the minion and its job supervisors.
-    fn start_with(cluster: &Cluster, root: &Path, faults: &str) -> Self {
+    fn start_with_faults(cluster: &FakeCluster, root: &Path, faults: &str) -> Self {
         let config = cluster.config(root, &[1]);
         let yaml = format!(
             "id: {}\nmaster: '{}'\nca_fingerprint: {}\ndata_dir: {}\n",
@@ -55,7 +55,7 @@ impl Process {
 
     /// Returns the process's anonymous resident memory in bytes, which excludes the pages of the
     /// program file.
-    fn memory(&self) -> u64 {
+    fn anonymous_memory(&self) -> u64 {
         let status =
             std::fs::read_to_string(format!("/proc/{}/status", self.0.id())).expect("running");
         let line =
@@ -68,7 +68,7 @@ impl Process {
     }
 }
 
-impl Drop for Process {
+impl Drop for MinionProcess {
     fn drop(&mut self) {
         // The process may have exited already.
         let _ = self.0.kill();
@@ -78,19 +78,19 @@ impl Drop for Process {
 
 /// Returns the PID of the supervisor process of job `jid`, or `None` if the job has not started.
 fn supervisor_of(root: &Path, jid: JobId) -> Option<Pid> {
-    let dir = Directory::at(Arc::new(SystemDisk), root.join("data"));
-    let work: Work = decode(&SystemDisk.read(&dir.job_started(jid), 1 << 20).ok()??).ok()?;
+    let dir = MinionDataDir::at(Arc::new(SystemDisk), root.join("data"));
+    let work: JobSpec = decode(&SystemDisk.read(&dir.job_started(jid), 1 << 20).ok()??).ok()?;
     Pid::from_raw(i32::try_from(work.pid).ok()?)
 }
 
 /// Offers a ping job repeatedly until the minion returns it, which shows that the minion is
 /// attached and accepted. Panics after 30 seconds.
-async fn answers(cluster: &mut Cluster, master: &crate::common::Master) {
+async fn wait_until_responsive(cluster: &mut FakeCluster, master: &crate::common::Master) {
     let ping = cluster.job("test.ping", vec![]);
     for _ in 0..600 {
         master.offer(&ping, &master.identity);
         tokio::time::sleep(Duration::from_millis(50)).await;
-        if cluster.truth().returns.contains_key(&ping.jid) {
+        if cluster.state().returns.contains_key(&ping.jid) {
             return;
         }
     }
@@ -99,11 +99,11 @@ async fn answers(cluster: &mut Cluster, master: &crate::common::Master) {
 
 #[tokio::test]
 async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
-    let mut cluster = Cluster::on_loopback(&[1]);
+    let mut cluster = FakeCluster::on_loopback(&[1]);
     let master = cluster.master(1).await;
     let root = tempfile::tempdir().expect("a directory");
-    let mut minion = Process::start(&cluster, root.path());
-    answers(&mut cluster, &master).await;
+    let mut minion = MinionProcess::start(&cluster, root.path());
+    wait_until_responsive(&mut cluster, &master).await;
 
     // Start two jobs. The first blocks until the file `gate` exists, and the second sleeps.
     let run_log = root.path().join("marks");
@@ -120,9 +120,9 @@ async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
         master.offer(job, &master.identity);
     }
 
-    cluster.until("both accepted", |state| (state.accepted.len() == 2).then_some(())).await;
+    cluster.wait_for("both accepted", |state| (state.accepted.len() == 2).then_some(())).await;
     cluster
-        .until("both started", |_| {
+        .wait_for("both started", |_| {
             (run_log.exists() && supervisor_of(root.path(), dies.jid).is_some()).then_some(())
         })
         .await;
@@ -134,8 +134,8 @@ async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
     std::fs::write(&gate, "").expect("written");
 
     // Restart the minion and offer both jobs again.
-    let mut restarted = Process::start(&cluster, root.path());
-    answers(&mut cluster, &master).await;
+    let mut restarted = MinionProcess::start(&cluster, root.path());
+    wait_until_responsive(&mut cluster, &master).await;
     for job in [&survives, &dies] {
         master.offer(job, &master.identity);
     }
@@ -146,11 +146,11 @@ async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
 
     // Another restart neither runs a job again nor produces a second outcome.
     restarted.kill_9();
-    let _third = Process::start(&cluster, root.path());
-    answers(&mut cluster, &master).await;
+    let _third = MinionProcess::start(&cluster, root.path());
+    wait_until_responsive(&mut cluster, &master).await;
     assert_eq!(std::fs::read_to_string(&run_log).expect("read"), "start\n", "started once");
 
-    let state = cluster.truth();
+    let state = cluster.state();
     assert!(
         [&survives, &dies].iter().all(|job| state.returns[&job.jid].len() == 1),
         "one outcome each"
@@ -158,7 +158,7 @@ async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
 }
 
 /// A test case for a crash at one fault point, with the results that are allowed afterwards.
-struct Death {
+struct CrashCase {
     /// The name of the fault point at which the process aborts.
     point: &'static str,
     /// The allowed kinds of the job's outcome.
@@ -167,44 +167,44 @@ struct Death {
     runs: &'static [usize],
 }
 
-const fn death(
+const fn crash_case(
     point: &'static str,
     kinds: &'static [OutcomeKind],
     runs: &'static [usize],
-) -> Death {
-    Death { point, kinds, runs }
+) -> CrashCase {
+    CrashCase { point, kinds, runs }
 }
 
 #[tokio::test]
-async fn a_minion_or_supervisor_that_dies_at_any_step_of_a_job_starts_it_once_at_most_and_says_what_became_of_it()
- {
+async fn a_crash_at_any_step_runs_a_job_at_most_once_and_reports_one_outcome() {
     use OutcomeKind::{Finished, Interrupted};
 
     let cases = [
         // The job is not in the journal yet, so it runs when it is offered again.
-        death("journal.append.before", &[Finished], &[1]),
-        death("journal.append.after", &[Interrupted], &[0]),
-        death("job.start.before", &[Interrupted], &[0]),
+        crash_case("journal.append.before", &[Finished], &[1]),
+        crash_case("journal.append.after", &[Interrupted], &[0]),
+        crash_case("job.start.before", &[Interrupted], &[0]),
         // The supervisor may have received the job before the agent died.
-        death("job.start.after", &[Finished, Interrupted], &[0, 1]),
-        death("job.accept.after", &[Finished, Interrupted], &[0, 1]),
-        death("job.run.before", &[Interrupted], &[0]),
-        death("job.run.after", &[Interrupted], &[1]),
-        death("outbox.rename.before", &[Interrupted], &[1]),
-        death("outbox.rename.after", &[Finished], &[1]),
-        death("outbox.send.before", &[Finished], &[1]),
-        death("outbox.remove.before", &[Finished], &[1]),
-        death("outbox.remove.after", &[Finished], &[1]),
+        crash_case("job.start.after", &[Finished, Interrupted], &[0, 1]),
+        crash_case("job.accept.after", &[Finished, Interrupted], &[0, 1]),
+        crash_case("job.run.before", &[Interrupted], &[0]),
+        crash_case("job.run.after", &[Interrupted], &[1]),
+        crash_case("outbox.rename.before", &[Interrupted], &[1]),
+        crash_case("outbox.rename.after", &[Finished], &[1]),
+        crash_case("outbox.send.before", &[Finished], &[1]),
+        crash_case("outbox.remove.before", &[Finished], &[1]),
+        crash_case("outbox.remove.after", &[Finished], &[1]),
     ];
 
-    let mut cluster = Cluster::on_loopback(&[1]);
+    let mut cluster = FakeCluster::on_loopback(&[1]);
     let master = cluster.master(1).await;
-    for Death { point, kinds, runs } in cases {
+    for CrashCase { point, kinds, runs } in cases {
         let root = tempfile::tempdir().expect("a directory");
         let run_log = root.path().join("marks");
 
         // Offer a job until the process aborts at the fault point.
-        let mut minion = Process::start_with(&cluster, root.path(), &format!("{point}=abort"));
+        let mut minion =
+            MinionProcess::start_with_faults(&cluster, root.path(), &format!("{point}=abort"));
         let job = cluster
             .job("cmd.run", vec![json!(format!("echo run >> {}; echo done", run_log.display()))]);
         let mut died = false;
@@ -215,7 +215,7 @@ async fn a_minion_or_supervisor_that_dies_at_any_step_of_a_job_starts_it_once_at
             // Either the agent has exited, or the job's supervisor has crashed and the agent has
             // reported an outcome.
             died = minion.0.try_wait().expect("ours").is_some()
-                || cluster.truth().returns.contains_key(&job.jid);
+                || cluster.state().returns.contains_key(&job.jid);
             if died {
                 break;
             }
@@ -225,26 +225,26 @@ async fn a_minion_or_supervisor_that_dies_at_any_step_of_a_job_starts_it_once_at
 
         // Restart without faults and offer the job again.
         minion.kill_9();
-        let _restarted = Process::start(&cluster, root.path());
-        answers(&mut cluster, &master).await;
+        let _restarted = MinionProcess::start(&cluster, root.path());
+        wait_until_responsive(&mut cluster, &master).await;
         master.offer(&job, &master.identity);
         let outcome = cluster.outcome(job.jid).await;
-        answers(&mut cluster, &master).await;
+        wait_until_responsive(&mut cluster, &master).await;
         assert!(kinds.contains(&outcome.kind), "{point}: {outcome:?}");
 
         let ran = std::fs::read_to_string(&run_log).unwrap_or_default().lines().count();
         assert!(runs.contains(&ran), "{point}: ran {ran} times");
-        assert_eq!(cluster.truth().returns[&job.jid].len(), 1, "{point}: one outcome");
+        assert_eq!(cluster.state().returns[&job.jid].len(), 1, "{point}: one outcome");
     }
 }
 
 #[tokio::test]
-async fn a_minion_without_file_descriptors_refuses_jobs_by_name_and_recovers_by_itself() {
-    let mut cluster = Cluster::on_loopback(&[1]);
+async fn a_minion_out_of_file_descriptors_refuses_jobs_with_the_reason_and_recovers() {
+    let mut cluster = FakeCluster::on_loopback(&[1]);
     let master = cluster.master(1).await;
     let root = tempfile::tempdir().expect("a directory");
-    let minion = Process::start(&cluster, root.path());
-    answers(&mut cluster, &master).await;
+    let minion = MinionProcess::start(&cluster, root.path());
+    wait_until_responsive(&mut cluster, &master).await;
     let pid = Pid::from_raw(i32::try_from(minion.0.id()).expect("a pid"));
     let before = getrlimit(Resource::Nofile);
 
@@ -269,7 +269,7 @@ async fn a_minion_without_file_descriptors_refuses_jobs_by_name_and_recovers_by_
     assert!(!outcome.success && message.contains("Too many open files"), "{outcome:?}");
 
     // The minion still responds to pings, and runs new jobs once the limit is restored.
-    answers(&mut cluster, &master).await;
+    wait_until_responsive(&mut cluster, &master).await;
     prlimit(pid, Resource::Nofile, before).expect("ours");
     let taken = cluster.job("cmd.run", vec![json!("echo done")]);
     for job in [&refused, &taken] {
@@ -278,36 +278,36 @@ async fn a_minion_without_file_descriptors_refuses_jobs_by_name_and_recovers_by_
 
     assert_eq!(cluster.outcome(taken.jid).await.value, json!("done"));
     assert!(!root.path().join("marks").exists(), "what was refused never runs");
-    assert_eq!(cluster.truth().returns[&refused.jid].len(), 1);
+    assert_eq!(cluster.state().returns[&refused.jid].len(), 1);
 }
 
 #[tokio::test]
 async fn an_idle_minion_is_small() {
-    let mut cluster = Cluster::on_loopback(&[1]);
+    let mut cluster = FakeCluster::on_loopback(&[1]);
     let master = cluster.master(1).await;
     let root = tempfile::tempdir().expect("a directory");
-    let minion = Process::start(&cluster, root.path());
-    answers(&mut cluster, &master).await;
+    let minion = MinionProcess::start(&cluster, root.path());
+    wait_until_responsive(&mut cluster, &master).await;
 
     // A release build should use at most 12 MiB including its code, which `ops/bench fleet`
     // measures. The code size of an unoptimised build is not comparable, so check only the
     // anonymous memory.
-    let memory = minion.memory();
+    let memory = minion.anonymous_memory();
     println!("an idle minion holds {} KiB", memory / 1024);
     assert!(memory < 6 * 1024 * 1024, "{memory} bytes");
 }
 
 #[tokio::test]
-async fn a_state_run_goes_on_through_kill_9_and_restart_of_the_minion() {
-    let mut cluster = Cluster::on_loopback(&[1]);
+async fn a_state_run_continues_through_kill_9_and_restart_of_the_minion() {
+    let mut cluster = FakeCluster::on_loopback(&[1]);
     let master = cluster.master(1).await;
     let root = tempfile::tempdir().expect("a directory");
     let write = |name: &str, text: &str| {
         std::fs::write(root.path().join(name), text.replace("TMP", &root.path().to_string_lossy()))
             .expect("written");
     };
-    let mut minion = Process::start(&cluster, root.path());
-    answers(&mut cluster, &master).await;
+    let mut minion = MinionProcess::start(&cluster, root.path());
+    wait_until_responsive(&mut cluster, &master).await;
 
     // These calls fail: the fake master serves no files, and `mine.send` cannot call
     // `pillar.items`.
@@ -336,16 +336,16 @@ async fn a_state_run_goes_on_through_kill_9_and_restart_of_the_minion() {
     let blocking_state =
         "echo first >> TMP/log; while [ -e TMP -a ! -e TMP/gate ]; do sleep 0.02; done: cmd.run\n";
     write("a.sls", &[blocking_state, "echo {{ grains.role }} >> TMP/log: cmd.run\n"].concat());
-    let mut minion = Process::start(&cluster, root.path());
-    answers(&mut cluster, &master).await;
+    let mut minion = MinionProcess::start(&cluster, root.path());
+    wait_until_responsive(&mut cluster, &master).await;
     let job = cluster.job("state.apply", vec![json!("a")]);
     master.offer(&job, &master.identity);
-    cluster.until("the first state", |_| root.path().join("log").exists().then_some(())).await;
+    cluster.wait_for("the first state", |_| root.path().join("log").exists().then_some(())).await;
 
     // Kill and restart the minion during the first state. The run completes exactly once.
     minion.kill_9();
-    let _restarted = Process::start(&cluster, root.path());
-    answers(&mut cluster, &master).await;
+    let _restarted = MinionProcess::start(&cluster, root.path());
+    wait_until_responsive(&mut cluster, &master).await;
     master.offer(&job, &master.identity);
     write("gate", "");
     let outcome = cluster.outcome(job.jid).await;

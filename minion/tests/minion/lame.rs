@@ -1,6 +1,6 @@
 //! Tests of masters that accept a minion and respond to its pings, but are otherwise unusable.
 
-use crate::common::{Cluster, Lame, Master};
+use crate::common::{FakeCluster, Master, MasterFault};
 use saltern_minion::{AgentHandle, Status};
 use saltern_wire::MasterId;
 use serde_json::json;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// Waits until the minion is subscribed to the broadcasts of a master that satisfies `predicate`,
 /// and returns that master's id. Panics after `timeout_seconds`.
-async fn listens(
+async fn wait_until_subscribed(
     minion: &AgentHandle,
     predicate: impl Fn(MasterId) -> bool,
     timeout_seconds: u64,
@@ -27,15 +27,15 @@ async fn listens(
 
 /// Attaches a minion to one of two masters, and then gives that master `fault`. Returns the
 /// cluster, both masters, the minion and the id of the faulty master.
-async fn attached_to_a_lame_one(
-    fault: Lame,
+async fn attach_to_faulty_master(
+    fault: MasterFault,
     dir: &std::path::Path,
-) -> (Cluster, [Master; 2], AgentHandle, MasterId) {
-    let cluster = Cluster::new(&[1, 2]);
+) -> (FakeCluster, [Master; 2], AgentHandle, MasterId) {
+    let cluster = FakeCluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
     let minion = cluster.minion(cluster.config(dir, &[1, 2]));
-    let first = listens(&minion, |_| true, 30).await;
-    cluster.truth().lame.insert(first, fault);
+    let first = wait_until_subscribed(&minion, |_| true, 30).await;
+    cluster.state().faults.insert(first, fault);
     (cluster, masters, minion, first)
 }
 
@@ -43,8 +43,8 @@ async fn attached_to_a_lame_one(
 async fn a_master_that_loses_its_quorum_is_left_for_one_that_has_it() {
     let dir = tempfile::tempdir().expect("a directory");
     let (_cluster, _masters, minion, first) =
-        attached_to_a_lame_one(Lame::NoQuorum, dir.path()).await;
-    listens(&minion, |master| master != first, 15).await;
+        attach_to_faulty_master(MasterFault::NoQuorum, dir.path()).await;
+    wait_until_subscribed(&minion, |master| master != first, 15).await;
     minion.stop().await;
 }
 
@@ -52,17 +52,17 @@ async fn a_master_that_loses_its_quorum_is_left_for_one_that_has_it() {
 async fn a_minion_stays_while_no_master_has_a_quorum_and_works_once_one_has() {
     let dir = tempfile::tempdir().expect("a directory");
     let (mut cluster, masters, minion, first) =
-        attached_to_a_lame_one(Lame::NoQuorum, dir.path()).await;
+        attach_to_faulty_master(MasterFault::NoQuorum, dir.path()).await;
     for master in &masters {
-        cluster.truth().lame.insert(master.id, Lame::NoQuorum);
+        cluster.state().faults.insert(master.id, MasterFault::NoQuorum);
     }
 
-    let before = cluster.truth().attaches;
+    let before = cluster.state().attaches;
     tokio::time::sleep(Duration::from_secs(55)).await;
     assert!(
-        cluster.truth().attaches <= before + 1,
+        cluster.state().attaches <= before + 1,
         "it has seen both and stays: {}",
-        cluster.truth().attaches - before
+        cluster.state().attaches - before
     );
 
     // A job's outcome waits until the quorum is back.
@@ -70,18 +70,18 @@ async fn a_minion_stays_while_no_master_has_a_quorum_and_works_once_one_has() {
     let job = cluster.job("test.sleep", vec![json!(0)]);
     masters[usize::from(current_master == MasterId(2))].offer(&job, &masters[0].identity);
     minion.wait_for(|status| status.waiting == 1).await.expect("its outcome waits");
-    cluster.truth().lame.clear();
+    cluster.state().faults.clear();
     assert!(cluster.outcome(job.jid).await.success);
-    assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
+    assert_eq!(cluster.state().returns[&job.jid].len(), 1);
 
     let _ = first;
     minion.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_master_that_says_or_grants_nothing_is_left() {
-    for fault in [Lame::Mute, Lame::NoGrant] {
-        let cluster = Cluster::new(&[1, 2]);
+async fn a_master_that_sends_no_key_status_or_no_grant_is_left() {
+    for fault in [MasterFault::NoKeyStatus, MasterFault::NoGrant] {
+        let cluster = FakeCluster::new(&[1, 2]);
         let dir = tempfile::tempdir().expect("a directory");
         let _masters = [cluster.master(1).await, cluster.master(2).await];
         let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
@@ -91,27 +91,28 @@ async fn a_master_that_says_or_grants_nothing_is_left() {
 
         // The minion's choice of master is deterministic, so it returns to the same master after a
         // restart.
-        cluster.truth().lame.insert(first, fault);
+        cluster.state().faults.insert(first, fault);
         let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
         let status = minion.wait_for(|status| status.attached.is_some()).await.expect("running");
         assert_eq!(status.attached.expect("attached").master, first);
 
-        listens(&minion, |master| master != first, 20).await;
+        wait_until_subscribed(&minion, |master| master != first, 20).await;
         minion.stop().await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_master_that_takes_no_call_is_left_and_the_outcome_goes_through_another() {
-    for fault in [Lame::Busy, Lame::Deaf] {
+    for fault in [MasterFault::Busy, MasterFault::NoReplies] {
         let dir = tempfile::tempdir().expect("a directory");
-        let (mut cluster, masters, minion, first) = attached_to_a_lame_one(fault, dir.path()).await;
+        let (mut cluster, masters, minion, first) =
+            attach_to_faulty_master(fault, dir.path()).await;
         let job = cluster.job("test.sleep", vec![json!(0)]);
         masters[usize::from(first == MasterId(2))].offer(&job, &masters[0].identity);
-        listens(&minion, |master| master != first, 45).await;
+        wait_until_subscribed(&minion, |master| master != first, 45).await;
         assert!(cluster.outcome(job.jid).await.success, "{fault:?}");
 
-        let returns = cluster.truth().returns[&job.jid].clone();
+        let returns = cluster.state().returns[&job.jid].clone();
         assert_eq!(returns.len(), 1, "{fault:?}");
         assert_ne!(returns[0].1, first, "{fault:?}");
         minion.stop().await;

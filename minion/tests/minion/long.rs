@@ -1,7 +1,7 @@
 //! Slow tests of the state engine. They compare it with a running stock Salt on public state trees
 //! and on random requisites, and run it on a throwaway machine.
 
-use crate::states::side::{answer, difference, is_refusal, list, reference, text};
+use crate::states::side::{answer, difference, is_refusal, list, salt_reference_path, text};
 use proptest::collection::vec;
 use proptest::sample::select;
 use proptest::strategy::{Strategy, ValueTree};
@@ -25,13 +25,17 @@ const PILLARS: [&str; 5] = [
 /// Sends the JSON `questions` to stock Salt and returns its answers in the same order.
 fn ask_salt(questions: &[Value]) -> Vec<Value> {
     assert!(
-        Command::new(reference("setup")).stdout(Stdio::null()).status().expect("runs").success(),
+        Command::new(salt_reference_path("setup"))
+            .stdout(Stdio::null())
+            .status()
+            .expect("runs")
+            .success(),
         "no stock Salt"
     );
 
     let mut input = tempfile::NamedTempFile::new().expect("a file");
     questions.iter().for_each(|question| writeln!(input, "{question}").expect("written"));
-    let output = Command::new(reference("salt-side"))
+    let output = Command::new(salt_reference_path("salt-side"))
         .stdin(input.reopen().expect("opens"))
         .output()
         .expect("runs");
@@ -53,7 +57,8 @@ struct Tally {
 
 impl Tally {
     fn add(&mut self, name: &Value, salt: &Value, ours: &Value) {
-        match difference(&timeless(salt), &without_supervisord(timeless(ours))) {
+        match difference(&without_timestamps(salt), &without_supervisord(without_timestamps(ours)))
+        {
             None if is_refusal(salt) => self.refused_by_both += 1,
             None => self.equal += 1,
             Some(_)
@@ -70,7 +75,7 @@ impl Tally {
 
 /// Removes the timestamps from backup file names in `answer`. One formula names its backups after
 /// the second in which it is rendered.
-fn timeless(answer: &Value) -> Value {
+fn without_timestamps(answer: &Value) -> Value {
     let json = answer.to_string();
     let parts = json
         .split(".backup@")
@@ -99,7 +104,7 @@ fn without_supervisord(mut low_state: Value) -> Value {
 
 /// Returns the JSON fields that all questions about the state tree `tree` share: its file roots,
 /// its pillar and a timeout.
-fn surroundings(tree: &Path) -> Value {
+fn common_fields(tree: &Path) -> Value {
     let root = Some(tree.join("env/base")).filter(|root| root.is_dir()).unwrap_or(tree.into());
     let name = tree.file_name().expect("a name").to_string_lossy().replace("-formula", "");
     let mut fields = json!({"roots": [root], "timeout_s": 1800});
@@ -128,7 +133,7 @@ fn surroundings(tree: &Path) -> Value {
 /// Compares our engine with stock Salt on each SLS of `tree`. Returns three labelled tallies, for
 /// the rendered data, the low state and the text of managed templates.
 fn compare(tree: &Path) -> [(&'static str, Tally); 3] {
-    let common = surroundings(tree);
+    let common = common_fields(tree);
     let question = |specific: Value| -> Value {
         [&common, &specific]
             .into_iter()
@@ -350,7 +355,7 @@ fn aggregated_packages_are_one_transaction_and_each_state_keeps_its_own_changes(
 
     // Apply the SLS with aggregation on a throwaway machine.
     let program = Path::new(env!("CARGO_BIN_EXE_saltern-minion"));
-    let mut machine = Command::new(reference("machine"));
+    let mut machine = Command::new(salt_reference_path("machine"));
     machine.arg("-m").arg(format!("{}:/srv/salt", tree.path().display()));
     machine
         .arg("-m")

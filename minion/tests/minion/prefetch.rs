@@ -1,15 +1,15 @@
 //! Tests that a state run fetches its inputs before its first state, and does not start if one is
 //! missing or broken (P16).
 
-use crate::files::{Master, SOUND, large};
+use crate::files::{FakeFileMaster, NO_FAULT, large_content};
 use saltern_minion::modules::{Context, Invocation};
 use saltern_pubsub::clock::SystemClock;
 use saltern_sls::data::{from_json, pack};
 use saltern_states::masters::{Masters, Pending, Request, Response};
-use saltern_states::{Engine, Site, StateSettings};
+use saltern_states::{Engine, RunLocation, StateSettings};
 use saltern_wire::fetch::ObjectName;
 use saltern_wire::pillar::{Pillar, PillarPart};
-use saltern_wire::session::{Answer, Call};
+use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{MinionId, encode};
 use serde_json::json;
 use std::path::PathBuf;
@@ -29,7 +29,7 @@ const FILES: [(&str, &[u8]); 8] = [
 /// Fake masters that serve files and pillar until the run's first state has created the file
 /// `first`. After that, every request fails.
 struct UntilFirstChange {
-    files: Arc<Master>,
+    files: Arc<FakeFileMaster>,
     first: PathBuf,
 }
 
@@ -47,38 +47,40 @@ impl Masters for UntilFirstChange {
         });
         let part =
             PillarPart { digest: blake3::hash(&bytes).into(), len: bytes.len() as u64, bytes };
-        Box::new(|| Ok(Response::Master(Ok(Answer::Pillar(part)))))
+        Box::new(|| Ok(Response::Master(Ok(CallResponse::Pillar(part)))))
     }
 }
 
 /// The observed result of one state run.
-struct Ran {
+struct PrefetchRun {
     /// Whether the first state was applied.
     began: bool,
     retcode: i32,
     /// The tested state and the run's return value, for assertions and failure messages.
-    said: String,
+    output: String,
     /// The objects whose content was fetched from the masters.
     fetched: Vec<ObjectName>,
 }
 
 /// Applies an SLS that has `state` on line 3, after two states that do not affect the inputs of
 /// templates. The masters serve `FILES` and `more_files`, but only until the first state has run.
-fn run(state: &str, more_files: &[(&str, &[u8])]) -> Ran {
+fn apply_state(state: &str, more_files: &[(&str, &[u8])]) -> PrefetchRun {
     let root = tempfile::tempdir().expect("a directory");
     let sls = format!(
         "{{/first: {{file.managed: [contents: a, reload_modules: True]}},\n ping: {{module.run: \
          [test.ping: []]}},\n /last: {{{state}}}}}"
     );
 
-    let files =
-        Master::of(&[&FILES[..], more_files, &[("run.sls", sls.as_bytes())]].concat(), SOUND);
+    let files = FakeFileMaster::new(
+        &[&FILES[..], more_files, &[("run.sls", sls.as_bytes())]].concat(),
+        NO_FAULT,
+    );
     let first = root.path().join("first");
-    let location = Site {
+    let location = RunLocation {
         root: root.path().into(),
         masters: Some(Arc::new(UntilFirstChange { files: files.clone(), first: first.clone() })),
         revisions: Some(files.revisions()),
-        ..Site::local(root.path().join("data"))
+        ..RunLocation::local(root.path().join("data"))
     };
 
     let context = Context {
@@ -105,16 +107,16 @@ fn run(state: &str, more_files: &[(&str, &[u8])]) -> Ran {
         .flat_map(|read| read.objects)
         .collect();
 
-    Ran {
+    PrefetchRun {
         began: first.exists(),
         retcode: returned.retcode,
-        said: format!("{state}: {}", returned.value),
+        output: format!("{state}: {}", returned.value),
         fetched,
     }
 }
 
 #[test]
-fn a_run_that_lacks_something_does_not_start_and_says_where() {
+fn a_run_with_a_missing_input_does_not_start_and_names_the_line() {
     let absent = "salt://absent not found";
     let broken = "broken.jinja:2";
     let missing_key = "Pillar nokey does not exist";
@@ -153,7 +155,7 @@ fn a_run_that_lacks_something_does_not_start_and_says_where() {
 
     // Collect the output of the runs that started anyway or failed with another message.
     let wrong = cases.into_iter().filter_map(|(state, expected_message)| {
-        let Ran { began, said, .. } = run(state, &[]);
+        let PrefetchRun { began, output: said, .. } = apply_state(state, &[]);
         (began || !said.contains("run.sls:3") || !said.contains(expected_message)).then_some(said)
     });
     assert_eq!(wrong.collect::<Vec<_>>(), [""; 0]);
@@ -179,13 +181,14 @@ fn a_run_that_has_started_needs_no_master() {
         "cmd.wait_script: [name: 'salt://absent']",
     ];
 
-    let failed = states.into_iter().map(|state| run(state, &[])).filter(|ran| ran.retcode != 0);
-    assert_eq!(failed.map(|ran| ran.said).collect::<Vec<_>>(), [""; 0]);
+    let failed =
+        states.into_iter().map(|state| apply_state(state, &[])).filter(|ran| ran.retcode != 0);
+    assert_eq!(failed.map(|ran| ran.output).collect::<Vec<_>>(), [""; 0]);
 }
 
 #[test]
 fn fallbacks_and_large_files_behind_a_condition_are_not_fetched() {
-    let installer = large();
+    let installer = large_content();
     for (state, file, is_fetched) in [
         ("file.managed: [source: ['salt://plain', 'salt://fallback']]", "fallback", false),
         ("file.recurse: [source: 'salt://', include_pat: plain]", "installer", false),
@@ -194,7 +197,8 @@ fn fallbacks_and_large_files_behind_a_condition_are_not_fetched() {
         ("file.managed: [source: 'salt://installer', replace: False]", "installer", true),
         ("file.managed: [source: 'salt://installer']", "installer", true),
     ] {
-        let Ran { retcode, said, fetched, .. } = run(state, &[("installer", &installer)]);
+        let PrefetchRun { retcode, output: said, fetched, .. } =
+            apply_state(state, &[("installer", &installer)]);
         assert_eq!(
             (retcode, fetched.contains(&ObjectName::Path(file.into()))),
             (0, is_fetched),

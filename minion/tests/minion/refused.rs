@@ -1,7 +1,7 @@
 //! Tests that a minion counts the messages that it rejects by reason, and reports the counts
 //! through `status.refusals`.
 
-use crate::common::Cluster;
+use crate::common::FakeCluster;
 use saltern_minion::AgentHandle;
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fanout::Offer;
@@ -11,20 +11,20 @@ use saltern_wire::{ClusterId, MasterId, Value};
 use serde_json::json;
 use std::time::Duration;
 
-async fn ready(minion: &AgentHandle) {
+async fn wait_until_ready(minion: &AgentHandle) {
     let wait = minion.wait_for(|status| {
-        status.subscribed && matches!(status.standing, Some(KeyStatus::Accepted { .. }))
+        status.subscribed && matches!(status.key_status, Some(KeyStatus::Accepted { .. }))
     });
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running");
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
-    let mut cluster = Cluster::new(&[1, 2]);
+async fn invalid_jobs_are_counted_by_reason_and_do_not_run() {
+    let mut cluster = FakeCluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
     cluster.publish_master_list(2, 5, &[1, 2]);
 
     // Paused time advances only when all tasks are idle, so the minion has the new master list
@@ -59,8 +59,8 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
             master.offer(&foreign, &masters[0].identity);
             master.offer(&unknown, &untrusted_key);
             master.offer(&old, &masters[0].identity);
-            master.offer_changed(&tampered, &original, &masters[0].identity);
-            master.tell(ToMinion::Offer(Offer {
+            master.offer_tampered(&tampered, &original, &masters[0].identity);
+            master.send(ToMinion::Offer(Offer {
                 job: Signed::new(&expired, &masters[0].identity),
                 remaining_ms: 0,
             }));
@@ -111,6 +111,6 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
     }
 
     assert!(!dir.path().join("ran").exists(), "nothing of it ran");
-    assert_eq!(cluster.truth().accepted.len(), 0, "nothing of it was taken");
+    assert_eq!(cluster.state().accepted.len(), 0, "nothing of it was taken");
     minion.stop().await;
 }

@@ -1,7 +1,7 @@
 //! Tests of a minion's standby session with a second master. The standby takes over when the
 //! primary master is lost, or when a master requests a move.
 
-use crate::common::{Cluster, Lame, Master};
+use crate::common::{FakeCluster, Master, MasterFault};
 use saltern_minion::{AgentHandle, Status};
 use saltern_wire::MasterId;
 use saltern_wire::handshake::slot::{Slot, Ticket};
@@ -10,8 +10,8 @@ use serde_json::json;
 use std::time::Duration;
 
 /// Waits until the minion is accepted, is subscribed and has a standby session. Returns its status.
-async fn ready(minion: &AgentHandle) -> Status {
-    let accepted = |status: &Status| matches!(status.standing, Some(KeyStatus::Accepted { .. }));
+async fn wait_until_ready(minion: &AgentHandle) -> Status {
+    let accepted = |status: &Status| matches!(status.key_status, Some(KeyStatus::Accepted { .. }));
     let wait =
         minion.wait_for(|status| status.subscribed && accepted(status) && status.standby.is_some());
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running")
@@ -19,7 +19,7 @@ async fn ready(minion: &AgentHandle) -> Status {
 
 /// Waits until the minion is attached to `master` and subscribed to its broadcasts. Returns its
 /// status.
-async fn attached_to(minion: &AgentHandle, master: MasterId) -> Status {
+async fn wait_until_attached_to(minion: &AgentHandle, master: MasterId) -> Status {
     let wait = minion.wait_for(|status| {
         status.subscribed
             && status.attached.as_ref().is_some_and(|attached| attached.master == master)
@@ -35,59 +35,61 @@ fn standby_of(status: &Status) -> MasterId {
     status.standby.as_ref().expect("a second session").master
 }
 
-fn of(masters: &[Master], id: MasterId) -> &Master {
+fn master_by_id(masters: &[Master], id: MasterId) -> &Master {
     masters.iter().find(|master| master.id == id).expect("one of them")
 }
 
-async fn three(cluster: &Cluster) -> Vec<Master> {
+async fn start_three_masters(cluster: &FakeCluster) -> Vec<Master> {
     vec![cluster.master(1).await, cluster.master(2).await, cluster.master(3).await]
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_killed_master_is_replaced_by_the_second_session_at_once_with_a_job_in_flight() {
-    let mut cluster = Cluster::new(&[1, 2, 3]);
-    let masters = three(&cluster).await;
+    let mut cluster = FakeCluster::new(&[1, 2, 3]);
+    let masters = start_three_masters(&cluster).await;
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2, 3]));
-    let before = ready(&minion).await;
+    let before = wait_until_ready(&minion).await;
     let primary = primary_of(&before);
     let standby = standby_of(&before);
 
     // Start a job, then kill the primary master.
     let job = cluster.job("test.sleep", vec![json!(3)]);
-    of(&masters, primary).offer(&job, &masters[0].identity);
-    cluster.until("the acceptance", |state| state.accepted.contains(&job.jid).then_some(())).await;
-    let attaches = cluster.truth().attaches;
+    master_by_id(&masters, primary).offer(&job, &masters[0].identity);
+    cluster
+        .wait_for("the acceptance", |state| state.accepted.contains(&job.jid).then_some(()))
+        .await;
+    let attaches = cluster.state().attaches;
     let clock = cluster.io().clock;
     let killed_at = clock.monotonic();
-    of(&masters, primary).kill();
+    master_by_id(&masters, primary).kill();
 
     // The standby takes over at once, without a new handshake, and receives the return.
-    let after = attached_to(&minion, standby).await;
+    let after = wait_until_attached_to(&minion, standby).await;
     let downtime = clock.monotonic() - killed_at;
     assert!(downtime < Duration::from_millis(100), "{downtime:?}");
-    assert_eq!(cluster.truth().attaches, attaches, "no handshake: it was there already");
+    assert_eq!(cluster.state().attaches, attaches, "no handshake: it was there already");
     assert!(after.standby.is_none(), "the next one comes later");
     assert!(cluster.outcome(job.jid).await.success);
-    assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
-    assert_eq!(cluster.truth().returns[&job.jid][0].1, standby);
+    assert_eq!(cluster.state().returns[&job.jid].len(), 1);
+    assert_eq!(cluster.state().returns[&job.jid][0].1, standby);
 
     // The minion reports why it moved, and opens a new standby with the third master.
     let moved = SessionRole::Primary { moved: Some(MoveReason::Lost) };
-    assert!(cluster.truth().roles.contains(&(standby, moved)), "{:?}", cluster.truth().roles);
-    let again = ready(&minion).await;
+    assert!(cluster.state().roles.contains(&(standby, moved)), "{:?}", cluster.state().roles);
+    let again = wait_until_ready(&minion).await;
     assert!(![primary, standby].contains(&standby_of(&again)), "a new one with the third master");
     minion.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_frozen_master_is_left_sooner_with_a_second_session_and_at_once_when_others_say_so() {
+async fn a_frozen_master_is_left_for_the_standby_and_sooner_if_the_standby_reports_it() {
     for push in [false, true] {
-        let cluster = Cluster::new(&[1, 2]);
+        let cluster = FakeCluster::new(&[1, 2]);
         let masters = [cluster.master(1).await, cluster.master(2).await];
         let dir = tempfile::tempdir().expect("a directory");
         let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
-        let before = ready(&minion).await;
+        let before = wait_until_ready(&minion).await;
         let primary = primary_of(&before);
         let standby = standby_of(&before);
 
@@ -97,10 +99,11 @@ async fn a_frozen_master_is_left_sooner_with_a_second_session_and_at_once_when_o
         let frozen_at = clock.monotonic();
         cluster.network.freeze(&format!("m{primary}"));
         if push {
-            of(&masters, standby).tell_standbys(ToMinion::Promote { peer: primary, slot_ms: 200 });
+            master_by_id(&masters, standby)
+                .send_to_standbys(ToMinion::Promote { peer: primary, slot_ms: 200 });
         }
 
-        attached_to(&minion, standby).await;
+        wait_until_attached_to(&minion, standby).await;
         let downtime = clock.monotonic() - frozen_at;
         let downtime_max =
             if push { Duration::from_millis(1_500) } else { Duration::from_millis(6_500) };
@@ -110,16 +113,16 @@ async fn a_frozen_master_is_left_sooner_with_a_second_session_and_at_once_when_o
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_master_that_is_called_dead_and_answers_is_kept() {
-    let cluster = Cluster::new(&[1, 2]);
+async fn a_master_that_is_reported_dead_but_responds_is_kept() {
+    let cluster = FakeCluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
-    let before = ready(&minion).await;
+    let before = wait_until_ready(&minion).await;
     let primary = primary_of(&before);
     let standby = standby_of(&before);
     for peer in [primary, standby, MasterId(9)] {
-        of(&masters, standby).tell_standbys(ToMinion::Promote { peer, slot_ms: 0 });
+        master_by_id(&masters, standby).send_to_standbys(ToMinion::Promote { peer, slot_ms: 0 });
     }
 
     tokio::time::sleep(Duration::from_secs(20)).await;
@@ -129,11 +132,11 @@ async fn a_master_that_is_called_dead_and_answers_is_kept() {
 
 #[tokio::test(start_paused = true)]
 async fn a_move_reaches_the_new_master_before_it_leaves_the_old_one() {
-    let mut cluster = Cluster::new(&[1, 2, 3]);
-    let masters = three(&cluster).await;
+    let mut cluster = FakeCluster::new(&[1, 2, 3]);
+    let masters = start_three_masters(&cluster).await;
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2, 3]));
-    let before = ready(&minion).await;
+    let before = wait_until_ready(&minion).await;
     let primary = primary_of(&before);
     let standby = standby_of(&before);
     let third = MasterId(6 - primary.0 - standby.0);
@@ -151,43 +154,43 @@ async fn a_move_reaches_the_new_master_before_it_leaves_the_old_one() {
     });
 
     let job = cluster.job("test.sleep", vec![json!(2)]);
-    of(&masters, primary).offer(&job, &masters[0].identity);
+    master_by_id(&masters, primary).offer(&job, &masters[0].identity);
 
     // Move to the standby's master, then to a master without a session, and then back.
     for to in [standby, third, primary] {
         let current = primary_of(&minion.status());
         let move_request =
             ToMinion::Move { to: Some(to), reason: MoveReason::Asked, within_ms: 10_000 };
-        of(&masters, current).tell(move_request);
-        attached_to(&minion, to).await;
+        master_by_id(&masters, current).send(move_request);
+        wait_until_attached_to(&minion, to).await;
     }
 
     assert!(cluster.outcome(job.jid).await.success);
-    assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
+    assert_eq!(cluster.state().returns[&job.jid].len(), 1);
     minion.stop().await;
     assert_eq!(gaps.await.expect("counted"), 0, "it worked through a master at every moment");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_move_to_a_master_that_does_not_answer_is_given_up_and_nothing_is_lost() {
-    let cluster = Cluster::new(&[1, 2, 3]);
-    let masters = three(&cluster).await;
+    let cluster = FakeCluster::new(&[1, 2, 3]);
+    let masters = start_three_masters(&cluster).await;
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2, 3]));
-    let before = ready(&minion).await;
+    let before = wait_until_ready(&minion).await;
     let primary = primary_of(&before);
     let standby = standby_of(&before);
     let third = MasterId(6 - primary.0 - standby.0);
 
     // Request a move to a master that never grants its broadcasts.
-    cluster.truth().lame.insert(third, Lame::NoGrant);
-    of(&masters, primary).tell(ToMinion::Move {
+    cluster.state().faults.insert(third, MasterFault::NoGrant);
+    master_by_id(&masters, primary).send(ToMinion::Move {
         to: Some(third),
         reason: MoveReason::Asked,
         within_ms: 3_000,
     });
     cluster
-        .until("the attempt", |state| {
+        .wait_for("the attempt", |state| {
             state.roles.iter().any(|(master, _)| *master == third).then_some(())
         })
         .await;
@@ -195,18 +198,22 @@ async fn a_move_to_a_master_that_does_not_answer_is_given_up_and_nothing_is_lost
     tokio::time::sleep(Duration::from_secs(5)).await;
     let now = minion.status();
     assert_eq!((primary_of(&now), now.subscribed), (primary, true));
-    assert_eq!(standby_of(&ready(&minion).await), standby, "and it has a second session again");
+    assert_eq!(
+        standby_of(&wait_until_ready(&minion).await),
+        standby,
+        "and it has a second session again"
+    );
     minion.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_move_to_a_master_that_has_a_queue_goes_on_at_the_slot_or_is_given_up() {
+async fn a_move_to_a_master_with_a_queue_waits_for_its_slot_or_is_abandoned() {
     for (wait_ms, moves) in [(4_000, true), (20_000, false)] {
-        let cluster = Cluster::new(&[1, 2, 3]);
-        let masters = three(&cluster).await;
+        let cluster = FakeCluster::new(&[1, 2, 3]);
+        let masters = start_three_masters(&cluster).await;
         let dir = tempfile::tempdir().expect("a directory");
         let minion = cluster.minion(cluster.config(dir.path(), &[1, 2, 3]));
-        let before = ready(&minion).await;
+        let before = wait_until_ready(&minion).await;
         let primary = primary_of(&before);
         let standby = standby_of(&before);
         let third = MasterId(6 - primary.0 - standby.0);
@@ -215,14 +222,14 @@ async fn a_move_to_a_master_that_has_a_queue_goes_on_at_the_slot_or_is_given_up(
         // The third master turns the minion away with a queue slot. A minion that abandons the move
         // and is told to move again must get the same slot again.
         let slot_count = if moves { 1 } else { 2 };
-        cluster.truth().slots.extend(vec![(third, Slot { wait_ms, ticket }); slot_count]);
+        cluster.state().slots.extend(vec![(third, Slot { wait_ms, ticket }); slot_count]);
         let move_request =
             ToMinion::Move { to: Some(third), reason: MoveReason::Asked, within_ms: 10_000 };
-        of(&masters, primary).tell(move_request.clone());
+        master_by_id(&masters, primary).send(move_request.clone());
         tokio::time::sleep(Duration::from_secs(2)).await;
 
         // A repeated request does not make the minion connect before its slot.
-        of(&masters, primary).tell(move_request);
+        master_by_id(&masters, primary).send(move_request);
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(
             primary_of(&minion.status()),
@@ -243,17 +250,17 @@ async fn a_move_to_a_master_that_has_a_queue_goes_on_at_the_slot_or_is_given_up(
 }
 
 #[tokio::test(start_paused = true)]
-async fn how_far_its_master_is_a_minion_tells_that_one_and_no_other() {
-    let cluster = Cluster::new(&[1, 2, 3]);
-    let _masters = three(&cluster).await;
+async fn round_trip_times_are_reported_only_to_the_primary_master() {
+    let cluster = FakeCluster::new(&[1, 2, 3]);
+    let _masters = start_three_masters(&cluster).await;
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2, 3]));
-    let primary = primary_of(&ready(&minion).await);
-    cluster.until("it to be told", |state| (state.round_trips.len() >= 3).then_some(())).await;
+    let primary = primary_of(&wait_until_ready(&minion).await);
+    cluster.wait_for("it to be told", |state| (state.round_trips.len() >= 3).then_some(())).await;
 
     // Wait long enough for pings on the standby session too.
     tokio::time::sleep(Duration::from_secs(30)).await;
-    let samples = cluster.truth().round_trips.clone();
+    let samples = cluster.state().round_trips.clone();
     assert!(
         samples.iter().all(|(master, is_primary, _)| *master == primary && *is_primary),
         "{samples:?}"
@@ -263,64 +270,64 @@ async fn how_far_its_master_is_a_minion_tells_that_one_and_no_other() {
 
 #[tokio::test(start_paused = true)]
 async fn a_draining_master_is_left_for_the_second_session() {
-    let cluster = Cluster::new(&[1, 2]);
+    let cluster = FakeCluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
-    let before = ready(&minion).await;
+    let before = wait_until_ready(&minion).await;
     let primary = primary_of(&before);
     let standby = standby_of(&before);
-    of(&masters, primary).tell(ToMinion::Move {
+    master_by_id(&masters, primary).send(ToMinion::Move {
         to: None,
         reason: MoveReason::Drain,
         within_ms: 10_000,
     });
-    attached_to(&minion, standby).await;
+    wait_until_attached_to(&minion, standby).await;
     minion.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_minion_goes_home_when_its_own_master_says_so_and_not_from_where_it_was_sent() {
-    let cluster = Cluster::new(&[1, 2]);
+async fn a_minion_fails_back_after_a_drain_but_not_after_an_operator_moved_it() {
+    let cluster = FakeCluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
-    let home = primary_of(&ready(&minion).await);
+    let home = primary_of(&wait_until_ready(&minion).await);
     let other = MasterId(3 - home.0);
     let failback =
         ToMinion::Move { to: Some(home), reason: MoveReason::Failback, within_ms: 10_000 };
 
     // After its preferred master was drained, the minion obeys that master's request to fail back.
-    of(&masters, home).tell(ToMinion::Move {
+    master_by_id(&masters, home).send(ToMinion::Move {
         to: None,
         reason: MoveReason::Drain,
         within_ms: 10_000,
     });
-    attached_to(&minion, other).await;
-    ready(&minion).await;
+    wait_until_attached_to(&minion, other).await;
+    wait_until_ready(&minion).await;
     let preferred = SessionRole::Standby { primary: other, preferred: true };
     cluster
-        .until("the wish to go home", |state| {
+        .wait_for("the wish to go home", |state| {
             state.roles.contains(&(home, preferred)).then_some(())
         })
         .await;
-    of(&masters, home).tell_standbys(failback.clone());
-    attached_to(&minion, home).await;
+    master_by_id(&masters, home).send_to_standbys(failback.clone());
+    wait_until_attached_to(&minion, home).await;
 
     // After an operator has moved it, the minion ignores the request to fail back.
-    of(&masters, home).tell(ToMinion::Move {
+    master_by_id(&masters, home).send(ToMinion::Move {
         to: Some(other),
         reason: MoveReason::Asked,
         within_ms: 10_000,
     });
-    attached_to(&minion, other).await;
-    ready(&minion).await;
-    of(&masters, home).tell_standbys(failback);
+    wait_until_attached_to(&minion, other).await;
+    wait_until_ready(&minion).await;
+    master_by_id(&masters, home).send_to_standbys(failback);
     tokio::time::sleep(Duration::from_secs(120)).await;
     assert_eq!(primary_of(&minion.status()), other);
 
     let last_role = cluster
-        .truth()
+        .state()
         .roles
         .iter()
         .rev()
@@ -332,19 +339,19 @@ async fn a_minion_goes_home_when_its_own_master_says_so_and_not_from_where_it_wa
 
 #[tokio::test(start_paused = true)]
 async fn a_minion_survives_the_replacement_of_every_master_that_it_was_configured_with() {
-    let mut cluster = Cluster::new(&[1, 2]);
+    let mut cluster = FakeCluster::new(&[1, 2]);
     let mut masters = vec![cluster.master(1).await, cluster.master(2).await];
     let dir = tempfile::tempdir().expect("a directory");
     let config = cluster.config(dir.path(), &[1, 2]);
     let minion = cluster.minion(config.clone());
-    ready(&minion).await;
+    wait_until_ready(&minion).await;
 
     // Replace master 1 with master 3, and then master 2 with master 4.
     for (version, (gone, new)) in (2..).zip([(1, 3), (2, 4)]) {
         masters.push(cluster.master(new).await);
         cluster.publish_master_list(1, version, &[gone + 1, 3, new]);
         tokio::time::sleep(Duration::from_secs(40)).await;
-        of(&masters, MasterId(gone)).kill();
+        master_by_id(&masters, MasterId(gone)).kill();
         let has_moved = |status: &Status| {
             status.attached.as_ref().is_some_and(|attached| attached.master != MasterId(gone))
         };
@@ -359,7 +366,7 @@ async fn a_minion_survives_the_replacement_of_every_master_that_it_was_configure
 
     // Restart with the old configuration, which names no running master.
     let minion = cluster.minion(config);
-    let status = ready(&minion).await;
+    let status = wait_until_ready(&minion).await;
     assert!(
         [3, 4].contains(&primary_of(&status).0) && [3, 4].contains(&standby_of(&status).0),
         "{status:?}"
@@ -367,22 +374,23 @@ async fn a_minion_survives_the_replacement_of_every_master_that_it_was_configure
 
     let mut job = cluster.job("test.ping", vec![]);
     job.master = MasterId(3);
-    of(&masters, primary_of(&status)).offer(&job, &of(&masters, MasterId(3)).identity);
+    master_by_id(&masters, primary_of(&status))
+        .offer(&job, &master_by_id(&masters, MasterId(3)).identity);
     assert!(cluster.outcome(job.jid).await.success);
     minion.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_removed_master_that_keeps_quiet_is_left_as_soon_as_the_other_session_tells() {
+async fn a_removed_master_is_left_as_soon_as_the_other_session_delivers_the_new_list() {
     for primary_is_removed in [true, false] {
-        let cluster = Cluster::new(&[1, 2]);
+        let cluster = FakeCluster::new(&[1, 2]);
         let masters = [cluster.master(1).await, cluster.master(2).await];
         let dir = tempfile::tempdir().expect("a directory");
         let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
-        let before = ready(&minion).await;
+        let before = wait_until_ready(&minion).await;
         let stays = if primary_is_removed { standby_of(&before) } else { primary_of(&before) };
-        of(&masters, stays).tell(cluster.next_master_list(&[stays.0]));
-        of(&masters, stays).tell_standbys(cluster.next_master_list(&[stays.0]));
+        master_by_id(&masters, stays).send(cluster.next_master_list(&[stays.0]));
+        master_by_id(&masters, stays).send_to_standbys(cluster.next_master_list(&[stays.0]));
 
         // The paused clock advances only once the minion has nothing left to do.
         tokio::time::sleep(Duration::from_millis(50)).await;

@@ -1,11 +1,11 @@
 //! Tests of jobs that run in their own supervisor processes, especially when the agent or the
 //! supervisor is killed with SIGKILL.
 
-use crate::common::{Cluster, ORDINAL};
+use crate::common::{FakeCluster, ORDINAL};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
-use saltern_minion::dir::Directory;
-use saltern_minion::executor::Work;
-use saltern_minion::supervisor::Supervised;
+use saltern_minion::dir::MinionDataDir;
+use saltern_minion::executor::JobSpec;
+use saltern_minion::supervisor::SupervisedExecutor;
 use saltern_minion::{Agent, AgentHandle, Config, Executor};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_wire::io::Disk;
@@ -23,7 +23,7 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_saltern-minion");
 
 /// Polls `probe` in real time until it returns `Some`, and returns that value. Panics with
 /// `description` after 30 seconds.
-async fn until<T>(description: &str, mut probe: impl FnMut() -> Option<T>) -> T {
+async fn poll_until<T>(description: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     let wait = async {
         loop {
             if let Some(found) = probe() {
@@ -38,17 +38,18 @@ async fn until<T>(description: &str, mut probe: impl FnMut() -> Option<T>) -> T 
         .unwrap_or_else(|_| panic!("never came: {description}"))
 }
 
-fn dir(root: &Path) -> Directory {
-    Directory::open(Arc::new(SystemDisk), root).expect("opens")
+fn open_data_dir(root: &Path) -> MinionDataDir {
+    MinionDataDir::open(Arc::new(SystemDisk), root).expect("opens")
 }
 
 /// Starts a minion whose jobs run in real supervisor processes, and waits until it is ready.
-async fn minion(cluster: &Cluster, config: Config) -> AgentHandle {
-    let executor: Arc<dyn Executor> = Arc::new(Supervised::new(PROGRAM, dir(&config.data_dir)));
+async fn start_minion(cluster: &FakeCluster, config: Config) -> AgentHandle {
+    let executor: Arc<dyn Executor> =
+        Arc::new(SupervisedExecutor::new(PROGRAM, open_data_dir(&config.data_dir)));
     let minion = Agent::start(config, cluster.io(), executor).expect("starts");
     let accepted = Some(KeyStatus::Accepted { ordinal: ORDINAL });
     minion
-        .wait_for(|status| status.subscribed && status.standing == accepted)
+        .wait_for(|status| status.subscribed && status.key_status == accepted)
         .await
         .expect("running");
     minion
@@ -56,12 +57,12 @@ async fn minion(cluster: &Cluster, config: Config) -> AgentHandle {
 
 /// Reads the marker that the supervisor of job `jid` writes when it starts. Returns `None` if there
 /// is none yet.
-fn started(root: &Path, jid: JobId) -> Option<Work> {
-    let bytes = SystemDisk.read(&dir(root).job_started(jid), 1 << 20).ok()??;
+fn read_start_marker(root: &Path, jid: JobId) -> Option<JobSpec> {
+    let bytes = SystemDisk.read(&open_data_dir(root).job_started(jid), 1 << 20).ok()??;
     decode(&bytes).ok()
 }
 
-fn pid_of(work: &Work) -> Pid {
+fn pid_of(work: &JobSpec) -> Pid {
     Pid::from_raw(i32::try_from(work.pid).expect("a pid")).expect("a pid")
 }
 
@@ -73,19 +74,19 @@ fn is_gone(pid: Pid) -> bool {
 }
 
 /// Builds the input that a supervisor process needs to run `job`.
-fn work(job: &Job) -> Work {
-    Work::of(job, &MinionId::new("web-1").expect("an id"), 1 << 20)
+fn supervisor_input(job: &Job) -> JobSpec {
+    JobSpec::from_job(job, &MinionId::new("web-1").expect("an id"), 1 << 20)
 }
 
 #[tokio::test]
 async fn kill_9_of_the_supervisor_is_one_interrupted_outcome() {
-    let mut cluster = Cluster::new(&[1]);
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let root = tempfile::tempdir().expect("a directory");
-    let minion = minion(&cluster, cluster.config(root.path(), &[1])).await;
+    let minion = start_minion(&cluster, cluster.config(root.path(), &[1])).await;
     let job = cluster.job("test.sleep", vec![json!(600)]);
     master.offer(&job, &master.identity);
-    let work = until("the start", || started(root.path(), job.jid)).await;
+    let work = poll_until("the start", || read_start_marker(root.path(), job.jid)).await;
     kill_process(pid_of(&work), Signal::KILL).expect("ours");
     assert_eq!(cluster.outcome(job.jid).await.kind, OutcomeKind::Interrupted);
 
@@ -93,16 +94,16 @@ async fn kill_9_of_the_supervisor_is_one_interrupted_outcome() {
     let ping = cluster.job("test.ping", vec![]);
     master.offer(&ping, &master.identity);
     cluster.outcome(ping.jid).await;
-    assert_eq!((minion.status().running, cluster.truth().returns[&job.jid].len()), (0, 1));
+    assert_eq!((minion.status().running, cluster.state().returns[&job.jid].len()), (0, 1));
     minion.stop().await;
 }
 
 #[tokio::test]
-async fn a_job_outlives_its_agent_and_the_next_one_brings_the_result_home() {
-    let mut cluster = Cluster::new(&[1]);
+async fn a_job_outlives_its_agent_and_the_next_agent_sends_the_result() {
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let root = tempfile::tempdir().expect("a directory");
-    let first = minion(&cluster, cluster.config(root.path(), &[1])).await;
+    let first = start_minion(&cluster, cluster.config(root.path(), &[1])).await;
 
     // Start a job that blocks until the file `gate` exists.
     let run_log = root.path().join("marks");
@@ -114,11 +115,11 @@ async fn a_job_outlives_its_agent_and_the_next_one_brings_the_result_home() {
     );
     let job = cluster.job("cmd.run", vec![json!(command)]);
     master.offer(&job, &master.identity);
-    until("the start", || run_log.exists().then_some(())).await;
+    poll_until("the start", || run_log.exists().then_some(())).await;
 
     // Restart the agent. The new agent finds the job running.
     first.stop().await;
-    let second = minion(&cluster, cluster.config(root.path(), &[1])).await;
+    let second = start_minion(&cluster, cluster.config(root.path(), &[1])).await;
     assert_eq!(second.status().running, 1, "it is looked after");
 
     // A repeated offer does not start the job again, and its result arrives.
@@ -129,7 +130,7 @@ async fn a_job_outlives_its_agent_and_the_next_one_brings_the_result_home() {
 
     second.wait_for(|status| status.waiting == 0 && status.running == 0).await.expect("running");
     assert_eq!(std::fs::read_to_string(&run_log).expect("read"), "start\n", "started once");
-    assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
+    assert_eq!(cluster.state().returns[&job.jid].len(), 1);
 
     let left = std::fs::read_dir(root.path().join("jobs")).expect("a directory").count();
     assert_eq!(left, 0, "nothing is left of it");
@@ -138,34 +139,35 @@ async fn a_job_outlives_its_agent_and_the_next_one_brings_the_result_home() {
 
 #[tokio::test]
 async fn kill_9_of_its_parent_does_not_end_a_job() {
-    let mut cluster = Cluster::new(&[1]);
+    let mut cluster = FakeCluster::new(&[1]);
     let root = tempfile::tempdir().expect("a directory");
-    let dir = dir(root.path());
+    let dir = open_data_dir(root.path());
     let job = cluster.job("cmd.run", vec![json!("sleep 0.5; echo done")]);
 
     // A shell plays the role of the agent, as the supervisor's parent. The input comes from a file,
     // because a shell's background command does not inherit standard input.
     let input = root.path().join("work");
-    std::fs::write(&input, encode(&work(&job))).expect("written");
+    std::fs::write(&input, encode(&supervisor_input(&job))).expect("written");
     let script = format!(
         "{PROGRAM} supervise --data-dir {} < {} & wait",
         root.path().display(),
         input.display()
     );
     let mut parent = Command::new("sh").args(["-c", &script]).spawn().expect("started");
-    let work = until("the start", || started(root.path(), job.jid)).await;
+    let work = poll_until("the start", || read_start_marker(root.path(), job.jid)).await;
 
     parent.kill().expect("killed with -9");
     parent.wait().expect("reaped");
-    until("the outcome", || dir.outbox().join(job.jid.to_string()).exists().then_some(())).await;
-    until("the supervisor's end", || is_gone(pid_of(&work)).then_some(())).await;
+    poll_until("the outcome", || dir.outbox().join(job.jid.to_string()).exists().then_some(()))
+        .await;
+    poll_until("the supervisor's end", || is_gone(pid_of(&work)).then_some(())).await;
 }
 
 #[tokio::test]
-async fn a_supervisor_that_comes_late_or_second_does_nothing() {
-    let mut cluster = Cluster::new(&[1]);
+async fn a_late_or_second_supervisor_does_not_run_the_job() {
+    let mut cluster = FakeCluster::new(&[1]);
     let root = tempfile::tempdir().expect("a directory");
-    let executor = Supervised::new(PROGRAM, dir(root.path()));
+    let executor = SupervisedExecutor::new(PROGRAM, open_data_dir(root.path()));
     let run_log = root.path().join("marks");
 
     // Runs a supervisor for the job, and returns whether it succeeded and its standard error.
@@ -177,14 +179,19 @@ async fn a_supervisor_that_comes_late_or_second_does_nothing() {
             .stderr(Stdio::piped())
             .spawn()
             .expect("started");
-        child.stdin.take().expect("piped").write_all(&encode(&work(job))).expect("written");
+        child
+            .stdin
+            .take()
+            .expect("piped")
+            .write_all(&encode(&supervisor_input(job)))
+            .expect("written");
         let output = child.wait_with_output().expect("ended");
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
 
     // Once the executor has found a job without a supervisor, a late supervisor must not run it.
     let late = cluster.job("cmd.run", vec![json!(format!("echo x >> {}", run_log.display()))]);
-    assert!(!executor.is_living(late.jid).expect("looked"));
+    assert!(!executor.is_running(late.jid).expect("looked"));
     let (success, stderr) = supervise(&late);
     assert!(!success && stderr.contains("was started before"), "{stderr}");
     assert!(!run_log.exists(), "it was declared interrupted, so it does not run");
@@ -198,36 +205,36 @@ async fn a_supervisor_that_comes_late_or_second_does_nothing() {
 
 #[tokio::test]
 async fn kill_job_ends_a_command_with_everything_it_started() {
-    let mut cluster = Cluster::new(&[1]);
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
     let root = tempfile::tempdir().expect("a directory");
-    let minion = minion(&cluster, cluster.config(root.path(), &[1])).await;
+    let minion = start_minion(&cluster, cluster.config(root.path(), &[1])).await;
     let child = root.path().join("child");
     let job = cluster
         .job("cmd.run", vec![json!(format!("sleep 600 & echo $! > {}; wait", child.display()))]);
     master.offer(&job, &master.identity);
     let pid =
-        until("the child", || std::fs::read_to_string(&child).ok()?.trim().parse().ok()).await;
+        poll_until("the child", || std::fs::read_to_string(&child).ok()?.trim().parse().ok()).await;
     let pid = Pid::from_raw(pid).expect("a pid");
     let kill = cluster.job("saltutil.kill_job", vec![json!(job.jid)]);
     master.offer(&kill, &master.identity);
     let outcome = cluster.outcome(job.jid).await;
     assert!(!outcome.success && outcome.value.to_string().contains("kill_job"), "{outcome:?}");
 
-    until("the child's end", || is_gone(pid).then_some(())).await;
+    poll_until("the child's end", || is_gone(pid).then_some(())).await;
     minion.stop().await;
 }
 
 #[tokio::test]
-async fn what_a_killed_supervisor_leaves_running_is_ended_before_the_job_is_called_interrupted() {
-    let mut cluster = Cluster::new(&[1]);
+async fn orphans_of_a_killed_supervisor_are_killed_before_the_job_is_reported_interrupted() {
+    let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;
 
     // The cases vary whether the agent is running when the supervisor dies, and whether the command
     // inherits its environment.
     for (agent_lives, clean_env) in [(true, false), (true, true), (false, false)] {
         let root = tempfile::tempdir().expect("a directory");
-        let first = minion(&cluster, cluster.config(root.path(), &[1])).await;
+        let first = start_minion(&cluster, cluster.config(root.path(), &[1])).await;
 
         // The job's command starts a child that keeps appending to a file, and records both PIDs.
         let children = root.path().join("children");
@@ -246,12 +253,12 @@ async fn what_a_killed_supervisor_leaves_running_is_ended_before_the_job_is_call
         }
 
         master.offer(&job, &master.identity);
-        let pids = until("the children", || std::fs::read_to_string(&children).ok()).await;
+        let pids = poll_until("the children", || std::fs::read_to_string(&children).ok()).await;
         let pids: Vec<Pid> = pids
             .split_whitespace()
             .map(|pid| Pid::from_raw(pid.parse().expect("a pid")).expect("a pid"))
             .collect();
-        let work = until("the mark", || started(root.path(), job.jid)).await;
+        let work = poll_until("the mark", || read_start_marker(root.path(), job.jid)).await;
 
         let first = if agent_lives {
             Some(first)
@@ -266,13 +273,13 @@ async fn what_a_killed_supervisor_leaves_running_is_ended_before_the_job_is_call
         let minion = if let Some(first) = first {
             first
         } else {
-            until("a beat of the orphaned command", || {
+            poll_until("a beat of the orphaned command", || {
                 let before = std::fs::metadata(&beats).ok()?.len();
                 std::thread::sleep(Duration::from_millis(100));
                 (std::fs::metadata(&beats).ok()?.len() > before).then_some(())
             })
             .await;
-            minion(&cluster, cluster.config(root.path(), &[1])).await
+            start_minion(&cluster, cluster.config(root.path(), &[1])).await
         };
 
         assert_eq!(cluster.outcome(job.jid).await.kind, OutcomeKind::Interrupted);
@@ -280,7 +287,7 @@ async fn what_a_killed_supervisor_leaves_running_is_ended_before_the_job_is_call
             pids.iter().all(|pid| is_gone(*pid)),
             "they were ended before it was told: {pids:?}"
         );
-        assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
+        assert_eq!(cluster.state().returns[&job.jid].len(), 1);
         minion.stop().await;
     }
 }

@@ -21,14 +21,14 @@ pub const EXIT_INTERRUPTED: u8 = 130;
 pub const EXIT_TERMINATED: u8 = 143;
 
 /// A future that resolves to the exit code once this process receives SIGINT, SIGTERM or SIGHUP.
-pub type AskedToEnd = Pin<Box<dyn Future<Output = u8> + Send>>;
+pub type TerminationSignal = Pin<Box<dyn Future<Output = u8> + Send>>;
 
 /// Installs handlers for SIGINT, SIGTERM and SIGHUP, and returns a future that resolves to the exit
 /// code for the first of them.
 ///
 /// After this call, these signals no longer kill the process. SIGHUP stays ignored if it was
 /// ignored before.
-pub fn asked_to_end() -> AskedToEnd {
+pub fn termination_signal() -> TerminationSignal {
     let hangup = if outlives_its_terminal() { None } else { signal(SignalKind::hangup()).ok() };
     let handlers = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
     Box::pin(async move {
@@ -40,13 +40,13 @@ pub fn asked_to_end() -> AskedToEnd {
         tokio::select! {
             _ = interrupt.recv() => EXIT_INTERRUPTED,
             _ = terminate.recv() => EXIT_TERMINATED,
-            () = came(hangup) => EXIT_HUNG_UP,
+            () = wait_for_signal(hangup) => EXIT_HUNG_UP,
         }
     })
 }
 
 /// Waits for `signal`, or forever if it is `None`.
-async fn came(signal: Option<Signal>) {
+async fn wait_for_signal(signal: Option<Signal>) {
     match signal {
         Some(mut signal) => _ = signal.recv().await,
         None => std::future::pending().await,
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_says_whether_a_hangup_is_ignored() {
+    fn an_ignored_hangup_is_read_from_proc_status() {
         for (status, expect) in [
             ("Name:\tx\nSigBlk:\t0000000000000001\nSigIgn:\t0000000000001001\n", true),
             ("SigIgn:\t0000000000001000\nSigCgt:\t0000000000000001\n", false),

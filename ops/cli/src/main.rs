@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 fn main() -> ExitCode {
     let mut arguments: Vec<std::ffi::OsString> = std::env::args_os().collect();
-    let invoked_as = arguments.first().and_then(|name| compat::of(&name.to_string_lossy()));
+    let invoked_as =
+        arguments.first().and_then(|name| compat::salt_command_from_path(&name.to_string_lossy()));
     if let Some(salt_command) = invoked_as {
         // Messages should name Salt's program, not the path by which it was invoked.
         if let Some(name) = arguments.first_mut() {

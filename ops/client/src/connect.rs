@@ -35,7 +35,7 @@ type Body = UnsyncBoxBody<Bytes, io::Error>;
 
 /// An API request, which can be sent unchanged to any server.
 #[derive(Debug, Clone)]
-pub struct Ask {
+pub struct ApiRequest {
     /// The HTTP method.
     pub method: Method,
     /// The path and query, already percent-encoded.
@@ -48,7 +48,7 @@ pub struct Ask {
     pub last_event: Option<String>,
     /// The time that the operator is willing to wait for the response, if given. A master does not
     /// begin a request that the client has already abandoned.
-    pub patience: Option<Duration>,
+    pub deadline: Option<Duration>,
 }
 
 /// An HTTP response whose status has arrived and whose body is still to be read. Dropping it closes
@@ -80,7 +80,7 @@ impl Reply {
                         return Some(Ok(data));
                     }
                 }
-                Err(error) => return Some(Err(broken(&error, true))),
+                Err(error) => return Some(Err(from_hyper_error(&error, true))),
             }
         }
     }
@@ -105,7 +105,7 @@ impl Reply {
 ///
 /// Fails if the connection cannot be opened or breaks, if the response does not begin in time, or
 /// if the request cannot be encoded.
-pub async fn send(server: &Server, api_request: &Ask) -> Result<Reply, AttemptError> {
+pub async fn send(server: &Server, api_request: &ApiRequest) -> Result<Reply, AttemptError> {
     send_stream(server, api_request, None).await
 }
 
@@ -116,16 +116,16 @@ pub async fn send(server: &Server, api_request: &Ask) -> Result<Reply, AttemptEr
 /// cannot be encoded.
 pub(crate) async fn send_stream(
     server: &Server,
-    api_request: &Ask,
+    api_request: &ApiRequest,
     upload: Option<Body>,
 ) -> Result<Reply, AttemptError> {
     match server {
         Server::Unix(path) => {
-            let stream = connected(UnixStream::connect(path)).await?;
+            let stream = connect_with_timeout(UnixStream::connect(path)).await?;
             exchange(stream, api_request, upload, "localhost", None, &[]).await
         }
         Server::UnixWith { path, token, authorities } => {
-            let stream = connected(UnixStream::connect(path)).await?;
+            let stream = connect_with_timeout(UnixStream::connect(path)).await?;
             exchange(
                 stream,
                 api_request,
@@ -145,7 +145,7 @@ pub(crate) async fn send_stream(
                 stream.set_nodelay(true)?;
                 connector.connect(name, stream).await
             };
-            let stream = connected(open).await?;
+            let stream = connect_with_timeout(open).await?;
 
             // Instead of the token, send a proof of it that is valid only in this TLS session.
             let exported = stream.get_ref().1.export_keying_material([0; 32], EXPORTER_LABEL, None);
@@ -159,7 +159,9 @@ pub(crate) async fn send_stream(
 
 /// Awaits the connection attempt `open`. Fails if it returns an error or takes longer than
 /// `CONNECT_TIMEOUT`.
-async fn connected<S>(open: impl Future<Output = io::Result<S>>) -> Result<S, AttemptError> {
+async fn connect_with_timeout<S>(
+    open: impl Future<Output = io::Result<S>>,
+) -> Result<S, AttemptError> {
     match tokio::time::timeout(CONNECT_TIMEOUT, open).await {
         Ok(Ok(stream)) => Ok(stream),
         Ok(Err(error)) => Err(AttemptError::Unreachable {
@@ -178,7 +180,7 @@ async fn connected<S>(open: impl Future<Output = io::Result<S>>) -> Result<S, At
 /// replaces the JSON body and removes the time limit.
 async fn exchange<S>(
     stream: S,
-    api_request: &Ask,
+    api_request: &ApiRequest,
     upload: Option<Body>,
     host: &str,
     authorization: Option<String>,
@@ -188,11 +190,11 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let timeout = if upload.is_some() { Duration::MAX } else { FIRST_BYTE_TIMEOUT };
-    let request = request(api_request, host, authorization, authorities)?
+    let request = build_http_request(api_request, host, authorization, authorities)?
         .map(|json| upload.unwrap_or_else(|| json.map_err(io::Error::other).boxed_unsync()));
 
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = handshake.map_err(|error| broken(&error, false))?;
+    let (mut sender, connection) = handshake.map_err(|error| from_hyper_error(&error, false))?;
 
     // Drive the connection in a task. Its error can be ignored, because `send_request` reports it
     // too.
@@ -205,7 +207,7 @@ where
             let (head, body) = response.into_parts();
             Ok(Reply { status: head.status, body, _connection: connection })
         }
-        Ok(Err(error)) => Err(broken(&error, true)),
+        Ok(Err(error)) => Err(from_hyper_error(&error, true)),
         Err(_) => Err(unreachable(
             format!("no answer within {} ms", FIRST_BYTE_TIMEOUT.as_millis()),
             true,
@@ -217,8 +219,8 @@ where
 /// `authorities` lists the CAs of which the master must have one.
 ///
 /// Fails if the target or a header value is invalid.
-fn request(
-    api_request: &Ask,
+fn build_http_request(
+    api_request: &ApiRequest,
     host: &str,
     authorization: Option<String>,
     authorities: &[Fingerprint],
@@ -241,7 +243,7 @@ fn request(
     if let Some(request) = api_request.request {
         builder = builder.header(REQUEST_HEADER, request.to_string());
     }
-    if let Some(patience) = api_request.patience {
+    if let Some(patience) = api_request.deadline {
         builder = builder.header(DEADLINE_HEADER, patience.as_millis().max(1).to_string());
     }
     if let Some(last_event) = &api_request.last_event {
@@ -274,7 +276,7 @@ fn unreachable(cause: String, sent: bool) -> AttemptError {
 
 /// Converts a hyper error to a connection error, including its source, which holds the details.
 /// `sent` is whether the request may have reached the server.
-fn broken(error: &hyper::Error, sent: bool) -> AttemptError {
+fn from_hyper_error(error: &hyper::Error, sent: bool) -> AttemptError {
     let mut cause = error.to_string();
     if let Some(source) = std::error::Error::source(error) {
         cause = format!("{cause}: {source}");

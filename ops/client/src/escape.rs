@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_plain_is_escaped() {
+    fn reserved_and_non_ascii_characters_are_escaped() {
         assert_eq!(
             query(&[("target", "web* and G@os:é"), ("kind", "compound")]),
             "target=web%2A%20and%20G%40os%3A%C3%A9&kind=compound"

@@ -30,7 +30,7 @@ mod upload;
 pub use escape::{query, segment};
 pub use server::{Server, ServerAddress};
 
-use connect::{Ask, Reply};
+use connect::{ApiRequest, Reply};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hyper::Method;
@@ -57,7 +57,7 @@ const HEDGE_AFTER: Duration = Duration::from_millis(2_000);
 
 /// The remaining time to wait for silent servers, once the request was sent to all servers and one
 /// of them has responded with an error such as "no quorum".
-const GRACE: Duration = Duration::from_millis(1_000);
+const SILENT_SERVER_GRACE: Duration = Duration::from_millis(1_000);
 
 /// The maximum size of a response body, in bytes. It must hold the returns of one large job.
 pub const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -69,7 +69,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// No server responded.
-    #[error("{}", unanswered(.tried, *.connected))]
+    #[error("{}", no_response_message(.tried, *.connected))]
     Unreachable {
         /// Whether a master may have received the request without responding.
         connected: bool,
@@ -80,7 +80,7 @@ pub enum ClientError {
     #[error(
         "this user may not use the masters' sockets:{}\n\
          Run as root, or join the group that owns the socket.",
-        list(.tried)
+        format_server_errors(.tried)
     )]
     Forbidden {
         /// The address of each server that was tried, with its error message.
@@ -106,7 +106,7 @@ pub enum ClientError {
 }
 
 /// Formats each server and its error on an indented line of its own.
-fn list(tried: &[(String, String)]) -> String {
+fn format_server_errors(tried: &[(String, String)]) -> String {
     tried.iter().map(|(server, cause)| format!("\n  {server}: {cause}")).collect()
 }
 
@@ -130,7 +130,7 @@ pub enum AttemptError {
 
 impl AttemptError {
     /// Returns whether the error is transient, so that trying all servers again soon may succeed.
-    fn is_passing(&self) -> bool {
+    fn is_transient(&self) -> bool {
         matches!(
             self,
             Self::Refused(ApiError { code: ApiErrorCode::Unknown | ApiErrorCode::Busy, .. })
@@ -138,7 +138,7 @@ impl AttemptError {
     }
 
     /// Returns whether a write may have taken effect despite this error.
-    fn is_unsure(&self) -> bool {
+    fn may_have_written(&self) -> bool {
         match self {
             Self::Unreachable { sent, .. } => *sent,
             Self::Refused(failure) => failure.code == ApiErrorCode::Unknown,
@@ -168,7 +168,7 @@ fn is_final(code: ApiErrorCode) -> bool {
 pub struct Client {
     servers: Vec<Server>,
     /// The index of the server that responded last. The next request tries it first.
-    at: usize,
+    current: usize,
     /// The newest log index seen in any response. Reads send it so that they never get older state.
     revision: LogIndex,
     entropy: Arc<dyn Entropy>,
@@ -177,7 +177,7 @@ pub struct Client {
     request: Option<RequestId>,
     /// The time that the operator is willing to wait for a response, if given. It is sent to the
     /// masters as a deadline.
-    patience: Option<Duration>,
+    deadline: Option<Duration>,
     /// Whether every read must be confirmed as current by a majority of masters.
     consistent: bool,
     /// Whether the next connection to the same server may lead to another master.
@@ -194,11 +194,11 @@ impl Client {
     ) -> Self {
         Self {
             servers,
-            at: 0,
+            current: 0,
             revision: LogIndex(0),
             entropy,
             request,
-            patience: None,
+            deadline: None,
             consistent: false,
             may_be_balanced: false,
         }
@@ -206,8 +206,8 @@ impl Client {
 
     /// Sets how long the caller waits for a response. Later requests send this deadline along, so
     /// that a master does not begin a request that the caller has abandoned.
-    pub fn set_patience(&mut self, deadline: Duration) {
-        self.patience = Some(deadline);
+    pub fn set_deadline(&mut self, deadline: Duration) {
+        self.deadline = Some(deadline);
     }
 
     /// Sets whether later reads must be confirmed as current by a majority of masters.
@@ -224,18 +224,18 @@ impl Client {
 
     /// Returns the address of the server that responded last.
     pub fn server(&self) -> String {
-        self.servers.get(self.at).map(Server::to_string).unwrap_or_default()
+        self.servers.get(self.current).map(Server::to_string).unwrap_or_default()
     }
 
     /// Returns the number of configured servers.
-    pub fn servers(&self) -> usize {
+    pub fn server_count(&self) -> usize {
         self.servers.len()
     }
 
     /// Makes the next request start with the next server. Call this when a stream from the current
     /// server has broken.
-    pub fn move_on(&mut self) {
-        self.at = (self.at + 1) % self.servers.len().max(1);
+    pub fn skip_current_server(&mut self) {
+        self.current = (self.current + 1) % self.servers.len().max(1);
     }
 
     /// Sends a GET request for `path` and decodes the JSON response. `parameters` must be encoded
@@ -247,13 +247,13 @@ impl Client {
         path: &str,
         parameters: &str,
     ) -> Result<Answer<T>, ClientError> {
-        let api_request = Ask {
+        let api_request = ApiRequest {
             method: Method::GET,
-            target: self.target(path, parameters),
+            target: self.read_target(path, parameters),
             body: None,
             request: None,
             last_event: None,
-            patience: self.patience,
+            deadline: self.deadline,
         };
         self.exchange(&api_request).await
     }
@@ -297,7 +297,7 @@ impl Client {
     }
 
     /// Returns `N` unpredictable bytes, for secrets that are generated on the operator's machine.
-    pub fn draw<const N: usize>(&self) -> [u8; N] {
+    pub fn random_bytes<const N: usize>(&self) -> [u8; N] {
         draw(self.entropy.as_ref())
     }
 
@@ -311,19 +311,23 @@ impl Client {
         parameters: &str,
         last_event: Option<String>,
     ) -> Result<sse::Events, ClientError> {
-        let target = self.target(path, parameters);
-        let api_request = Ask {
+        let target = self.read_target(path, parameters);
+        let api_request = ApiRequest {
             method: Method::GET,
             target,
             body: None,
             request: None,
             last_event,
-            patience: None,
+            deadline: None,
         };
 
-        self.walk(&api_request, async |server, api_request| {
+        self.send_with_failover(&api_request, async |server, api_request| {
             let reply = connect::send(server, api_request).await?;
-            if reply.is_success() { Ok(sse::Events::new(reply)) } else { Err(refusal(reply).await) }
+            if reply.is_success() {
+                Ok(sse::Events::new(reply))
+            } else {
+                Err(read_error_response(reply).await)
+            }
         })
         .await
     }
@@ -333,19 +337,19 @@ impl Client {
     ///
     /// Fails if no master responds or the response is an API error.
     pub async fn download(&mut self, path: &str) -> Result<Reply, ClientError> {
-        let target = self.target(path, "");
-        let api_request = Ask {
+        let target = self.read_target(path, "");
+        let api_request = ApiRequest {
             method: Method::GET,
             target,
             body: None,
             request: None,
             last_event: None,
-            patience: None,
+            deadline: None,
         };
 
-        self.walk(&api_request, async |server, api_request| {
+        self.send_with_failover(&api_request, async |server, api_request| {
             let reply = connect::send(server, api_request).await?;
-            if reply.is_success() { Ok(reply) } else { Err(refusal(reply).await) }
+            if reply.is_success() { Ok(reply) } else { Err(read_error_response(reply).await) }
         })
         .await
     }
@@ -370,13 +374,13 @@ impl Client {
             .take()
             .unwrap_or_else(|| RequestId::from_bytes(draw(self.entropy.as_ref())));
 
-        let api_request = Ask {
+        let api_request = ApiRequest {
             method,
             target: path.to_owned(),
             body: Some(body.into()),
             request: Some(request),
             last_event: None,
-            patience: self.patience,
+            deadline: self.deadline,
         };
 
         self.exchange(&api_request).await
@@ -385,11 +389,11 @@ impl Client {
     /// Sends `api_request` with failover, decodes the JSON response and records its revision.
     async fn exchange<T: DeserializeOwned>(
         &mut self,
-        api_request: &Ask,
+        api_request: &ApiRequest,
     ) -> Result<Answer<T>, ClientError> {
         let answer: Answer<T> = self
-            .walk(api_request, async |server, api_request| {
-                answer_of(connect::send(server, api_request).await?).await
+            .send_with_failover(api_request, async |server, api_request| {
+                decode_response(connect::send(server, api_request).await?).await
             })
             .await?;
         self.revision = self.revision.max(answer.revision);
@@ -398,7 +402,7 @@ impl Client {
 
     /// Builds the path and query of a read. Adds the newest revision seen and the consistency flag
     /// to `parameters`.
-    fn target(&self, path: &str, parameters: &str) -> String {
+    fn read_target(&self, path: &str, parameters: &str) -> String {
         let mut target = path.to_owned();
         let revision = if self.revision > LogIndex(0) {
             format!("revision={}", self.revision)
@@ -422,34 +426,34 @@ impl Client {
     ///
     /// Fails at once on an error that every master would return, and otherwise with a summary of
     /// the servers' errors.
-    async fn walk<R>(
+    async fn send_with_failover<R>(
         &mut self,
-        api_request: &Ask,
-        attempt: impl AsyncFn(&Server, &Ask) -> Result<R, AttemptError>,
+        api_request: &ApiRequest,
+        attempt: impl AsyncFn(&Server, &ApiRequest) -> Result<R, AttemptError>,
     ) -> Result<R, ClientError> {
         let mut maybe_written = Vec::new();
         let mut tried = Vec::new();
         for round in 0..ROUNDS_MAX {
             tokio::time::sleep(ROUND_PAUSE * round).await;
-            match self.round(api_request, &attempt).await {
-                RoundEnd::Answered(index, answer) => {
-                    self.at = index;
+            match self.try_each_server(api_request, &attempt).await {
+                RoundResult::Answered(index, answer) => {
+                    self.current = index;
                     return Ok(answer);
                 }
-                RoundEnd::Refused(index, failure) => {
-                    self.at = index;
+                RoundResult::Refused(index, failure) => {
+                    self.current = index;
                     return Err(ClientError::Refused { failure });
                 }
-                RoundEnd::Failed(errors) => tried = errors,
+                RoundResult::Failed(errors) => tried = errors,
             }
 
             // Remember the attempts that may have written, even if a later round fails differently.
-            if tried.iter().any(|(_, error)| error.is_unsure()) {
+            if tried.iter().any(|(_, error)| error.may_have_written()) {
                 maybe_written =
-                    tried.iter().filter(|(_, error)| error.is_unsure()).cloned().collect();
+                    tried.iter().filter(|(_, error)| error.may_have_written()).cloned().collect();
             }
 
-            if !self.may_be_balanced && !tried.iter().any(|(_, error)| error.is_passing()) {
+            if !self.may_be_balanced && !tried.iter().any(|(_, error)| error.is_transient()) {
                 break;
             }
         }
@@ -457,9 +461,9 @@ impl Client {
         // If any attempt of a write may have taken effect, its outcome is unknown, even if other
         // attempts wrote nothing.
         Err(if api_request.request.is_some() && !maybe_written.is_empty() {
-            verdict(maybe_written, api_request.request)
+            summarize_errors(maybe_written, api_request.request)
         } else {
-            verdict(tried, None)
+            summarize_errors(tried, None)
         })
     }
 
@@ -467,28 +471,29 @@ impl Client {
     ///
     /// The next server is tried when an attempt fails or has been silent for [`HEDGE_AFTER`]. A
     /// silent attempt keeps running and may still finish first.
-    async fn round<R>(
+    async fn try_each_server<R>(
         &self,
-        api_request: &Ask,
-        attempt: &impl AsyncFn(&Server, &Ask) -> Result<R, AttemptError>,
-    ) -> RoundEnd<R> {
+        api_request: &ApiRequest,
+        attempt: &impl AsyncFn(&Server, &ApiRequest) -> Result<R, AttemptError>,
+    ) -> RoundResult<R> {
         // `untried` is a stack of server indices, with the server that responded last on top.
         let count = self.servers.len();
         let mut untried: Vec<usize> =
-            (0..count).rev().map(|step| (self.at + step) % count).collect();
+            (0..count).rev().map(|step| (self.current + step) % count).collect();
         let mut in_flight = FuturesUnordered::new();
         let mut tried = Vec::new();
 
         loop {
             if in_flight.is_empty() && untried.is_empty() {
-                return RoundEnd::Failed(tried);
+                return RoundResult::Failed(tried);
             }
 
             // Wait for an attempt to finish, or until it is time to try the next server. With no
             // server left, the wait is limited only if a master has already returned an error.
             let any_refused =
                 tried.iter().any(|(_, error)| matches!(error, AttemptError::Refused(_)));
-            let timeout = if any_refused && untried.is_empty() { GRACE } else { HEDGE_AFTER };
+            let timeout =
+                if any_refused && untried.is_empty() { SILENT_SERVER_GRACE } else { HEDGE_AFTER };
             let use_timeout = !in_flight.is_empty() && (any_refused || !untried.is_empty());
             let finished = tokio::select! {
                 biased;
@@ -498,9 +503,9 @@ impl Client {
             };
 
             match finished {
-                Some((index, Ok(answer))) => return RoundEnd::Answered(index, answer),
+                Some((index, Ok(answer))) => return RoundResult::Answered(index, answer),
                 Some((index, Err(AttemptError::Refused(failure)))) if is_final(failure.code) => {
-                    return RoundEnd::Refused(index, failure);
+                    return RoundResult::Refused(index, failure);
                 }
                 Some((index, Err(error))) => tried.push((self.servers[index].to_string(), error)),
                 None if untried.is_empty() => {
@@ -510,7 +515,7 @@ impl Client {
                         "others".into(),
                         AttemptError::Unreachable { cause, sent: true, forbidden: false },
                     ));
-                    return RoundEnd::Failed(tried);
+                    return RoundResult::Failed(tried);
                 }
                 None => {}
             }
@@ -524,7 +529,7 @@ impl Client {
 }
 
 /// The result of trying each server once for a request.
-enum RoundEnd<R> {
+enum RoundResult<R> {
     /// The server with this index responded successfully.
     Answered(usize, R),
     /// The server with this index returned an error that every other master would return too.
@@ -535,7 +540,10 @@ enum RoundEnd<R> {
 
 /// Combines the errors of all servers in `tried` into one error for the operator. `maybe_written`
 /// is the request id of a write that may have taken effect, if there is one.
-fn verdict(tried: Vec<(String, AttemptError)>, maybe_written: Option<RequestId>) -> ClientError {
+fn summarize_errors(
+    tried: Vec<(String, AttemptError)>,
+    maybe_written: Option<RequestId>,
+) -> ClientError {
     let causes: Vec<(String, String)> = tried
         .iter()
         .map(|(server, error)| match error {
@@ -552,7 +560,7 @@ fn verdict(tried: Vec<(String, AttemptError)>, maybe_written: Option<RequestId>)
             "the outcome is unknown, it may or may not have been written:{}\n\
              Repeat the same command with --request-id {request} to find out; \
              it is not carried out twice.",
-            list(&causes)
+            format_server_errors(&causes)
         );
         return ClientError::Refused { failure: ApiError::new(ApiErrorCode::Unknown, message) };
     }
@@ -566,7 +574,7 @@ fn verdict(tried: Vec<(String, AttemptError)>, maybe_written: Option<RequestId>)
     if let Some(code) = refused {
         let message = match tried.as_slice() {
             [(_, AttemptError::Refused(failure))] => failure.message.clone(),
-            _ => format!("no master could do it:{}", list(&causes)),
+            _ => format!("no master could do it:{}", format_server_errors(&causes)),
         };
         return ClientError::Refused { failure: ApiError::new(code, message) };
     }
@@ -582,15 +590,15 @@ fn verdict(tried: Vec<(String, AttemptError)>, maybe_written: Option<RequestId>)
     }
 
     ClientError::Unreachable {
-        connected: tried.iter().any(|(_, error)| error.is_unsure()),
+        connected: tried.iter().any(|(_, error)| error.may_have_written()),
         tried: causes,
     }
 }
 
 /// Builds the message for a request to which no master responded. `connected` is whether a master
 /// may have received the request.
-fn unanswered(tried: &[(String, String)], connected: bool) -> String {
-    let tried = list(tried);
+fn no_response_message(tried: &[(String, String)], connected: bool) -> String {
+    let tried = format_server_errors(tried);
     if connected {
         return format!(
             "no master answered:{tried}\n\
@@ -607,16 +615,16 @@ fn unanswered(tried: &[(String, String)], connected: bool) -> String {
 
 /// Reads the complete body of `reply` and decodes it as JSON. Fails if the HTTP status is an error,
 /// or if the body is incomplete or malformed.
-async fn answer_of<T: DeserializeOwned>(reply: Reply) -> Result<Answer<T>, AttemptError> {
+async fn decode_response<T: DeserializeOwned>(reply: Reply) -> Result<Answer<T>, AttemptError> {
     if !reply.is_success() {
-        return Err(refusal(reply).await);
+        return Err(read_error_response(reply).await);
     }
     let bytes = reply.bytes(ANSWER_BYTES_MAX, ANSWER_TIMEOUT).await?;
     serde_json::from_slice(&bytes).map_err(|error| AttemptError::Malformed(error.to_string()))
 }
 
 /// Reads the body of an error response and converts it to an `AttemptError`.
-async fn refusal(reply: Reply) -> AttemptError {
+async fn read_error_response(reply: Reply) -> AttemptError {
     /// The maximum size of an error response, in bytes. It holds only a message.
     const REFUSAL_BYTES_MAX: usize = 256 * 1024;
     let status = reply.status();
@@ -648,30 +656,30 @@ mod tests {
 
     /// Summarizes the errors `tried` of numbered servers, as for a write that may have happened if
     /// `maybe_written` is set.
-    fn told(tried: Vec<AttemptError>, maybe_written: bool) -> ClientError {
+    fn summarize(tried: Vec<AttemptError>, maybe_written: bool) -> ClientError {
         let named = tried
             .into_iter()
             .enumerate()
             .map(|(n, error)| (format!("unix:///m{n}"), error))
             .collect();
-        verdict(named, maybe_written.then(|| RequestId::from_bytes([7; 16])))
+        summarize_errors(named, maybe_written.then(|| RequestId::from_bytes([7; 16])))
     }
 
     #[test]
-    fn the_verdict_is_the_worst_that_is_certain() {
-        let all_down = told(vec![unreachable(false), unreachable(false)], false);
+    fn the_summary_reports_the_most_significant_error() {
+        let all_down = summarize(vec![unreachable(false), unreachable(false)], false);
         assert!(
             matches!(&all_down, ClientError::Unreachable { tried, .. } if tried.len() == 2),
             "{all_down}"
         );
         assert!(all_down.to_string().contains("unix:///m1: connection refused"), "{all_down}");
 
-        let no_quorum = told(vec![unreachable(false), refused(ApiErrorCode::NoQuorum)], false);
+        let no_quorum = summarize(vec![unreachable(false), refused(ApiErrorCode::NoQuorum)], false);
         let ClientError::Refused { failure } = &no_quorum else { panic!("{no_quorum}") };
         assert_eq!(failure.code, ApiErrorCode::NoQuorum);
         assert!(failure.message.contains("1 of 3 masters answers"), "{no_quorum}");
 
-        let unknown = told(vec![unreachable(true), refused(ApiErrorCode::NoQuorum)], true);
+        let unknown = summarize(vec![unreachable(true), refused(ApiErrorCode::NoQuorum)], true);
         let ClientError::Refused { failure } = &unknown else { panic!("{unknown}") };
         assert_eq!(failure.code, ApiErrorCode::Unknown);
         assert!(
@@ -684,11 +692,11 @@ mod tests {
             sent: false,
             forbidden: true,
         };
-        assert!(matches!(told(vec![locked], false), ClientError::Forbidden { .. }));
+        assert!(matches!(summarize(vec![locked], false), ClientError::Forbidden { .. }));
     }
 
     #[test]
-    fn only_what_another_master_can_mend_is_asked_again() {
+    fn only_errors_that_another_master_might_not_have_are_retried() {
         for code in [
             ApiErrorCode::NoQuorum,
             ApiErrorCode::Unknown,
@@ -709,6 +717,6 @@ mod tests {
             assert!(is_final(code), "{code:?}");
         }
 
-        assert!(unreachable(true).is_unsure() && !unreachable(false).is_unsure());
+        assert!(unreachable(true).may_have_written() && !unreachable(false).may_have_written());
     }
 }

@@ -32,13 +32,13 @@ pub enum ServerError {
     #[error(
         "{0:?}: the API is never served without TLS; write https://HOST:{API_PORT} or unix:///PATH"
     )]
-    Plain(String),
+    PlainHttp(String),
     /// The path of the Unix socket is relative.
     #[error("{0:?}: the socket's path must begin with '/'; write unix:///PATH")]
     Relative(String),
     /// A path, query or fragment follows the host and port.
     #[error("{0:?}: nothing may follow the port; write https://HOST:{API_PORT}")]
-    Behind(String),
+    TrailingPath(String),
     /// The host or port is invalid.
     #[error(transparent)]
     Address(#[from] saltern_wire::io::AddressError),
@@ -50,7 +50,7 @@ impl FromStr for ServerAddress {
     fn from_str(text: &str) -> Result<Self, ServerError> {
         let truncated = || text.chars().take(100).collect::<String>();
         if text.starts_with("http://") {
-            return Err(ServerError::Plain(truncated()));
+            return Err(ServerError::PlainHttp(truncated()));
         }
 
         if let Some(path) =
@@ -70,7 +70,7 @@ impl FromStr for ServerAddress {
         let host = text.strip_prefix("https://").unwrap_or(text);
         let host = host.strip_suffix('/').unwrap_or(host);
         if host.contains(['/', '?', '#']) {
-            return Err(ServerError::Behind(truncated()));
+            return Err(ServerError::TrailingPath(truncated()));
         }
 
         Ok(Self::Https(Address::parse(host, Some(API_PORT))?))
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn servers_read_as_people_write_them() {
+    fn server_addresses_parse_in_all_supported_forms() {
         for (text, expect) in [
             ("unix:///run/saltern/master.sock", "unix:///run/saltern/master.sock"),
             ("unix:/run/x", "unix:///run/x"),

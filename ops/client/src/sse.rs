@@ -61,7 +61,7 @@ impl Decoder {
         while let Some(length) = self.buffer[searched..].iter().position(|byte| *byte == b'\n') {
             let end = searched + length;
             let line = String::from_utf8_lossy(&self.buffer[start..end]).into_owned();
-            events.extend(self.line(line.strip_suffix('\r').unwrap_or(&line)));
+            events.extend(self.process_line(line.strip_suffix('\r').unwrap_or(&line)));
             start = end + 1;
             searched = start;
         }
@@ -75,7 +75,7 @@ impl Decoder {
     }
 
     /// Processes one line. Returns the finished event if the line is empty and the event has data.
-    fn line(&mut self, line: &str) -> Option<Event> {
+    fn process_line(&mut self, line: &str) -> Option<Event> {
         if line.is_empty() {
             let event = std::mem::take(&mut self.event);
             return std::mem::take(&mut self.has_data).then_some(event);
@@ -124,7 +124,7 @@ impl Events {
 
             let chunk = match tokio::time::timeout(SILENCE_MAX, self.reply.chunk()).await {
                 Ok(Some(Ok(chunk))) => chunk,
-                Ok(Some(Err(error))) => return Err(EventsError::Broken(cause(error))),
+                Ok(Some(Err(error))) => return Err(EventsError::Broken(error_message(error))),
                 Ok(None) => return Err(EventsError::Broken("it ended".into())),
                 Err(_) => {
                     return Err(EventsError::Broken(format!(
@@ -138,7 +138,7 @@ impl Events {
     }
 }
 
-fn cause(error: AttemptError) -> String {
+fn error_message(error: AttemptError) -> String {
     match error {
         AttemptError::Unreachable { cause, .. } | AttemptError::Malformed(cause) => cause,
         AttemptError::Refused(failure) => failure.message,

@@ -86,17 +86,20 @@ pub enum TrustError {
 /// settings.
 pub fn client(trust: &Trust<'_>) -> Result<ClientConfig, TrustError> {
     let provider = Arc::new(ring::default_provider());
-    let builder = ClientConfig::builder_with_details(provider.clone(), Arc::new(Timeless))
-        .with_protocol_versions(&[&TLS13])?;
+    let builder =
+        ClientConfig::builder_with_details(provider.clone(), Arc::new(FixedValidationTime))
+            .with_protocol_versions(&[&TLS13])?;
     let mut config = match trust {
         Trust::Fingerprint(fingerprint) => builder
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Pinned {
+            .with_custom_certificate_verifier(Arc::new(PinnedCaVerifier {
                 fingerprint: *fingerprint,
                 provider,
             }))
             .with_no_client_auth(),
-        Trust::File(path) => builder.with_root_certificates(roots(path)?).with_no_client_auth(),
+        Trust::File(path) => {
+            builder.with_root_certificates(read_root_store(path)?).with_no_client_auth()
+        }
     };
 
     config.resumption = rustls::client::Resumption::disabled();
@@ -106,7 +109,7 @@ pub fn client(trust: &Trust<'_>) -> Result<ClientConfig, TrustError> {
 
 /// Reads the PEM file at `path` into a root store. Fails if it cannot be read or has no valid
 /// certificate.
-fn roots(path: &Path) -> Result<RootCertStore, TrustError> {
+fn read_root_store(path: &Path) -> Result<RootCertStore, TrustError> {
     let file_error = |cause: String| TrustError::File { path: path.display().to_string(), cause };
     let mut roots = RootCertStore::empty();
     for certificate in
@@ -121,14 +124,14 @@ fn roots(path: &Path) -> Result<RootCertStore, TrustError> {
 /// A clock for certificate validation that always returns 2030-01-01, which is within the validity
 /// of every certificate of a cluster.
 #[derive(Debug)]
-struct Timeless;
+struct FixedValidationTime;
 
 /// The time at which certificates are validated (2030-01-01), in seconds since the Unix epoch.
-const TIMELESS_UNIX_SECONDS: u64 = 1_893_456_000;
+const VALIDATION_UNIX_SECONDS: u64 = 1_893_456_000;
 
-impl TimeProvider for Timeless {
+impl TimeProvider for FixedValidationTime {
     fn current_time(&self) -> Option<UnixTime> {
-        Some(UnixTime::since_unix_epoch(Duration::from_secs(TIMELESS_UNIX_SECONDS)))
+        Some(UnixTime::since_unix_epoch(Duration::from_secs(VALIDATION_UNIX_SECONDS)))
     }
 }
 
@@ -148,12 +151,12 @@ fn fingerprint_of(certificate: &CertificateDer<'_>) -> Option<Fingerprint> {
 /// A certificate verifier that accepts servers certified by the CA with a given fingerprint,
 /// regardless of their host name.
 #[derive(Debug)]
-struct Pinned {
+struct PinnedCaVerifier {
     fingerprint: Fingerprint,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for Pinned {
+impl ServerCertVerifier for PinnedCaVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

@@ -1,8 +1,8 @@
 //! Requests with large bodies or without a time limit, such as pushing a gigabyte of files or
 //! fetching Git remotes.
 
-use crate::connect::{self, Ask};
-use crate::{AttemptError, Client, ClientError, Server, answer_of, verdict};
+use crate::connect::{self, ApiRequest};
+use crate::{AttemptError, Client, ClientError, Server, decode_response, summarize_errors};
 use futures::TryStreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::Method;
@@ -14,7 +14,7 @@ use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
 /// The time between two liveness probes of a master that has not responded to an upload yet.
-const PROBE_EVERY: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The number of consecutive failed liveness probes after which an upload is abandoned.
 const MISSES_MAX: u32 = 2;
@@ -29,7 +29,11 @@ impl Client {
         path: &str,
         body: &saltern_wire::Value,
     ) -> Result<Answer<T>, ClientError> {
-        self.exchange(&Ask { body: Some(body.to_string().into()), ..ask(Method::POST, path) }).await
+        self.exchange(&ApiRequest {
+            body: Some(body.to_string().into()),
+            ..plain_request(Method::POST, path)
+        })
+        .await
     }
 
     /// Streams `body` in a POST request to the server that responded last, without failover. Waits
@@ -43,15 +47,19 @@ impl Client {
         target: &str,
         body: impl AsyncRead + Send + 'static,
     ) -> Result<Answer<T>, ClientError> {
-        let server = self.servers.get(self.at).ok_or_else(|| verdict(Vec::new(), None))?;
+        let server =
+            self.servers.get(self.current).ok_or_else(|| summarize_errors(Vec::new(), None))?;
         let body =
             StreamBody::new(ReaderStream::with_capacity(body, 64 * 1024).map_ok(Frame::data))
                 .boxed_unsync();
 
         // Wait for the response, unless the master stops responding to probes first.
         let send = async {
-            answer_of(connect::send_stream(server, &ask(Method::POST, target), Some(body)).await?)
-                .await
+            decode_response(
+                connect::send_stream(server, &plain_request(Method::POST, target), Some(body))
+                    .await?,
+            )
+            .await
         };
         let result: Result<Answer<T>, _> = tokio::select! {
             result = send => result,
@@ -63,13 +71,13 @@ impl Client {
                 self.revision = self.revision.max(answer.revision);
                 Ok(answer)
             }
-            Err(error) if error.is_unsure() => {
+            Err(error) if error.may_have_written() => {
                 let message = format!(
                     "the outcome is unknown, {server} did not confirm it: repeat the command"
                 );
                 Err(ClientError::Refused { failure: ApiError::new(ApiErrorCode::Unknown, message) })
             }
-            Err(error) => Err(verdict(vec![(server.to_string(), error)], None)),
+            Err(error) => Err(summarize_errors(vec![(server.to_string(), error)], None)),
         }
     }
 }
@@ -79,8 +87,8 @@ impl Client {
 async fn until_silent(server: &Server) -> AttemptError {
     let mut misses = 0;
     while misses < MISSES_MAX {
-        tokio::time::sleep(PROBE_EVERY).await;
-        misses = if connect::send(server, &ask(Method::GET, "/livez")).await.is_ok() {
+        tokio::time::sleep(PROBE_INTERVAL).await;
+        misses = if connect::send(server, &plain_request(Method::GET, "/livez")).await.is_ok() {
             0
         } else {
             misses + 1
@@ -90,13 +98,13 @@ async fn until_silent(server: &Server) -> AttemptError {
 }
 
 /// Builds a request without a body, a request id or a deadline.
-fn ask(method: Method, target: &str) -> Ask {
-    Ask {
+fn plain_request(method: Method, target: &str) -> ApiRequest {
+    ApiRequest {
         method,
         target: target.into(),
         body: None,
         request: None,
         last_event: None,
-        patience: None,
+        deadline: None,
     }
 }

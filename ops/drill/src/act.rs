@@ -4,25 +4,25 @@
 //! voters would remain, counting the masters that are still down. And before a cluster-wide change
 //! is made, the masters are told how to undo it.
 
-use crate::clients::{ANSWER_WITHIN, within};
-use crate::guard::Reason;
+use crate::clients::{REQUEST_TIMEOUT, with_request_timeout};
+use crate::guard::AbortReason;
 use crate::note::{JobKind, Note};
-use crate::plan::{Floor, Step};
-use crate::probe::{self, Watcher};
+use crate::plan::{Step, VoterFloor};
+use crate::probe::{self, ProbeContext};
 use crate::restore;
 use crate::scenario::ActionKind;
-use crate::undo::{self, Owed};
+use crate::undo::{self, PendingUndos};
 use parking_lot::Mutex;
 use saltern_client::{ClientError, segment};
 use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
-use saltern_wire::api::drill::{DrillRequest, Fault, Undo};
+use saltern_wire::api::drill::{DrillRequest, Fault, UndoStep};
 use saltern_wire::api::member::{
-    MemberAnswer, MemberChange, MemberRequest, SecretsView, TransferAnswer, TransferRequest,
+    MemberChange, MemberRequest, MemberResponse, SecretsView, TransferRequest, TransferResponse,
 };
 use saltern_wire::api::{
     ApiError, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView, MinionView, Presence,
-    Submit,
+    SubmitJobRequest,
 };
 use saltern_wire::key::KeyState;
 use saltern_wire::target::TargetKind;
@@ -32,60 +32,60 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// The maximum time that a master may take to respond again after its planned downtime.
-const BACK_WITHIN: Duration = Duration::from_secs(90);
+const COMEBACK_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The pause between two polls while waiting for a step to take effect or end.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The maximum time to wait for a fault to clear after its duration, for an undo to succeed, or for
 /// a rotated secret to reach all masters.
-const SETTLE_WITHIN: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The executor of a drill's steps, with the state that it needs to perform them safely.
-pub struct Act {
+pub struct StepExecutor {
     /// The handle for reaching the masters and recording notes.
-    pub watcher: Watcher,
+    pub watcher: ProbeContext,
     /// The masters that the drill has currently taken down or cut off.
-    pub gone: Gone,
+    pub downed: DownedMasters,
     /// The rule for how many voters must stay up.
-    pub floor: Floor,
+    pub floor: VoterFloor,
     /// The cluster-wide changes that still have to be undone.
-    pub owed: Owed,
+    pub pending_undos: PendingUndos,
     /// The minion whose key the drill may revoke, if the operator named one.
     pub sacrifice: Option<String>,
     /// The names of all masters.
     pub masters: Vec<String>,
     /// The first failure that stopped the drill's steps, if any.
-    pub failure: Mutex<Option<Reason>>,
+    pub failure: Mutex<Option<AbortReason>>,
 }
 
-impl Act {
+impl StepExecutor {
     /// Records why the drill cannot continue. Only the first reason is kept.
-    pub fn fail(&self, reason: Reason) {
+    pub fn fail(&self, reason: AbortReason) {
         self.failure.lock().get_or_insert(reason);
     }
 
     /// Returns the reason why the drill could not continue, or `None` if nothing failed.
-    pub fn failed(&self) -> Option<Reason> {
+    pub fn failure_reason(&self) -> Option<AbortReason> {
         self.failure.lock().clone()
     }
 
     /// Performs `steps` in order, each no earlier than its start time, and then waits until all
     /// their faults have ended. If a step fails, records the failure and skips the remaining steps.
     pub async fn perform(&self, steps: &[Step]) {
-        let began = self.watcher.now();
+        let began = self.watcher.elapsed_ms();
         let mut fault_tasks = JoinSet::new();
         for step in steps {
             if let Some(start_ms) = step.at_ms {
-                let elapsed_ms = self.watcher.now().saturating_sub(began);
+                let elapsed_ms = self.watcher.elapsed_ms().saturating_sub(began);
                 tokio::time::sleep(Duration::from_millis(start_ms.saturating_sub(elapsed_ms)))
                     .await;
             }
 
-            self.watcher.say(step.description.clone()).await;
-            if let Err(error) = self.step(step, &mut fault_tasks).await {
-                self.fail(Reason::Action(format!("{}: {error}", step.description)));
-                self.watcher.say(format!("that could not be done: {error}")).await;
+            self.watcher.remark(step.description.clone()).await;
+            if let Err(error) = self.perform_step(step, &mut fault_tasks).await {
+                self.fail(AbortReason::Action(format!("{}: {error}", step.description)));
+                self.watcher.remark(format!("that could not be done: {error}")).await;
                 break;
             }
         }
@@ -95,21 +95,25 @@ impl Act {
 
     /// Performs one step. For a fault that continues in the background, adds a task to
     /// `fault_tasks` that waits for its end.
-    async fn step(&self, step: &Step, fault_tasks: &mut JoinSet<()>) -> Result<(), ClientError> {
+    async fn perform_step(
+        &self,
+        step: &Step,
+        fault_tasks: &mut JoinSet<()>,
+    ) -> Result<(), ClientError> {
         let duration = Duration::from_millis(step.for_ms);
         match step.kind {
-            ActionKind::Crash | ActionKind::Freeze => self.take_away(step, fault_tasks).await,
+            ActionKind::Crash | ActionKind::Freeze => self.crash_or_freeze(step, fault_tasks).await,
             ActionKind::Cut | ActionKind::Slow | ActionKind::Disk | ActionKind::Clock => {
-                self.strike(step, fault_tasks).await
+                self.inject_live_fault(step, fault_tasks).await
             }
             ActionKind::Restart => self.restart(step).await,
-            ActionKind::Transfer => self.transfer(step).await,
+            ActionKind::Transfer => self.transfer_leadership(step).await,
             ActionKind::Drain => self.drain(step, duration).await,
-            ActionKind::RotateSecret => self.rotate(step).await,
+            ActionKind::RotateSecret => self.rotate_secrets(step).await,
             ActionKind::Revoke => self.revoke(step, duration).await,
             ActionKind::Restore => {
-                let note = restore::perform(&self.watcher).await.map_err(refused)?;
-                self.watcher.note(note).await;
+                let note = restore::verify_backup(&self.watcher).await.map_err(step_error)?;
+                self.watcher.record(note).await;
                 Ok(())
             }
             ActionKind::Wait => {
@@ -120,7 +124,7 @@ impl Act {
     }
 
     /// Builds the request that injects `fault` into a master for `duration_ms` (at least 1 ms).
-    fn request(&self, fault: &Fault, duration_ms: u64) -> DrillRequest {
+    fn inject_request(&self, fault: &Fault, duration_ms: u64) -> DrillRequest {
         DrillRequest::Inject {
             drill: self.watcher.drill.clone(),
             fault: fault.clone(),
@@ -130,61 +134,66 @@ impl Act {
 
     /// Marks `masters` as down. Fails if too few voters would remain, which can happen despite the
     /// plan if a master from an earlier step has not come back yet.
-    fn take(&self, masters: &[String]) -> Result<(), ClientError> {
-        let already_down = self.gone.now();
+    fn mark_down_if_safe(&self, masters: &[String]) -> Result<(), ClientError> {
+        let already_down = self.downed.names();
         let all_down: BTreeSet<String> = already_down.iter().chain(masters).cloned().collect();
-        if !self.floor.bears(&all_down) {
+        if !self.floor.tolerates(&all_down) {
             let already_down: Vec<String> = already_down.into_iter().collect();
-            return Err(refused(format!(
+            return Err(step_error(format!(
                 "{} not back yet, and too few voters would be left",
                 already_down.join(", ")
             )));
         }
 
-        self.gone.take(masters);
+        self.downed.mark_down(masters);
         Ok(())
     }
 
     /// Crashes or freezes the step's masters. For each master, adds a task to `fault_tasks` that
     /// waits until it responds again and then records the end of the fault.
-    async fn take_away(
+    async fn crash_or_freeze(
         &self,
         step: &Step,
         fault_tasks: &mut JoinSet<()>,
     ) -> Result<(), ClientError> {
-        self.take(&step.masters)?;
-        let from_ms = self.watcher.now();
-        self.begins(from_ms, step).await;
+        self.mark_down_if_safe(&step.masters)?;
+        let from_ms = self.watcher.elapsed_ms();
+        self.record_fault_start(from_ms, step).await;
 
         // Remember each master's start time, to recognize the new process after a crash.
         let injections = step.faults.iter().map(|(master_name, fault)| async move {
             let old_start_us = self.watcher.clients.view(master_name).await?.started_us;
-            self.watcher.clients.ask(master_name, &self.request(fault, step.for_ms)).await?;
+            self.watcher
+                .clients
+                .send(master_name, &self.inject_request(fault, step.for_ms))
+                .await?;
             Ok::<_, ClientError>((master_name.clone(), old_start_us))
         });
 
         for injected in futures::future::join_all(injections).await {
             let (master_name, old_start_us) = injected?;
             let watcher = self.watcher.clone();
-            let downed = self.gone.clone();
+            let downed = self.downed.clone();
             let step = step.clone();
             fault_tasks.spawn(async move {
                 tokio::time::sleep(Duration::from_millis(step.for_ms)).await;
 
                 // A crashed master must return as a new process, a frozen one as the same.
                 let replaced_process = (step.kind == ActionKind::Crash).then_some(old_start_us);
-                let to_ms = is_back(&watcher, &master_name, replaced_process).await;
-                downed.give_back(std::slice::from_ref(&master_name));
+                let to_ms = wait_until_back(&watcher, &master_name, replaced_process).await;
+                downed.mark_up(std::slice::from_ref(&master_name));
 
                 let message = match to_ms {
                     Some(_) => format!("{master_name} is back"),
-                    None => format!("{master_name} is not back {} s later", BACK_WITHIN.as_secs()),
+                    None => {
+                        format!("{master_name} is not back {} s later", COMEBACK_TIMEOUT.as_secs())
+                    }
                 };
-                watcher.say(message).await;
+                watcher.remark(message).await;
                 let kind = step.kind.name().to_owned();
                 let masters = vec![master_name];
                 watcher
-                    .note(Note::Fault { from_ms, to_ms, kind, masters, words: step.description })
+                    .record(Note::Fault { from_ms, to_ms, kind, masters, words: step.description })
                     .await;
             });
         }
@@ -195,17 +204,21 @@ impl Act {
     /// Injects a fault under which the masters keep running: a cut or slow link, a full disk or a
     /// wrong clock. Adds a task to `fault_tasks` that waits for the fault to clear and records its
     /// end.
-    async fn strike(&self, step: &Step, fault_tasks: &mut JoinSet<()>) -> Result<(), ClientError> {
+    async fn inject_live_fault(
+        &self,
+        step: &Step,
+        fault_tasks: &mut JoinSet<()>,
+    ) -> Result<(), ClientError> {
         // A master that is cut off cannot vote, so it counts as down.
         let is_cut = step.kind == ActionKind::Cut;
         if is_cut {
-            self.take(&step.masters)?;
+            self.mark_down_if_safe(&step.masters)?;
         }
 
-        let from_ms = self.watcher.now();
-        self.begins(from_ms, step).await;
+        let from_ms = self.watcher.elapsed_ms();
+        self.record_fault_start(from_ms, step).await;
         let injections = step.faults.iter().map(|(master_name, fault)| async move {
-            self.watcher.clients.ask(master_name, &self.request(fault, step.for_ms)).await
+            self.watcher.clients.send(master_name, &self.inject_request(fault, step.for_ms)).await
         });
         for injected in futures::future::join_all(injections).await {
             drop(injected?);
@@ -213,10 +226,10 @@ impl Act {
 
         // In the background, wait for the fault's duration and then until no master reports it.
         let watcher = self.watcher.clone();
-        let downed = self.gone.clone();
+        let downed = self.downed.clone();
         let step = step.clone();
         fault_tasks.spawn(async move {
-            let timeout = Duration::from_millis(step.for_ms) + SETTLE_WITHIN;
+            let timeout = Duration::from_millis(step.for_ms) + SETTLE_TIMEOUT;
             tokio::time::sleep(Duration::from_millis(step.for_ms)).await;
 
             let cleared =
@@ -225,22 +238,22 @@ impl Act {
                         while !watcher.clients.view(master_name).await.is_ok_and(|view| {
                             view.faults.iter().all(|active| active.fault != *fault)
                         }) {
-                            tokio::time::sleep(LOOK_EVERY).await;
+                            tokio::time::sleep(POLL_INTERVAL).await;
                         }
                     }
-                    watcher.now()
+                    watcher.elapsed_ms()
                 };
 
             let to_ms = tokio::time::timeout(timeout, cleared).await.ok();
             if is_cut {
-                downed.give_back(&step.masters);
+                downed.mark_up(&step.masters);
             }
 
-            watcher.say(format!("over: {}", step.description)).await;
+            watcher.remark(format!("over: {}", step.description)).await;
             let kind = step.kind.name().to_owned();
             let masters = step.masters.clone();
             let words = step.description.clone();
-            watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words }).await;
+            watcher.record(Note::Fault { from_ms, to_ms, kind, masters, words }).await;
         });
 
         Ok(())
@@ -251,34 +264,35 @@ impl Act {
     /// masters running.
     async fn restart(&self, step: &Step) -> Result<(), ClientError> {
         for (master_name, fault) in &step.faults {
-            let from_ms = self.watcher.now();
+            let from_ms = self.watcher.elapsed_ms();
             let old_start_us = self.watcher.clients.view(master_name).await?.started_us;
-            self.take(std::slice::from_ref(master_name))?;
-            self.watcher.clients.ask(master_name, &self.request(fault, 1)).await?;
-            let to_ms = is_back(&self.watcher, master_name, Some(old_start_us)).await;
-            self.gone.give_back(std::slice::from_ref(master_name));
+            self.mark_down_if_safe(std::slice::from_ref(master_name))?;
+            self.watcher.clients.send(master_name, &self.inject_request(fault, 1)).await?;
+            let to_ms = wait_until_back(&self.watcher, master_name, Some(old_start_us)).await;
+            self.downed.mark_up(std::slice::from_ref(master_name));
 
             let kind = "restart".to_owned();
             let masters = vec![master_name.clone()];
             let words = format!("{master_name} was restarted in order");
             self.watcher
-                .note(Note::Fault { from_ms, to_ms, kind, masters, words: words.clone() })
+                .record(Note::Fault { from_ms, to_ms, kind, masters, words: words.clone() })
                 .await;
 
             if to_ms.is_none() {
                 let message = format!(
                     "{master_name} did not come back within {} s: the others are left as they are",
-                    BACK_WITHIN.as_secs()
+                    COMEBACK_TIMEOUT.as_secs()
                 );
-                return Err(refused(message));
+                return Err(step_error(message));
             }
 
-            self.watcher.say(words).await;
+            self.watcher.remark(words).await;
 
             // Restart the next master only after this one has rejoined and caught up.
-            if let Err(problem) = crate::well::wait(&self.watcher.clients, BACK_WITHIN, None).await
+            if let Err(problem) =
+                crate::well::wait_until_healthy(&self.watcher.clients, COMEBACK_TIMEOUT, None).await
             {
-                return Err(refused(format!(
+                return Err(step_error(format!(
                     "after the restart of {master_name} the cluster is not well: {problem}"
                 )));
             }
@@ -289,42 +303,42 @@ impl Act {
 
     /// Transfers leadership to the step's first master, or lets the cluster choose if the step
     /// names none.
-    async fn transfer(&self, step: &Step) -> Result<(), ClientError> {
+    async fn transfer_leadership(&self, step: &Step) -> Result<(), ClientError> {
         let request = TransferRequest { to: step.masters.first().cloned(), dry_run: false };
-        let from_ms = self.watcher.now();
+        let from_ms = self.watcher.elapsed_ms();
         let mut client = self.watcher.clients.any();
-        let response = within(
-            ANSWER_WITHIN * 3,
-            client.post::<_, TransferAnswer>("/v1/cluster/transfer-leader", &request),
+        let response = with_request_timeout(
+            REQUEST_TIMEOUT * 3,
+            client.post::<_, TransferResponse>("/v1/cluster/transfer-leader", &request),
         )
         .await?;
-        self.watcher.say(format!("{} leads", response.value.to)).await;
-        self.done(from_ms, step, vec![response.value.to]).await;
+        self.watcher.remark(format!("{} leads", response.value.to)).await;
+        self.record_completed_step(from_ms, step, vec![response.value.to]).await;
         Ok(())
     }
 
     /// Records that the fault of `step` began at `from_ms`, with no end time yet.
-    async fn begins(&self, from_ms: u64, step: &Step) {
+    async fn record_fault_start(&self, from_ms: u64, step: &Step) {
         let kind = step.kind.name().to_owned();
         let masters = step.masters.clone();
         let words = step.description.clone();
-        self.watcher.note(Note::Fault { from_ms, to_ms: None, kind, masters, words }).await;
+        self.watcher.record(Note::Fault { from_ms, to_ms: None, kind, masters, words }).await;
     }
 
     /// Records that `step` affected `masters` from `from_ms` until now.
-    async fn done(&self, from_ms: u64, step: &Step, masters: Vec<String>) {
-        let to_ms = Some(self.watcher.now());
+    async fn record_completed_step(&self, from_ms: u64, step: &Step, masters: Vec<String>) {
+        let to_ms = Some(self.watcher.elapsed_ms());
         let kind = step.kind.name().to_owned();
         let words = step.description.clone();
-        self.watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words }).await;
+        self.watcher.record(Note::Fault { from_ms, to_ms, kind, masters, words }).await;
     }
 
     /// Tells all masters that are up how to undo a cluster-wide change, before it is made. They can
     /// then undo it if this program dies. Fails if one of them does not acknowledge.
-    async fn owe(&self, undo: Undo) -> Result<(), ClientError> {
-        self.owed.add(undo);
-        let down = self.gone.now();
-        let renewal = self.owed.word();
+    async fn register_undo(&self, undo: UndoStep) -> Result<(), ClientError> {
+        self.pending_undos.add(undo);
+        let down = self.downed.names();
+        let renewal = self.pending_undos.renewal_request();
 
         // A master that is down gets the undo list with its next lease renewal.
         let up: Vec<String> = self
@@ -334,85 +348,88 @@ impl Act {
             .into_iter()
             .filter(|master_name| !down.contains(master_name))
             .collect();
-        let requests = up.iter().map(|master_name| self.watcher.clients.ask(master_name, &renewal));
+        let requests =
+            up.iter().map(|master_name| self.watcher.clients.send(master_name, &renewal));
         futures::future::try_join_all(requests).await.map(drop)
     }
 
     /// Undoes a cluster-wide change now and removes it from the pending undos, so that the end of
     /// the drill need not undo it.
-    async fn undo(&self, undo: &Undo) -> Result<(), ClientError> {
-        undo::perform(undo, &self.watcher.clients, SETTLE_WITHIN).await?;
-        self.owed.settle(undo);
+    async fn undo(&self, undo: &UndoStep) -> Result<(), ClientError> {
+        undo::perform(undo, &self.watcher.clients, SETTLE_TIMEOUT).await?;
+        self.pending_undos.remove(undo);
         Ok(())
     }
 
     /// Drains the step's masters, waits for `duration`, and undrains them.
     async fn drain(&self, step: &Step, duration: Duration) -> Result<(), ClientError> {
-        let from_ms = self.watcher.now();
+        let from_ms = self.watcher.elapsed_ms();
         for master in &step.masters {
-            self.owe(Undo::Undrain { master: master.clone() }).await?;
+            self.register_undo(UndoStep::Undrain { master: master.clone() }).await?;
             let mut client = self.watcher.clients.any();
             let change = MemberChange::Drain;
             let master = master.clone();
             let request = MemberRequest { change, master, master_list: None, dry_run: false };
-            within(
-                ANSWER_WITHIN * 3,
-                client.post::<_, MemberAnswer>("/v1/cluster/members", &request),
+            with_request_timeout(
+                REQUEST_TIMEOUT * 3,
+                client.post::<_, MemberResponse>("/v1/cluster/members", &request),
             )
             .await?;
         }
 
         tokio::time::sleep(duration).await;
         for master in &step.masters {
-            self.undo(&Undo::Undrain { master: master.clone() }).await?;
+            self.undo(&UndoStep::Undrain { master: master.clone() }).await?;
         }
 
-        self.done(from_ms, step, step.masters.clone()).await;
+        self.record_completed_step(from_ms, step, step.masters.clone()).await;
         Ok(())
     }
 
     /// Rotates the cluster's secrets and waits until every master holds the new ones.
-    async fn rotate(&self, step: &Step) -> Result<(), ClientError> {
-        let from_ms = self.watcher.now();
+    async fn rotate_secrets(&self, step: &Step) -> Result<(), ClientError> {
+        let from_ms = self.watcher.elapsed_ms();
         let mut client = self.watcher.clients.any();
 
         let empty_body = serde_json::json!({});
         let request = client.post::<_, SecretsView>("/v1/cluster/rotate-secrets", &empty_body);
-        let target_epoch = within(ANSWER_WITHIN * 4, request).await?.value.wanted;
+        let target_epoch = with_request_timeout(REQUEST_TIMEOUT * 4, request).await?.value.wanted;
 
         // Poll until the new epoch is in force and no master lacks it.
         let distributed = async {
             loop {
                 let mut client = self.watcher.clients.any();
-                if let Ok(view) =
-                    within(ANSWER_WITHIN, client.get::<SecretsView>("/v1/cluster/secrets", ""))
-                        .await
+                if let Ok(view) = with_request_timeout(
+                    REQUEST_TIMEOUT,
+                    client.get::<SecretsView>("/v1/cluster/secrets", ""),
+                )
+                .await
                     && view.value.epoch >= target_epoch
                     && view.value.missing.is_empty()
                 {
                     return view.value;
                 }
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
 
         let timed_out = || {
-            refused(format!(
+            step_error(format!(
                 "not every master holds the secret number {target_epoch} after {} s",
-                SETTLE_WITHIN.as_secs()
+                SETTLE_TIMEOUT.as_secs()
             ))
         };
 
         let view =
-            tokio::time::timeout(SETTLE_WITHIN, distributed).await.map_err(|_| timed_out())?;
+            tokio::time::timeout(SETTLE_TIMEOUT, distributed).await.map_err(|_| timed_out())?;
         self.watcher
-            .say(format!(
+            .remark(format!(
                 "the secret number {} is in force on {}",
                 view.epoch,
                 view.holders.join(", ")
             ))
             .await;
-        self.done(from_ms, step, view.holders).await;
+        self.record_completed_step(from_ms, step, view.holders).await;
         Ok(())
     }
 
@@ -421,40 +438,48 @@ impl Act {
     /// jobs on it.
     async fn revoke(&self, step: &Step, duration: Duration) -> Result<(), ClientError> {
         let Some(minion) = self.sacrifice.clone() else {
-            return Err(refused("no minion is given up".into()));
+            return Err(step_error("no minion is given up".into()));
         };
 
         // Find the minion's accepted key.
-        let from_ms = self.watcher.now();
+        let from_ms = self.watcher.elapsed_ms();
         let mut client = self.watcher.clients.any();
         let keys =
-            within(ANSWER_WITHIN * 3, client.get::<Vec<KeyView>>("/v1/keys", "")).await?.value;
+            with_request_timeout(REQUEST_TIMEOUT * 3, client.get::<Vec<KeyView>>("/v1/keys", ""))
+                .await?
+                .value;
         let accepted = keys
             .into_iter()
             .find(|key| key.minion.as_str() == minion && key.state == KeyState::Accepted);
         let Some(key) = accepted else {
-            return Err(refused(format!("the key of {minion} is not accepted")));
+            return Err(step_error(format!("the key of {minion} is not accepted")));
         };
 
         // Register the undo first, so that the key is restored even if this program dies.
-        let undo = Undo::Accept { minion: key.minion, fingerprint: key.fingerprint };
-        self.owe(undo.clone()).await?;
+        let undo = UndoStep::Accept { minion: key.minion, fingerprint: key.fingerprint };
+        self.register_undo(undo.clone()).await?;
         let select = KeySelection::Fingerprint(key.fingerprint.to_string());
         let decision = KeyDecision { select, include_decided: true };
-        within(ANSWER_WITHIN * 3, client.post::<_, KeyChanges>("/v1/keys/reject", &decision))
-            .await?;
+        with_request_timeout(
+            REQUEST_TIMEOUT * 3,
+            client.post::<_, KeyChanges>("/v1/keys/reject", &decision),
+        )
+        .await?;
 
         // The two probes never finish by themselves, so the timeout is expected.
-        let at_ms = self.watcher.now();
+        let at_ms = self.watcher.elapsed_ms();
         let watch = async {
-            tokio::join!(self.watch_served(&minion), self.try_jobs(&minion));
+            tokio::join!(
+                self.watch_revoked_sessions(&minion),
+                self.submit_jobs_for_revoked(&minion)
+            );
         };
         let _ = tokio::time::timeout(duration, watch).await;
 
-        let until_ms = Some(self.watcher.now());
+        let until_ms = Some(self.watcher.elapsed_ms());
         self.undo(&undo).await?;
-        self.watcher.note(Note::Revoked { at_ms, minion, until_ms }).await;
-        self.done(from_ms, step, Vec::new()).await;
+        self.watcher.record(Note::Revoked { at_ms, minion, until_ms }).await;
+        self.record_completed_step(from_ms, step, Vec::new()).await;
         Ok(())
     }
 
@@ -463,7 +488,7 @@ impl Act {
     ///
     /// A master that has applied the rejection lists such a session among its unaccepted minions. A
     /// master that has not applied it yet shows the minion as connected.
-    async fn watch_served(&self, minion: &str) {
+    async fn watch_revoked_sessions(&self, minion: &str) {
         let path = format!("/v1/minions/{}", segment(minion));
         let polls = self.masters.iter().map(|master| {
             let path = &path;
@@ -471,7 +496,7 @@ impl Act {
                 loop {
                     let mut client = self.watcher.clients.client(master);
                     let (minion_view, view) = tokio::join!(
-                        within(ANSWER_WITHIN, client.get::<MinionView>(path, "")),
+                        with_request_timeout(REQUEST_TIMEOUT, client.get::<MinionView>(path, "")),
                         self.watcher.clients.view(master)
                     );
                     let is_connected = minion_view.is_ok_and(|response| {
@@ -484,13 +509,13 @@ impl Act {
                             view.unaccepted_minions.iter().any(|id| id.as_str() == minion)
                         })
                     {
-                        let at_ms = self.watcher.now();
+                        let at_ms = self.watcher.elapsed_ms();
                         let master = master.clone();
                         let minion = minion.to_owned();
-                        self.watcher.note(Note::Served { at_ms, master, minion }).await;
+                        self.watcher.record(Note::Served { at_ms, master, minion }).await;
                     }
 
-                    tokio::time::sleep(LOOK_EVERY).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
             }
         });
@@ -500,13 +525,13 @@ impl Act {
 
     /// Submits jobs for the revoked `minion` forever, through each master in turn. The masters are
     /// expected to refuse them.
-    async fn try_jobs(&self, minion: &str) {
+    async fn submit_jobs_for_revoked(&self, minion: &str) {
         for round in 0_usize.. {
             let master = self.masters[round % self.masters.len()].clone();
             let job = jobs::job(TargetKind::List, minion, "test.ping", &[] as &[Value]);
-            let job = Submit { ttl_ms: Some(2_000), ..job };
-            probe::follow(self.watcher.clone(), JobKind::Revoked, master, job).await;
-            tokio::time::sleep(LOOK_EVERY * 5).await;
+            let job = SubmitJobRequest { ttl_ms: Some(2_000), ..job };
+            probe::submit_and_follow(self.watcher.clone(), JobKind::Revoked, master, job).await;
+            tokio::time::sleep(POLL_INTERVAL * 5).await;
         }
     }
 }
@@ -515,23 +540,27 @@ impl Act {
 /// the response must come from a process with another start time.
 ///
 /// Returns the time of the response in milliseconds since the drill began, or `None` on timeout.
-async fn is_back(watcher: &Watcher, master_name: &str, old_start_us: Option<u64>) -> Option<u64> {
+async fn wait_until_back(
+    watcher: &ProbeContext,
+    master_name: &str,
+    old_start_us: Option<u64>,
+) -> Option<u64> {
     let poll = async {
         loop {
             if let Ok(view) = watcher.clients.view(master_name).await
                 && Some(view.started_us) != old_start_us
             {
-                return watcher.now();
+                return watcher.elapsed_ms();
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    tokio::time::timeout(BACK_WITHIN, poll).await.ok()
+    tokio::time::timeout(COMEBACK_TIMEOUT, poll).await.ok()
 }
 
 /// Wraps `message` in a `Conflict` error, so that a step can fail in the same way as an API
 /// request.
-fn refused(message: String) -> ClientError {
+fn step_error(message: String) -> ClientError {
     ClientError::Refused { failure: ApiError::new(ApiErrorCode::Conflict, message) }
 }
 
@@ -540,17 +569,17 @@ fn refused(message: String) -> ClientError {
 /// A master is listed once per fault, because faults can overlap: a master that is cut off may also
 /// crash.
 #[derive(Clone, Default)]
-pub struct Gone(Arc<Mutex<Vec<String>>>);
+pub struct DownedMasters(Arc<Mutex<Vec<String>>>);
 
-impl Gone {
+impl DownedMasters {
     /// Marks the named masters as down because of one more fault.
-    pub fn take(&self, names: &[String]) {
+    pub fn mark_down(&self, names: &[String]) {
         self.0.lock().extend(names.iter().cloned());
     }
 
     /// Records that one fault has ended for each of the named masters. A master stays down if it
     /// has another fault.
-    pub fn give_back(&self, names: &[String]) {
+    pub fn mark_up(&self, names: &[String]) {
         let mut downed = self.0.lock();
         for master_name in names {
             if let Some(index) = downed.iter().position(|entry| entry == master_name) {
@@ -560,7 +589,7 @@ impl Gone {
     }
 
     /// Returns the names of the masters that are currently down.
-    pub fn now(&self) -> BTreeSet<String> {
+    pub fn names(&self) -> BTreeSet<String> {
         self.0.lock().iter().cloned().collect()
     }
 }

@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The timeout for one request of a drill to one master.
-pub const ANSWER_WITHIN: Duration = Duration::from_secs(4);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The masters that this program can reach, by name, from which it creates API clients.
 #[derive(Clone)]
-pub struct Clients {
+pub struct MasterClients {
     servers: BTreeMap<String, Server>,
     entropy: Arc<dyn Entropy>,
 }
@@ -24,12 +24,12 @@ pub struct Clients {
 /// The result of discovering a cluster's masters.
 pub struct Discovery {
     /// The masters that responded.
-    pub clients: Clients,
+    pub clients: MasterClients,
     /// The cluster status, from a master that has a quorum if there is one.
     pub status: ClusterStatus,
 }
 
-impl Clients {
+impl MasterClients {
     /// Finds the masters of a cluster by requesting the status from each of `servers`. If a `token`
     /// is given, also contacts the remaining members over HTTPS, at their addresses in that status.
     ///
@@ -92,8 +92,11 @@ impl Clients {
     /// Returns the name of the master at `server` and its view of the cluster status.
     async fn status_of(&self, server: &Server) -> Result<(String, ClusterStatus), ClientError> {
         let mut client = self.client_of(vec![server.clone()]);
-        let response =
-            within(ANSWER_WITHIN, client.get::<ClusterStatus>("/v1/cluster/status", "")).await?;
+        let response = with_request_timeout(
+            REQUEST_TIMEOUT,
+            client.get::<ClusterStatus>("/v1/cluster/status", ""),
+        )
+        .await?;
         Ok((response.master, response.value))
     }
 
@@ -113,7 +116,7 @@ impl Clients {
     }
 
     /// Returns a client that tries the master `name` first and fails over to the others.
-    pub fn client_from(&self, name: &str) -> Client {
+    pub fn client_preferring(&self, name: &str) -> Client {
         let own = self.servers.get(name).cloned();
         let others = self
             .servers
@@ -131,9 +134,9 @@ impl Clients {
     /// Sends a drill request to the master `name` and returns that master's drill status.
     ///
     /// Fails if the master refuses the request or does not respond in time.
-    pub async fn ask(&self, name: &str, request: &DrillRequest) -> Result<DrillView, ClientError> {
+    pub async fn send(&self, name: &str, request: &DrillRequest) -> Result<DrillView, ClientError> {
         let mut client = self.client(name);
-        within(ANSWER_WITHIN, client.post::<_, DrillView>("/v1/drill", request))
+        with_request_timeout(REQUEST_TIMEOUT, client.post::<_, DrillView>("/v1/drill", request))
             .await
             .map(|response| response.value)
     }
@@ -143,19 +146,19 @@ impl Clients {
     /// Fails if the master refuses the request or does not respond in time.
     pub async fn view(&self, name: &str) -> Result<DrillView, ClientError> {
         let mut client = self.client(name);
-        within(ANSWER_WITHIN, client.get::<DrillView>("/v1/drill", ""))
+        with_request_timeout(REQUEST_TIMEOUT, client.get::<DrillView>("/v1/drill", ""))
             .await
             .map(|response| response.value)
     }
 
     /// Sends the same drill request to all masters concurrently. Returns each master's name with
     /// its result.
-    pub async fn ask_all(
+    pub async fn send_to_all(
         &self,
         request: &DrillRequest,
     ) -> Vec<(String, Result<DrillView, ClientError>)> {
         let requests = self.names().into_iter().map(|name| async move {
-            let response = self.ask(&name, request).await;
+            let response = self.send(&name, request).await;
             (name, response)
         });
         futures::future::join_all(requests).await
@@ -166,7 +169,7 @@ impl Clients {
 ///
 /// Fails with the request's own error. On timeout, fails with the code `Unknown`, because the
 /// request may still take effect.
-pub async fn within<T>(
+pub async fn with_request_timeout<T>(
     timeout: Duration,
     request: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ClientError> {
@@ -184,10 +187,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_not_answered_in_time_is_unknown() {
-        let late =
-            within(Duration::from_millis(1), std::future::pending::<Result<(), ClientError>>())
-                .await;
+    async fn timed_out_request_has_an_unknown_outcome() {
+        let late = with_request_timeout(
+            Duration::from_millis(1),
+            std::future::pending::<Result<(), ClientError>>(),
+        )
+        .await;
         let error = late.expect_err("no master answers");
         assert!(error.to_string().contains("no answer within 1 ms"), "{error}");
         assert!(matches!(

@@ -8,14 +8,14 @@
 //! the undo, and an undo that is not acknowledged is reported. If this process dies, the leases
 //! expire, and the masters revert the faults and undo the changes themselves.
 
-use crate::act::{Act, Gone};
-use crate::clients::Clients;
-use crate::guard::{Guard, Limits, Reason};
+use crate::act::{DownedMasters, StepExecutor};
+use crate::clients::MasterClients;
+use crate::guard::{AbortReason, Guard, GuardLimits};
 use crate::note::{Note, Phase};
-use crate::plan::{Floor, Plan};
-use crate::probe::{self, Watcher};
+use crate::plan::{Plan, VoterFloor};
+use crate::probe::{self, ProbeContext};
 use crate::scenario::Scenario;
-use crate::undo::{self, LEASE_MS, Owed};
+use crate::undo::{self, LEASE_MS, PendingUndos};
 use crate::{tally, well};
 use parking_lot::Mutex;
 use saltern_client::ClientError;
@@ -30,7 +30,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 /// The interval at which the drill renews its lease at every master.
-const RENEW_EVERY: Duration = Duration::from_millis(1_500);
+const RENEW_INTERVAL: Duration = Duration::from_millis(1_500);
 
 /// The capacity of the channel that carries notes to the drill's main loop. A drill produces a few
 /// hundred notes per second.
@@ -38,31 +38,31 @@ const NOTES_MAX: usize = 16_384;
 
 /// The interval at which the guard checks its time-based limits, and at which masters are polled
 /// during the undo.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The maximum time to wait for a healthy cluster before faults are injected. One late response on
 /// a busy machine should not abort the drill.
-const STEADY_WITHIN: Duration = Duration::from_secs(15);
+const STEADY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The time for which an undo is retried before it is reported as failed.
-const UNDO_WITHIN: Duration = Duration::from_secs(30);
+const UNDO_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The maximum time to wait for the last canary jobs at the end of a drill.
-const JOBS_WITHIN: Duration = Duration::from_secs(25);
+const LAST_JOBS_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// A receiver of a running drill's progress, such as the terminal.
-pub trait Voice: Send {
+pub trait DrillObserver: Send {
     /// Receives a message for the operator. `at_ms` is its time in milliseconds since the drill
     /// began.
-    fn say(&mut self, at_ms: u64, message: &str);
+    fn on_message(&mut self, at_ms: u64, message: &str);
     /// Receives every note that the drill records, for example to update a status line.
-    fn see(&mut self, note: &Note);
+    fn on_note(&mut self, note: &Note);
 }
 
 /// A planned drill with everything that is needed to run it.
-pub struct Conduct {
+pub struct DrillRunner {
     /// The clients for the cluster's masters.
-    pub clients: Clients,
+    pub clients: MasterClients,
     /// The id of this run of the drill.
     pub drill: String,
     /// The scenario to run.
@@ -70,7 +70,7 @@ pub struct Conduct {
     /// The scenario's steps, resolved for this cluster.
     pub plan: Plan,
     /// The rule for how many voters must stay up.
-    pub floor: Floor,
+    pub floor: VoterFloor,
     /// The canaries: the minions that receive test jobs during the drill.
     pub canaries: Vec<String>,
     /// The minion whose key the drill may revoke, if the operator named one.
@@ -86,14 +86,14 @@ pub struct Conduct {
 }
 
 /// The raw result of running a drill, before it is judged.
-pub struct Outcome {
+pub struct DrillOutcome {
     /// All recorded notes, in the order in which they arrived.
     pub notes: Vec<Note>,
     /// The reason why the drill was aborted, or `None` if it ran to its end.
-    pub aborted: Option<Reason>,
+    pub aborted: Option<AbortReason>,
 }
 
-impl Conduct {
+impl DrillRunner {
     /// Acquires the drill's lease at every master.
     ///
     /// Fails if any master refuses or does not respond. The leases at the other masters are then
@@ -101,8 +101,10 @@ impl Conduct {
     pub async fn begin(&self) -> Result<(), ClientError> {
         let drill = self.drill.clone();
         let title = self.scenario.title.clone();
-        let responses =
-            self.clients.ask_all(&DrillRequest::Begin { drill, title, lease_ms: LEASE_MS }).await;
+        let responses = self
+            .clients
+            .send_to_all(&DrillRequest::Begin { drill, title, lease_ms: LEASE_MS })
+            .await;
         for (_, response) in responses {
             if let Err(error) = response {
                 self.end().await;
@@ -115,7 +117,7 @@ impl Conduct {
     /// Releases the drill's lease at every master. If a master misses the request, its lease
     /// expires by itself.
     pub async fn end(&self) {
-        drop(self.clients.ask_all(&DrillRequest::End { drill: self.drill.clone() }).await);
+        drop(self.clients.send_to_all(&DrillRequest::End { drill: self.drill.clone() }).await);
     }
 
     /// Runs the drill, undoes its faults and releases the leases. Returns the recorded notes, and
@@ -123,18 +125,22 @@ impl Conduct {
     ///
     /// [`Self::begin`] must have succeeded first. Cancelling `interrupted` aborts the drill, but
     /// the undo still runs.
-    pub async fn run(&self, interrupted: CancellationToken, observer: &mut dyn Voice) -> Outcome {
+    pub async fn run(
+        &self,
+        interrupted: CancellationToken,
+        observer: &mut dyn DrillObserver,
+    ) -> DrillOutcome {
         let (sender, mut receiver) = mpsc::channel(NOTES_MAX);
         let stop_probes = CancellationToken::new();
         let stop_renewing = CancellationToken::new();
 
-        let watcher = Watcher {
+        let watcher = ProbeContext {
             clients: self.clients.clone(),
             drill: self.drill.clone(),
             notes: sender,
             clock: Arc::clone(&self.clock),
             began: self.clock.monotonic(),
-            value: Arc::new(AtomicU64::new(self.first_value)),
+            last_value: Arc::new(AtomicU64::new(self.first_value)),
             stop: stop_probes.clone(),
         };
 
@@ -142,25 +148,29 @@ impl Conduct {
         let mut probe_tasks = JoinSet::new();
         probe::start(&watcher, &self.scenario.probes, &self.canaries, &mut probe_tasks);
         let mut renew_task = JoinSet::new();
-        let pending_undos = Owed::new(&self.drill, &self.scenario.title);
-        renew_task.spawn(renew(self.clients.clone(), pending_undos.clone(), stop_renewing.clone()));
+        let pending_undos = PendingUndos::new(&self.drill, &self.scenario.title);
+        renew_task.spawn(renew_leases(
+            self.clients.clone(),
+            pending_undos.clone(),
+            stop_renewing.clone(),
+        ));
 
-        let downed = Gone::default();
+        let downed = DownedMasters::default();
         let abort = CancellationToken::new();
 
-        let executor = Act {
+        let executor = StepExecutor {
             watcher: watcher.clone(),
-            gone: downed.clone(),
+            downed: downed.clone(),
             floor: self.floor.clone(),
-            owed: pending_undos.clone(),
+            pending_undos: pending_undos.clone(),
             sacrifice: self.sacrifice.clone(),
             masters: self.clients.names(),
             failure: Mutex::default(),
         };
 
         let mut recorder =
-            Ledger { guard: Guard::new(self.limits()), notes: Vec::new(), voice: observer };
-        let script = self.script(&executor, &abort);
+            NoteRecorder { guard: Guard::new(self.limits()), notes: Vec::new(), observer };
+        let script = self.run_steady_and_injection(&executor, &abort);
         tokio::pin!(script);
 
         // Run the steady phase and the faults. Meanwhile, record notes and abort if the guard finds
@@ -169,15 +179,15 @@ impl Conduct {
             tokio::select! {
                 biased;
                 () = &mut script => break,
-                Some(note) = receiver.recv() => recorder.take(note),
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                Some(note) = receiver.recv() => recorder.record(note),
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
 
             if interrupted.is_cancelled() {
-                recorder.guard.handle_operator();
+                recorder.guard.handle_interrupt();
             }
 
-            recorder.guard.handle_time(watcher.now(), &downed.now());
+            recorder.guard.handle_time(watcher.elapsed_ms(), &downed.names());
             if recorder.guard.reason().is_some() {
                 abort.cancel();
             }
@@ -192,11 +202,11 @@ impl Conduct {
                 biased;
                 unacknowledged = &mut finishing => break unacknowledged,
                 Some(note) = receiver.recv() => {
-                    recorder.take(note);
-                    recorder.guard.handle_time(watcher.now(), &downed.now());
+                    recorder.record(note);
+                    recorder.guard.handle_time(watcher.elapsed_ms(), &downed.names());
                 }
-                () = tokio::time::sleep(LOOK_EVERY) => {
-                    recorder.guard.handle_time(watcher.now(), &downed.now());
+                () = tokio::time::sleep(POLL_INTERVAL) => {
+                    recorder.guard.handle_time(watcher.elapsed_ms(), &downed.names());
                 }
             }
         };
@@ -206,21 +216,21 @@ impl Conduct {
         while renew_task.join_next().await.is_some() {}
         self.end().await;
         while let Ok(note) = receiver.try_recv() {
-            recorder.take(note);
+            recorder.record(note);
         }
 
         let aborted = recorder
             .guard
             .reason()
             .cloned()
-            .or(executor.failed())
-            .or(unacknowledged.map(Reason::Undo));
-        Outcome { notes: recorder.notes, aborted }
+            .or(executor.failure_reason())
+            .or(unacknowledged.map(AbortReason::Undo));
+        DrillOutcome { notes: recorder.notes, aborted }
     }
 
     /// Returns the limits at which the guard aborts this drill.
-    fn limits(&self) -> Limits {
-        Limits {
+    fn limits(&self) -> GuardLimits {
+        GuardLimits {
             write_gap_ms: self.scenario.objectives.write_gap_ms,
             error_percent: self.scenario.abort.error_percent,
             error_s: self.scenario.abort.error_s,
@@ -233,26 +243,26 @@ impl Conduct {
     /// Runs the first two phases of the drill: observes the steady state, and then performs the
     /// plan's steps. Returns early if `abort` is cancelled, or if the cluster is unhealthy before
     /// the first step.
-    async fn script(&self, executor: &Act, abort: &CancellationToken) {
+    async fn run_steady_and_injection(&self, executor: &StepExecutor, abort: &CancellationToken) {
         let watcher = &executor.watcher;
-        watcher.note(Note::Phase { at_ms: watcher.now(), phase: Phase::Steady }).await;
+        watcher.record(Note::Phase { at_ms: watcher.elapsed_ms(), phase: Phase::Steady }).await;
         let steady = async {
             tokio::time::sleep(Duration::from_secs(self.scenario.probes.steady_s)).await;
-            well::wait(&self.clients, STEADY_WITHIN, None).await
+            well::wait_until_healthy(&self.clients, STEADY_TIMEOUT, None).await
         };
         let health = tokio::select! {
             health = steady => health,
             () = abort.cancelled() => return,
         };
         if let Err(problem) = health {
-            executor.fail(Reason::Steady(problem));
+            executor.fail(AbortReason::Steady(problem));
             return;
         }
 
-        watcher.note(Note::Phase { at_ms: watcher.now(), phase: Phase::Injection }).await;
+        watcher.record(Note::Phase { at_ms: watcher.elapsed_ms(), phase: Phase::Injection }).await;
         tokio::select! {
             () = executor.perform(&self.plan.steps) => {}
-            () = abort.cancelled() => watcher.say("broken off: everything is undone now").await,
+            () = abort.cancelled() => watcher.remark("broken off: everything is undone now").await,
         }
     }
 
@@ -261,19 +271,21 @@ impl Conduct {
     /// if all were.
     async fn finish(
         &self,
-        watcher: &Watcher,
-        pending_undos: &Owed,
+        watcher: &ProbeContext,
+        pending_undos: &PendingUndos,
         stop_probes: &CancellationToken,
         mut probe_tasks: JoinSet<()>,
         abort: &CancellationToken,
     ) -> Option<String> {
-        watcher.note(Note::Phase { at_ms: watcher.now(), phase: Phase::Undo }).await;
+        watcher.record(Note::Phase { at_ms: watcher.elapsed_ms(), phase: Phase::Undo }).await;
         let unacknowledged = self.undo(watcher, pending_undos).await;
 
-        watcher.note(Note::Phase { at_ms: watcher.now(), phase: Phase::Recovery }).await;
+        watcher.record(Note::Phase { at_ms: watcher.elapsed_ms(), phase: Phase::Recovery }).await;
         let recovery_timeout = Duration::from_secs(self.scenario.recovery_s);
-        if let Err(words) = well::wait(&self.clients, recovery_timeout, Some(self.minions)).await {
-            watcher.note(Note::Unwell { at_ms: watcher.now(), words }).await;
+        if let Err(words) =
+            well::wait_until_healthy(&self.clients, recovery_timeout, Some(self.minions)).await
+        {
+            watcher.record(Note::Unwell { at_ms: watcher.elapsed_ms(), words }).await;
         }
         if !abort.is_cancelled() {
             // Observe the recovered cluster for as long as the steady state was observed before.
@@ -282,10 +294,10 @@ impl Conduct {
 
         // Stop the probes. They still follow their last jobs for a while.
         stop_probes.cancel();
-        watcher.note(Note::Phase { at_ms: watcher.now(), phase: Phase::Tally }).await;
+        watcher.record(Note::Phase { at_ms: watcher.elapsed_ms(), phase: Phase::Tally }).await;
         let jobs = async { while probe_tasks.join_next().await.is_some() {} };
-        if tokio::time::timeout(JOBS_WITHIN, jobs).await.is_err() {
-            watcher.say("some canary jobs were not settled in time").await;
+        if tokio::time::timeout(LAST_JOBS_TIMEOUT, jobs).await.is_err() {
+            watcher.remark("some canary jobs were not settled in time").await;
         }
 
         unacknowledged
@@ -293,15 +305,17 @@ impl Conduct {
 
     /// Collects the final state of every canary job, both from the masters and from the canaries'
     /// own records, and appends it to the notes in `outcome`.
-    pub async fn tally(&self, outcome: &mut Outcome) {
-        let notes = tally::read(&self.clients, &self.drill, &outcome.notes, &self.canaries).await;
+    pub async fn tally(&self, outcome: &mut DrillOutcome) {
+        let notes =
+            tally::collect_job_results(&self.clients, &self.drill, &outcome.notes, &self.canaries)
+                .await;
         outcome.notes.extend(notes);
     }
 
     /// Reverts the faults on every master and then undoes the cluster-wide changes, retrying each
     /// for a limited time. Returns a description of the undos that failed, or `None` if all
     /// succeeded.
-    async fn undo(&self, watcher: &Watcher, pending_undos: &Owed) -> Option<String> {
+    async fn undo(&self, watcher: &ProbeContext, pending_undos: &PendingUndos) -> Option<String> {
         // Repeat the revert request until every master reports no faults.
         let mut unconfirmed: BTreeSet<String> = self.clients.names().into_iter().collect();
         let mut last_problem = String::new();
@@ -312,7 +326,7 @@ impl Conduct {
                     // revert. That is fine if its status shows no faults.
                     match self
                         .clients
-                        .ask(&name, &DrillRequest::Revert { drill: self.drill.clone() })
+                        .send(&name, &DrillRequest::Revert { drill: self.drill.clone() })
                         .await
                     {
                         Ok(view) if view.faults.is_empty() => drop(unconfirmed.remove(&name)),
@@ -324,13 +338,13 @@ impl Conduct {
                     }
                 }
 
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
 
-        if tokio::time::timeout(UNDO_WITHIN, revert_all).await.is_err() {
+        if tokio::time::timeout(UNDO_TIMEOUT, revert_all).await.is_err() {
             watcher
-                .say(format!(
+                .remark(format!(
                     "the undo is not acknowledged by {}",
                     unconfirmed.iter().cloned().collect::<Vec<_>>().join(", ")
                 ))
@@ -341,9 +355,9 @@ impl Conduct {
             unconfirmed.into_iter().map(|name| format!("{name} ({last_problem})")).collect();
 
         // Undo the remaining cluster-wide changes, such as drains and rejected keys.
-        for pending in pending_undos.left() {
-            match undo::perform(&pending, &self.clients, UNDO_WITHIN).await {
-                Ok(()) => pending_undos.settle(&pending),
+        for pending in pending_undos.remaining() {
+            match undo::perform(&pending, &self.clients, UNDO_TIMEOUT).await {
+                Ok(()) => pending_undos.remove(&pending),
                 // The masters keep retrying this undo themselves after the drill has ended.
                 Err(error) => failed.push(format!("{pending}: {error}")),
             }
@@ -354,23 +368,23 @@ impl Conduct {
 }
 
 /// The collector of a drill's notes. It also passes each note to the guard and to the observer.
-struct Ledger<'a> {
+struct NoteRecorder<'a> {
     guard: Guard,
     notes: Vec<Note>,
-    voice: &'a mut dyn Voice,
+    observer: &'a mut dyn DrillObserver,
 }
 
-impl Ledger<'_> {
+impl NoteRecorder<'_> {
     /// Stores `note`, after passing it to the guard and reporting it to the observer.
-    fn take(&mut self, note: Note) {
+    fn record(&mut self, note: Note) {
         self.guard.handle_note(&note);
         match &note {
             Note::Phase { at_ms, phase } => {
-                self.voice.say(*at_ms, &format!("— {} —", phase.name()))
+                self.observer.on_message(*at_ms, &format!("— {} —", phase.name()))
             }
-            Note::Said { at_ms, words } => self.voice.say(*at_ms, words),
+            Note::Remark { at_ms, words } => self.observer.on_message(*at_ms, words),
             Note::Unwell { at_ms, words } => {
-                self.voice.say(*at_ms, &format!("not well again: {words}"))
+                self.observer.on_message(*at_ms, &format!("not well again: {words}"))
             }
             Note::Fault { .. }
             | Note::Write { .. }
@@ -380,34 +394,38 @@ impl Ledger<'_> {
             | Note::Silent { .. }
             | Note::Moved { .. }
             | Note::Hash { .. }
-            | Note::Room { .. }
+            | Note::FreeSpace { .. }
             | Note::Revoked { .. }
             | Note::Served { .. }
-            | Note::Truth { .. }
+            | Note::JobRecord { .. }
             | Note::Ran { .. }
             | Note::Restored { .. } => {}
         }
 
-        self.voice.see(&note);
+        self.observer.on_note(&note);
         self.notes.push(note);
     }
 }
 
 /// Renews the drill's lease at every master until `stop` is cancelled. A renewal also restores the
 /// lease of a master that lost it in a restart.
-async fn renew(clients: Clients, pending_undos: Owed, stop: CancellationToken) {
+async fn renew_leases(
+    clients: MasterClients,
+    pending_undos: PendingUndos,
+    stop: CancellationToken,
+) {
     loop {
-        let request = pending_undos.word();
+        let request = pending_undos.renewal_request();
         let mut requests = JoinSet::new();
         for name in clients.names() {
             let clients = clients.clone();
             let request = request.clone();
             // Use one task per master, so that an unresponsive master delays only its own renewal.
-            requests.spawn(async move { drop(clients.ask(&name, &request).await) });
+            requests.spawn(async move { drop(clients.send(&name, &request).await) });
         }
 
         tokio::select! {
-            () = tokio::time::sleep(RENEW_EVERY) => {}
+            () = tokio::time::sleep(RENEW_INTERVAL) => {}
             () = stop.cancelled() => {
                 // Wait for the renewals in flight. If one arrived after the drill's end, it would
                 // acquire a lease that is never released.

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 /// The outcome of a drill's test write, test read or job submission.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum End {
+pub enum OperationOutcome {
     /// The operation succeeded.
     Done,
     /// The operation was refused for the given reason, and had no effect.
@@ -22,7 +22,7 @@ pub enum End {
     Unknown(String),
 }
 
-impl End {
+impl OperationOutcome {
     /// Returns whether the operation succeeded.
     pub fn is_done(&self) -> bool {
         matches!(self, Self::Done)
@@ -72,7 +72,7 @@ impl Phase {
 
 /// The status of one master, as another master (or the master itself) reported it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct MemberSeen {
+pub struct ObservedMember {
     /// Whether the reporting master can reach this master.
     pub reachable: bool,
     /// Whether this master is a Raft voter.
@@ -119,7 +119,7 @@ pub enum Note {
         /// The written value. Values are unique, and later writes have greater values.
         value: u64,
         /// The outcome of the write.
-        end: End,
+        end: OperationOutcome,
         /// The index of the write's log entry, if the write was acknowledged.
         entry: Option<u64>,
     },
@@ -134,7 +134,7 @@ pub enum Note {
         /// The value that was read, or 0 if the read failed.
         value: u64,
         /// The outcome of the read.
-        end: End,
+        end: OperationOutcome,
     },
     /// A job that the drill submitted.
     Job {
@@ -149,7 +149,7 @@ pub enum Note {
         /// The job's id, if the submission was acknowledged.
         jid: Option<String>,
         /// The outcome of the submission.
-        end: End,
+        end: OperationOutcome,
         /// The minions that the job targeted.
         targeted: Vec<String>,
         /// The time at which all returns had been seen, or `None` if some were still missing.
@@ -168,7 +168,7 @@ pub enum Note {
         /// Whether the reporting master is in contact with a majority.
         quorum: bool,
         /// The status of each master, by name.
-        members: BTreeMap<String, MemberSeen>,
+        members: BTreeMap<String, ObservedMember>,
     },
     /// A master's failure to respond to a request for the cluster status.
     Silent {
@@ -201,7 +201,8 @@ pub enum Note {
         hash: String,
     },
     /// A measurement of the free space on a master's disk.
-    Room {
+    #[serde(rename = "room")]
+    FreeSpace {
         /// The time of the measurement.
         at_ms: u64,
         /// The master whose disk was measured.
@@ -228,7 +229,8 @@ pub enum Note {
         minion: String,
     },
     /// One master's record of a job at the end of the drill.
-    Truth {
+    #[serde(rename = "truth")]
+    JobRecord {
         /// The job's id.
         jid: String,
         /// The master whose record this is.
@@ -268,7 +270,8 @@ pub enum Note {
         words: String,
     },
     /// A remark for the reader of the report.
-    Said {
+    #[serde(rename = "said")]
+    Remark {
         /// The time of the remark.
         at_ms: u64,
         /// The text of the remark.

@@ -7,14 +7,15 @@
 //! Every request has a timeout, so an unresponsive master produces notes instead of a gap in them.
 //! All probes stop when their shared cancellation token is cancelled.
 
-use crate::clients::{Clients, within};
-use crate::note::{End, JobKind, MemberSeen, Note};
+use crate::clients::{MasterClients, with_request_timeout};
+use crate::note::{JobKind, Note, ObservedMember, OperationOutcome};
 use crate::scenario::Probes;
 use saltern_client::ClientError;
 use saltern_lab::fleet::jobs;
 use saltern_wire::api::drill::{DrillRequest, DrillView};
 use saltern_wire::api::{
-    ApiErrorCode, ClusterStatus, JobState, JobView, MinionList, Presence, Submit, Submitted,
+    ApiErrorCode, ClusterStatus, JobState, JobView, MinionList, Presence, SubmitJobRequest,
+    SubmittedJob,
 };
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
@@ -30,27 +31,27 @@ use tokio_util::sync::CancellationToken;
 
 /// The timeout for a drill's test write, test read or job submission. It is longer than an
 /// election, so that a write that waits for a new leader can still succeed.
-const OPERATION_WITHIN: Duration = Duration::from_secs(5);
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for polling a master for its status, its minions or a job.
-const LOOK_WITHIN: Duration = Duration::from_secs(2);
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The interval between two polls of a master for the cluster status.
-const STATUS_EVERY: Duration = Duration::from_millis(150);
+const STATUS_INTERVAL: Duration = Duration::from_millis(150);
 
 /// The minimum interval between two polls of a master for its connected minions.
-const MINIONS_EVERY: Duration = Duration::from_millis(200);
+const MINIONS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The pause between two polls of an unfinished job.
-const JOB_LOOK_EVERY: Duration = Duration::from_millis(100);
+const JOB_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The maximum time for which a canary job is polled. It is longer than the job's time to live, so
 /// that the job has started or expired by then.
-const JOB_WITHIN: Duration = Duration::from_secs(20);
+const JOB_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The time for which unfinished canary jobs are still polled after the probes were stopped. It is
 /// long enough for them to start or expire.
-const JOB_AFTER: Duration = Duration::from_secs(12);
+const JOB_GRACE_PERIOD: Duration = Duration::from_secs(12);
 
 /// The time within which a minion must start a canary job, in milliseconds. It is longer than an
 /// election plus the minion's move to another master.
@@ -59,9 +60,9 @@ const JOB_TTL_MS: u64 = 10_000;
 /// The state that all probes and steps of a drill share: the clients, the clock and the channel for
 /// notes.
 #[derive(Clone)]
-pub struct Watcher {
+pub struct ProbeContext {
     /// The clients for the cluster's masters.
-    pub clients: Clients,
+    pub clients: MasterClients,
     /// The id of this run of the drill.
     pub drill: String,
     /// The channel to the drill's main loop. It is bounded, but that loop does little except
@@ -72,31 +73,31 @@ pub struct Watcher {
     /// The monotonic time at which the drill began.
     pub began: Duration,
     /// The value of the newest canary write. Each write increments it to get a unique value.
-    pub value: Arc<AtomicU64>,
+    pub last_value: Arc<AtomicU64>,
     /// The token that stops all probes when it is cancelled.
     pub stop: CancellationToken,
 }
 
-impl Watcher {
+impl ProbeContext {
     /// Returns the number of milliseconds since the drill began.
-    pub fn now(&self) -> u64 {
+    pub fn elapsed_ms(&self) -> u64 {
         let elapsed = self.clock.monotonic().saturating_sub(self.began);
         cast::millis(elapsed)
     }
 
     /// Sends `note` to the drill's main loop, which records it.
-    pub async fn note(&self, note: Note) {
+    pub async fn record(&self, note: Note) {
         // Sending fails only if the drill is over, and then the note is not needed.
         let _ = self.notes.send(note).await;
     }
 
     /// Records a remark, which is shown to the operator and included in the report.
-    pub async fn say(&self, text: impl Into<String>) {
-        self.note(Note::Said { at_ms: self.now(), words: text.into() }).await;
+    pub async fn remark(&self, text: impl Into<String>) {
+        self.record(Note::Remark { at_ms: self.elapsed_ms(), words: text.into() }).await;
     }
 
     /// Sleeps for `pause`. Returns `false` as soon as the probes are stopped, and `true` otherwise.
-    async fn pause(&self, pause: Duration) -> bool {
+    async fn sleep_unless_stopped(&self, pause: Duration) -> bool {
         tokio::select! {
             () = tokio::time::sleep(pause) => true,
             () = self.stop.cancelled() => false,
@@ -105,75 +106,85 @@ impl Watcher {
 
     /// Sleeps until `interval` has passed since `since_ms`, a time in milliseconds since the drill
     /// began. Returns `false` if the probes were stopped, and `true` if the caller should continue.
-    async fn next(&self, since_ms: u64, interval: Duration) -> bool {
-        let elapsed = Duration::from_millis(self.now().saturating_sub(since_ms));
-        self.pause(interval.saturating_sub(elapsed)).await
+    async fn wait_for_next_round(&self, since_ms: u64, interval: Duration) -> bool {
+        let elapsed = Duration::from_millis(self.elapsed_ms().saturating_sub(since_ms));
+        self.sleep_unless_stopped(interval.saturating_sub(elapsed)).await
     }
 }
 
 /// Spawns all probes into `tasks`. Each master gets probes for writes, reads, the cluster status
 /// and its minions. The two job probes run only if there are `canaries`, the minions that receive
 /// test jobs.
-pub fn start(watcher: &Watcher, probes: &Probes, canaries: &[String], tasks: &mut JoinSet<()>) {
+pub fn start(
+    watcher: &ProbeContext,
+    probes: &Probes,
+    canaries: &[String],
+    tasks: &mut JoinSet<()>,
+) {
     for name in watcher.clients.names() {
-        tasks.spawn(write(
+        tasks.spawn(probe_writes(
             watcher.clone(),
             name.clone(),
             Duration::from_millis(probes.write_every_ms),
         ));
-        tasks.spawn(read(
+        tasks.spawn(probe_reads(
             watcher.clone(),
             name.clone(),
             Duration::from_millis(probes.read_every_ms),
         ));
-        tasks.spawn(status(watcher.clone(), name.clone()));
-        tasks.spawn(minions(watcher.clone(), name));
+        tasks.spawn(probe_status(watcher.clone(), name.clone()));
+        tasks.spawn(probe_minions(watcher.clone(), name));
     }
 
     if !canaries.is_empty() {
-        tasks.spawn(ping(
+        tasks.spawn(probe_pings(
             watcher.clone(),
             canaries.to_vec(),
             Duration::from_millis(probes.ping_every_ms),
         ));
-        tasks.spawn(mark(watcher.clone(), canaries.to_vec(), probes.clone()));
+        tasks.spawn(probe_marker_jobs(watcher.clone(), canaries.to_vec(), probes.clone()));
     }
 }
 
 /// Classifies a failed request as either certainly refused or of unknown outcome.
-pub fn end_of(error: &ClientError) -> End {
+pub fn outcome_of_error(error: &ClientError) -> OperationOutcome {
     match error {
         ClientError::Refused { failure } if failure.code != ApiErrorCode::Unknown => {
-            End::Refused(failure.message.clone())
+            OperationOutcome::Refused(failure.message.clone())
         }
-        ClientError::Forbidden { .. } => End::Refused(error.to_string()),
+        ClientError::Forbidden { .. } => OperationOutcome::Refused(error.to_string()),
         // The request may have arrived and taken effect even though no valid response came back.
         ClientError::Refused { .. }
         | ClientError::Unreachable { .. }
-        | ClientError::Malformed { .. } => End::Unknown(error.to_string()),
+        | ClientError::Malformed { .. } => OperationOutcome::Unknown(error.to_string()),
     }
 }
 
 /// Sends a canary write with a new unique value to `master` at every `interval`, and records each
 /// outcome. Runs until the probes are stopped.
-async fn write(watcher: Watcher, master: String, interval: Duration) {
+async fn probe_writes(watcher: ProbeContext, master: String, interval: Duration) {
     loop {
-        let began_ms = watcher.now();
-        let value = watcher.value.fetch_add(1, Ordering::Relaxed) + 1;
+        let began_ms = watcher.elapsed_ms();
+        let value = watcher.last_value.fetch_add(1, Ordering::Relaxed) + 1;
         let request = DrillRequest::Canary { drill: watcher.drill.clone(), value };
         let mut client = watcher.clients.client(&master);
-        let response =
-            within(OPERATION_WITHIN, client.post::<_, DrillView>("/v1/drill", &request)).await;
+        let response = with_request_timeout(
+            OPERATION_TIMEOUT,
+            client.post::<_, DrillView>("/v1/drill", &request),
+        )
+        .await;
 
         let (end, entry) = match &response {
-            Ok(response) => (End::Done, response.value.committed.map(|revision| revision.0)),
-            Err(error) => (end_of(error), None),
+            Ok(response) => {
+                (OperationOutcome::Done, response.value.committed.map(|revision| revision.0))
+            }
+            Err(error) => (outcome_of_error(error), None),
         };
-        let ended_ms = watcher.now();
+        let ended_ms = watcher.elapsed_ms();
         watcher
-            .note(Note::Write { master: master.clone(), began_ms, ended_ms, value, end, entry })
+            .record(Note::Write { master: master.clone(), began_ms, ended_ms, value, end, entry })
             .await;
-        if !watcher.next(began_ms, interval).await {
+        if !watcher.wait_for_next_round(began_ms, interval).await {
             return;
         }
     }
@@ -182,25 +193,28 @@ async fn write(watcher: Watcher, master: String, interval: Duration) {
 /// Reads the canary value from `master` with a consistent read at every `interval`, until the
 /// probes are stopped. Records each outcome, along with the master's free disk space and its new
 /// state hashes.
-async fn read(watcher: Watcher, master: String, interval: Duration) {
+async fn probe_reads(watcher: ProbeContext, master: String, interval: Duration) {
     let mut last_hashed_entry: Option<u64> = None;
     loop {
-        let began_ms = watcher.now();
+        let began_ms = watcher.elapsed_ms();
         let mut client = watcher.clients.client(&master);
-        let response =
-            within(OPERATION_WITHIN, client.get::<DrillView>("/v1/drill", "consistent=true")).await;
-        let ended_ms = watcher.now();
+        let response = with_request_timeout(
+            OPERATION_TIMEOUT,
+            client.get::<DrillView>("/v1/drill", "consistent=true"),
+        )
+        .await;
+        let ended_ms = watcher.elapsed_ms();
         match response {
             Ok(response) => {
                 let view = response.value;
                 let value = view.canary;
-                let end = End::Done;
+                let end = OperationOutcome::Done;
                 watcher
-                    .note(Note::Read { master: master.clone(), began_ms, ended_ms, value, end })
+                    .record(Note::Read { master: master.clone(), began_ms, ended_ms, value, end })
                     .await;
 
                 watcher
-                    .note(Note::Room {
+                    .record(Note::FreeSpace {
                         at_ms: ended_ms,
                         master: master.clone(),
                         percent: view.free_space_percent,
@@ -217,19 +231,25 @@ async fn read(watcher: Watcher, master: String, interval: Duration) {
                     last_hashed_entry = Some(entry);
                     let hash = format!("{hash:016x}");
                     watcher
-                        .note(Note::Hash { at_ms: ended_ms, master: master.clone(), entry, hash })
+                        .record(Note::Hash { at_ms: ended_ms, master: master.clone(), entry, hash })
                         .await;
                 }
             }
             Err(error) => {
-                let end = end_of(&error);
+                let end = outcome_of_error(&error);
                 watcher
-                    .note(Note::Read { master: master.clone(), began_ms, ended_ms, value: 0, end })
+                    .record(Note::Read {
+                        master: master.clone(),
+                        began_ms,
+                        ended_ms,
+                        value: 0,
+                        end,
+                    })
                     .await;
             }
         }
 
-        if !watcher.next(began_ms, interval).await {
+        if !watcher.wait_for_next_round(began_ms, interval).await {
             return;
         }
     }
@@ -237,19 +257,22 @@ async fn read(watcher: Watcher, master: String, interval: Duration) {
 
 /// Polls `master` for the cluster status until the probes are stopped, and records each status or
 /// failure to respond.
-async fn status(watcher: Watcher, master: String) {
+async fn probe_status(watcher: ProbeContext, master: String) {
     loop {
-        let began_ms = watcher.now();
+        let began_ms = watcher.elapsed_ms();
         let mut client = watcher.clients.client(&master);
-        let response =
-            within(LOOK_WITHIN, client.get::<ClusterStatus>("/v1/cluster/status", "")).await;
-        let at_ms = watcher.now();
+        let response = with_request_timeout(
+            POLL_TIMEOUT,
+            client.get::<ClusterStatus>("/v1/cluster/status", ""),
+        )
+        .await;
+        let at_ms = watcher.elapsed_ms();
         let note = match response {
             Ok(response) => status_note(at_ms, &master, &response.value),
             Err(_) => Note::Silent { at_ms, master: master.clone() },
         };
-        watcher.note(note).await;
-        if !watcher.next(began_ms, STATUS_EVERY).await {
+        watcher.record(note).await;
+        if !watcher.wait_for_next_round(began_ms, STATUS_INTERVAL).await {
             return;
         }
     }
@@ -258,7 +281,7 @@ async fn status(watcher: Watcher, master: String) {
 /// Converts the cluster status that the master `by` reported at `at_ms` into a note.
 pub fn status_note(at_ms: u64, by: &str, status: &ClusterStatus) -> Note {
     let members = status.members.iter().map(|member| {
-        let seen = MemberSeen {
+        let seen = ObservedMember {
             reachable: member.reachable,
             votes: member.role == "leader" || member.role == "follower",
             lag: member.lag,
@@ -280,13 +303,14 @@ pub fn status_note(at_ms: u64, by: &str, status: &ClusterStatus) -> Note {
 /// Polls `master` for the minions that are connected to it, and records every connection and
 /// disconnection until the probes are stopped. Each master is polled for its own minions because it
 /// notices their changes first.
-async fn minions(watcher: Watcher, master: String) {
+async fn probe_minions(watcher: ProbeContext, master: String) {
     let mut previous: BTreeSet<String> = BTreeSet::new();
     loop {
-        let began_ms = watcher.now();
+        let began_ms = watcher.elapsed_ms();
         let mut client = watcher.clients.client(&master);
-        let response = within(LOOK_WITHIN, client.get::<MinionList>("/v1/minions", "")).await;
-        let at_ms = watcher.now();
+        let response =
+            with_request_timeout(POLL_TIMEOUT, client.get::<MinionList>("/v1/minions", "")).await;
+        let at_ms = watcher.elapsed_ms();
 
         let mut minion_count = 0;
         let current: BTreeSet<String> = match response {
@@ -305,14 +329,19 @@ async fn minions(watcher: Watcher, master: String) {
         for minion in previous.symmetric_difference(&current) {
             let attached = current.contains(minion);
             let minion = minion.clone();
-            watcher.note(Note::Moved { at_ms, minion, master: master.clone(), attached }).await;
+            watcher.record(Note::Moved { at_ms, minion, master: master.clone(), attached }).await;
         }
 
         previous = current;
 
         // Poll large fleets less often. Listing thousands of minions costs the master some
         // milliseconds of CPU time.
-        if !watcher.next(began_ms, MINIONS_EVERY + Duration::from_millis(minion_count as u64)).await
+        if !watcher
+            .wait_for_next_round(
+                began_ms,
+                MINIONS_INTERVAL + Duration::from_millis(minion_count as u64),
+            )
+            .await
         {
             return;
         }
@@ -321,18 +350,18 @@ async fn minions(watcher: Watcher, master: String) {
 
 /// Submits `test.ping` for all `canaries` at every `interval`, through each master in turn. After
 /// the probes are stopped, waits for the jobs that are still running.
-async fn ping(watcher: Watcher, canaries: Vec<String>, interval: Duration) {
+async fn probe_pings(watcher: ProbeContext, canaries: Vec<String>, interval: Duration) {
     let masters = watcher.clients.names();
     let mut running_jobs = JoinSet::new();
     for round in 0_usize.. {
-        let began_ms = watcher.now();
+        let began_ms = watcher.elapsed_ms();
         let master = masters[round % masters.len()].clone();
-        let job = Submit {
+        let job = SubmitJobRequest {
             ttl_ms: Some(JOB_TTL_MS),
             ..jobs::job(TargetKind::List, &canaries.join(","), "test.ping", &[])
         };
-        running_jobs.spawn(follow(watcher.clone(), JobKind::Ping, master, job));
-        if !watcher.next(began_ms, interval).await {
+        running_jobs.spawn(submit_and_follow(watcher.clone(), JobKind::Ping, master, job));
+        if !watcher.wait_for_next_round(began_ms, interval).await {
             break;
         }
         while running_jobs.try_join_next().is_some() {}
@@ -344,11 +373,11 @@ async fn ping(watcher: Watcher, canaries: Vec<String>, interval: Duration) {
 /// Regularly submits a job that appends its jid to a file on one canary minion, so that executions
 /// can be counted later. Cycles through all combinations of master and canary until the probes are
 /// stopped, and then waits for the jobs that are still running.
-async fn mark(watcher: Watcher, canaries: Vec<String>, probes: Probes) {
+async fn probe_marker_jobs(watcher: ProbeContext, canaries: Vec<String>, probes: Probes) {
     let masters = watcher.clients.names();
     let mut running_jobs = JoinSet::new();
     for round in 0_usize.. {
-        let began_ms = watcher.now();
+        let began_ms = watcher.elapsed_ms();
         let master = masters[round % masters.len()].clone();
         let minion = &canaries[round / masters.len() % canaries.len()];
 
@@ -356,15 +385,16 @@ async fn mark(watcher: Watcher, canaries: Vec<String>, probes: Probes) {
         let run_seconds = probes.mark_runs_ms as f64 / 1_000.0;
         let script = format!(
             "echo \"$SALTERN_JOB\" >> '{}' && sleep {run_seconds}",
-            notes_file(&watcher.drill, minion)
+            execution_log_path(&watcher.drill, minion)
         );
         let arguments = [Value::String(script)];
-        let job = Submit {
+        let job = SubmitJobRequest {
             ttl_ms: Some(JOB_TTL_MS),
             ..jobs::job(TargetKind::List, minion, "cmd.run", &arguments)
         };
-        running_jobs.spawn(follow(watcher.clone(), JobKind::Mark, master, job));
-        if !watcher.next(began_ms, Duration::from_millis(probes.mark_every_ms)).await {
+        running_jobs.spawn(submit_and_follow(watcher.clone(), JobKind::Mark, master, job));
+        if !watcher.wait_for_next_round(began_ms, Duration::from_millis(probes.mark_every_ms)).await
+        {
             break;
         }
 
@@ -375,7 +405,7 @@ async fn mark(watcher: Watcher, canaries: Vec<String>, probes: Probes) {
 }
 
 /// Returns the path of the file on a canary minion in which the drill's jobs record their jids.
-pub fn notes_file(drill: &str, minion: &str) -> String {
+pub fn execution_log_path(drill: &str, minion: &str) -> String {
     let sanitize = |text: &str| {
         text.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '.', "_")
     };
@@ -384,56 +414,68 @@ pub fn notes_file(drill: &str, minion: &str) -> String {
 
 /// Submits `job` to `master`, waits until it finishes or the wait times out, and records a
 /// [`Note::Job`]. The wait may use any master.
-pub async fn follow(watcher: Watcher, kind: JobKind, master: String, job: Submit) {
-    let began_ms = watcher.now();
+pub async fn submit_and_follow(
+    watcher: ProbeContext,
+    kind: JobKind,
+    master: String,
+    job: SubmitJobRequest,
+) {
+    let began_ms = watcher.elapsed_ms();
     let mut client = watcher.clients.client(&master);
-    let submitted = within(OPERATION_WITHIN, client.post::<_, Submitted>("/v1/jobs", &job)).await;
-    let acked_ms = watcher.now();
+    let submitted =
+        with_request_timeout(OPERATION_TIMEOUT, client.post::<_, SubmittedJob>("/v1/jobs", &job))
+            .await;
+    let acked_ms = watcher.elapsed_ms();
 
     let (jid, end, targeted) = match submitted {
         Ok(response) => {
             let targeted = response.value.targeted.iter().map(ToString::to_string).collect();
-            (Some(response.value.jid), End::Done, targeted)
+            (Some(response.value.jid), OperationOutcome::Done, targeted)
         }
-        Err(error) => (None, end_of(&error), Vec::new()),
+        Err(error) => (None, outcome_of_error(&error), Vec::new()),
     };
 
     let settled_ms = match jid {
-        Some(jid) if settle(&watcher, &master, jid).await => Some(watcher.now()),
+        Some(jid) if wait_for_all_returns(&watcher, &master, jid).await => {
+            Some(watcher.elapsed_ms())
+        }
         Some(_) | None => None,
     };
     let jid = jid.map(|jid| jid.to_string());
     watcher
-        .note(Note::Job { kind, master, began_ms, acked_ms, jid, end, targeted, settled_ms })
+        .record(Note::Job { kind, master, began_ms, acked_ms, jid, end, targeted, settled_ms })
         .await;
 }
 
 /// Polls the job `jid`, preferably at `master`, until it is done. Returns whether all targeted
 /// minions returned. Returns `false` after a timeout, which is shortened once the probes are
 /// stopped.
-async fn settle(watcher: &Watcher, master: &str, jid: JobId) -> bool {
+async fn wait_for_all_returns(watcher: &ProbeContext, master: &str, jid: JobId) -> bool {
     let poll = async {
         loop {
             // Use a new client for each poll. A client that has seen a newer revision would make a
             // lagging master wait until it has caught up.
-            let mut client = watcher.clients.client_from(master);
-            let view =
-                within(LOOK_WITHIN, client.get::<JobView>(&format!("/v1/jobs/{jid}"), "")).await;
+            let mut client = watcher.clients.client_preferring(master);
+            let view = with_request_timeout(
+                POLL_TIMEOUT,
+                client.get::<JobView>(&format!("/v1/jobs/{jid}"), ""),
+            )
+            .await;
             if let Ok(view) = view
                 && view.value.summary.state == JobState::Done
             {
                 return view.value.missing.is_empty();
             }
-            tokio::time::sleep(JOB_LOOK_EVERY).await;
+            tokio::time::sleep(JOB_POLL_INTERVAL).await;
         }
     };
 
     let given_up = async {
         watcher.stop.cancelled().await;
-        tokio::time::sleep(JOB_AFTER).await;
+        tokio::time::sleep(JOB_GRACE_PERIOD).await;
     };
     tokio::select! {
-        settled = tokio::time::timeout(JOB_WITHIN, poll) => settled.unwrap_or(false),
+        settled = tokio::time::timeout(JOB_TIMEOUT, poll) => settled.unwrap_or(false),
         () = given_up => false,
     }
 }

@@ -5,12 +5,12 @@
 //! restored with `--practice` and without the root key. It therefore gets its own CA, and no real
 //! minion would trust it.
 
-use crate::clients::within;
+use crate::clients::with_request_timeout;
 use crate::note::Note;
-use crate::probe::Watcher;
+use crate::probe::ProbeContext;
 use saltern_client::Client;
 use saltern_client::server::Server;
-use saltern_lab::fleet::{Fleet, Plan, process};
+use saltern_lab::fleet::{Fleet, FleetPlan, process};
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_wire::api::{ClusterStatus, JobPage, KeyView};
 use saltern_wire::{Map, Value};
@@ -22,10 +22,10 @@ use std::time::Duration;
 
 /// The timeout for each request of the backup check. It is long because a large cluster stores
 /// gigabytes.
-const STEP_WITHIN: Duration = Duration::from_secs(300);
+const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The maximum time to wait for the scratch cluster to serve requests.
-const UP_WITHIN: Duration = Duration::from_secs(60);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The number of newest jobs that are compared between the cluster and its restored backup.
 const JOBS_MAX: usize = 100;
@@ -34,7 +34,7 @@ const JOBS_MAX: usize = 100;
 const NOT_COMPARED: [&str; 3] = ["drill_canary", "drills_allowed", "timing"];
 
 /// The data of a cluster that is compared with its restored backup.
-struct Content {
+struct ComparedData {
     /// One line per minion key, with its id, state and fingerprint.
     keys: BTreeSet<String>,
     settings: Map,
@@ -42,24 +42,24 @@ struct Content {
     jobs: BTreeSet<String>,
 }
 
-impl Content {
+impl ComparedData {
     /// Reads the keys, settings and newest jobs of the cluster behind `client`.
-    async fn of(client: &mut Client) -> Result<Self, String> {
+    async fn fetch(client: &mut Client) -> Result<Self, String> {
         let to_message = |error: saltern_client::ClientError| error.to_string();
-        let keys = within(STEP_WITHIN, client.get::<Vec<KeyView>>("/v1/keys", ""))
+        let keys = with_request_timeout(STEP_TIMEOUT, client.get::<Vec<KeyView>>("/v1/keys", ""))
             .await
             .map_err(to_message)?
             .value;
         let key = |key: &KeyView| format!("{} {:?} {}", key.minion, key.state, key.fingerprint);
 
-        let mut settings = within(STEP_WITHIN, client.get::<Map>("/v1/config", ""))
+        let mut settings = with_request_timeout(STEP_TIMEOUT, client.get::<Map>("/v1/config", ""))
             .await
             .map_err(to_message)?
             .value;
         settings.retain(|name, _| !NOT_COMPARED.contains(&name.as_str()));
 
         let page = format!("limit={JOBS_MAX}");
-        let page = within(STEP_WITHIN, client.get::<JobPage>("/v1/jobs", &page))
+        let page = with_request_timeout(STEP_TIMEOUT, client.get::<JobPage>("/v1/jobs", &page))
             .await
             .map_err(to_message)?
             .value;
@@ -73,22 +73,22 @@ impl Content {
 ///
 /// Fails with a message if the backup cannot be downloaded or restored, or if either cluster cannot
 /// be read.
-pub async fn perform(watcher: &Watcher) -> Result<Note, String> {
-    let began = watcher.now();
+pub async fn verify_backup(watcher: &ProbeContext) -> Result<Note, String> {
+    let began = watcher.elapsed_ms();
     let dir = tempfile::Builder::new()
         .prefix("saltern-scratch-")
         .tempdir()
         .map_err(|error| error.to_string())?;
 
     // The cluster keeps changing, so read its data both before and after the backup.
-    let before = Content::of(&mut watcher.clients.any()).await?;
+    let before = ComparedData::fetch(&mut watcher.clients.any()).await?;
     let archive = dir.path().join("archive");
     let bytes = download(&mut watcher.clients.any(), &archive).await?;
-    watcher.say(format!("the backup has {bytes} bytes")).await;
-    let after = Content::of(&mut watcher.clients.any()).await?;
+    watcher.remark(format!("the backup has {bytes} bytes")).await;
+    let after = ComparedData::fetch(&mut watcher.clients.any()).await?;
 
     // Restore the backup into a scratch master, start it and read its data.
-    let plan = Plan { masters: 1, dir: dir.path().join("scratch"), ..Plan::default() };
+    let plan = FleetPlan { masters: 1, dir: dir.path().join("scratch"), ..FleetPlan::default() };
     let mut fleet = Fleet::lay_out(plan).map_err(|error| error.to_string())?;
     let arguments = [
         "restore".into(),
@@ -104,8 +104,8 @@ pub async fn perform(watcher: &Watcher) -> Result<Note, String> {
     restored.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
     fleet.start_master(0).map_err(|error| error.to_string())?;
     let scratch_status =
-        serving(&fleet).await.map_err(|error| fleet.first_dead().unwrap_or(error))?;
-    let restored_data = Content::of(&mut client_of(&fleet)).await?;
+        wait_until_serving(&fleet).await.map_err(|error| fleet.first_dead().unwrap_or(error))?;
+    let restored_data = ComparedData::fetch(&mut client_of(&fleet)).await?;
     drop(fleet);
 
     // Besides preserving the data, a restore must cancel all jobs that were open.
@@ -115,9 +115,9 @@ pub async fn perform(watcher: &Watcher) -> Result<Note, String> {
             .push(format!("{} jobs are open that should be cancelled", scratch_status.jobs_open));
     }
 
-    let at_ms = watcher.now();
+    let at_ms = watcher.elapsed_ms();
     watcher
-        .say(format!(
+        .remark(format!(
             "restored and compared: {}; {} differ",
             compared.join(", "),
             differences.len()
@@ -137,7 +137,7 @@ fn client_of(fleet: &Fleet) -> Client {
 
 /// Waits until the scratch cluster has a quorum and returns its status. Fails with the last problem
 /// after a timeout.
-async fn serving(fleet: &Fleet) -> Result<ClusterStatus, String> {
+async fn wait_until_serving(fleet: &Fleet) -> Result<ClusterStatus, String> {
     let mut last_problem = "nothing".to_owned();
     let poll = async {
         loop {
@@ -153,11 +153,11 @@ async fn serving(fleet: &Fleet) -> Result<ClusterStatus, String> {
         }
     };
 
-    let served = tokio::time::timeout(UP_WITHIN, poll).await;
+    let served = tokio::time::timeout(STARTUP_TIMEOUT, poll).await;
     served.map_err(|_| {
         format!(
             "the restored cluster does not serve after {} s: {last_problem}",
-            UP_WITHIN.as_secs()
+            STARTUP_TIMEOUT.as_secs()
         )
     })
 }
@@ -167,7 +167,11 @@ async fn serving(fleet: &Fleet) -> Result<ClusterStatus, String> {
 ///
 /// Every key and job that existed both before and after must be in the backup. Every key and
 /// setting in the backup must have existed before or after.
-fn compare(before: &Content, after: &Content, restored: &Content) -> (Vec<String>, Vec<String>) {
+fn compare(
+    before: &ComparedData,
+    after: &ComparedData,
+    restored: &ComparedData,
+) -> (Vec<String>, Vec<String>) {
     let mut differences = Vec::new();
     for (kind, before, after, restored) in [
         ("key", &before.keys, &after.keys, &restored.keys),
@@ -216,13 +220,13 @@ fn compare(before: &Content, after: &Content, restored: &Content) -> (Vec<String
 /// Downloads a backup of the cluster into `file` and returns its size in bytes.
 async fn download(client: &mut Client, file: &Path) -> Result<u64, String> {
     let file_error = |error: std::io::Error| format!("{}: {error}", file.display());
-    let mut reply = within(STEP_WITHIN, client.download("/v1/snapshot"))
+    let mut reply = with_request_timeout(STEP_TIMEOUT, client.download("/v1/snapshot"))
         .await
         .map_err(|error| error.to_string())?;
     let mut out = std::fs::File::create(file).map_err(file_error)?;
     let mut bytes = 0;
     loop {
-        let chunk = tokio::time::timeout(STEP_WITHIN, reply.chunk())
+        let chunk = tokio::time::timeout(STEP_TIMEOUT, reply.chunk())
             .await
             .map_err(|_| "the backup stands still".to_owned())?;
         let Some(chunk) = chunk else { return Ok(bytes) };
@@ -236,14 +240,14 @@ async fn download(client: &mut Client, file: &Path) -> Result<u64, String> {
 mod tests {
     use super::*;
 
-    fn content(keys: &[&str], jobs: &[&str], ttl: u64) -> Content {
+    fn content(keys: &[&str], jobs: &[&str], ttl: u64) -> ComparedData {
         let set = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let settings = Map::from_iter([("job_ttl_ms".to_owned(), ttl.into())]);
-        Content { keys: set(keys), settings, jobs: set(jobs) }
+        ComparedData { keys: set(keys), settings, jobs: set(jobs) }
     }
 
     #[test]
-    fn what_came_or_went_during_the_backup_may_be_in_it_or_not() {
+    fn only_data_that_changed_during_the_backup_may_differ() {
         let before = content(&["a", "b"], &["1", "2"], 5);
         let after = content(&["b", "c"], &["1", "2", "3"], 6);
         for restored in

@@ -3,9 +3,9 @@
 //! The data comes from two independent sources: the masters' job records, and the files in which
 //! the canary minions logged each job that they ran.
 
-use crate::clients::{Clients, within};
+use crate::clients::{MasterClients, with_request_timeout};
 use crate::note::Note;
-use crate::probe::notes_file;
+use crate::probe::execution_log_path;
 use saltern_client::{Client, ClientError};
 use saltern_lab::fleet::jobs;
 use saltern_wire::api::{ApiError, ApiErrorCode, JobView};
@@ -15,18 +15,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The timeout for one request to a master.
-const ANSWER_WITHIN: Duration = Duration::from_secs(8);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The maximum time to wait for a canary minion to return its log of executed jobs.
-const NOTES_WITHIN: Duration = Duration::from_secs(40);
+const EXECUTION_LOG_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The number of attempts to read one job's record from one master.
 const ATTEMPTS: u32 = 3;
 
 /// Returns notes with each master's record of every acknowledged job in `notes`, followed by each
 /// canary minion's log of the jobs that it ran.
-pub async fn read(
-    clients: &Clients,
+pub async fn collect_job_results(
+    clients: &MasterClients,
     drill: &str,
     notes: &[Note],
     canaries: &[String],
@@ -45,7 +45,7 @@ pub async fn read(
         async move {
             let mut records = Vec::new();
             for jid in jids {
-                records.extend(truth(clients, &master, jid).await);
+                records.extend(read_job_record(clients, &master, jid).await);
             }
             records
         }
@@ -54,7 +54,7 @@ pub async fn read(
     let mut records: Vec<Note> =
         futures::future::join_all(by_master).await.into_iter().flatten().collect();
     for minion in canaries {
-        records.push(ran(clients, drill, minion).await);
+        records.push(collect_execution_log(clients, drill, minion).await);
     }
 
     records
@@ -62,11 +62,11 @@ pub async fn read(
 
 /// Reads the record of the job `jid` from `master` with a consistent read. An unknown job gives a
 /// note with `known: false`. Returns `None` if all attempts fail.
-async fn truth(clients: &Clients, master: &str, jid: &str) -> Option<Note> {
+async fn read_job_record(clients: &MasterClients, master: &str, jid: &str) -> Option<Note> {
     for _ in 0..ATTEMPTS {
         let mut client = clients.client(master);
-        let response = within(
-            ANSWER_WITHIN,
+        let response = with_request_timeout(
+            REQUEST_TIMEOUT,
             client.get::<JobView>(&format!("/v1/jobs/{jid}"), "consistent=true"),
         )
         .await;
@@ -82,7 +82,7 @@ async fn truth(clients: &Clients, master: &str, jid: &str) -> Option<Note> {
                     .iter()
                     .map(|missing| (missing.minion.to_string(), missing.reason.clone()));
 
-                return Some(Note::Truth {
+                return Some(Note::JobRecord {
                     jid,
                     master,
                     known: true,
@@ -93,7 +93,7 @@ async fn truth(clients: &Clients, master: &str, jid: &str) -> Option<Note> {
             Err(ClientError::Refused {
                 failure: ApiError { code: ApiErrorCode::NotFound, .. },
             }) => {
-                return Some(Note::Truth {
+                return Some(Note::JobRecord {
                     jid,
                     master,
                     known: false,
@@ -110,35 +110,40 @@ async fn truth(clients: &Clients, master: &str, jid: &str) -> Option<Note> {
 
 /// Reads and then deletes the file in which the canary `minion` logged the jobs that it ran.
 /// Returns a [`Note::Ran`] with the counts, or with the error.
-async fn ran(clients: &Clients, drill: &str, minion: &str) -> Note {
-    let file = notes_file(drill, minion);
+async fn collect_execution_log(clients: &MasterClients, drill: &str, minion: &str) -> Note {
+    let file = execution_log_path(drill, minion);
 
     // A minion that ran no job has no file, and returns empty output.
     let script = format!("if [ -e '{file}' ]; then sort '{file}' | uniq -c; fi");
-    let log = shell(&mut clients.any(), minion, script).await;
+    let log = run_on_minion(&mut clients.any(), minion, script).await;
     if log.is_ok() {
         // Ignore errors, since a leftover file does no harm.
-        let _ = shell(&mut clients.any(), minion, format!("rm -f '{file}'")).await;
+        let _ = run_on_minion(&mut clients.any(), minion, format!("rm -f '{file}'")).await;
     }
 
     let minion = minion.to_owned();
     match log {
-        Ok(text) => Note::Ran { minion, jobs: counted(&text), failed: None },
+        Ok(text) => Note::Ran { minion, jobs: parse_counts(&text), failed: None },
         Err(error) => Note::Ran { minion, jobs: BTreeMap::new(), failed: Some(error) },
     }
 }
 
 /// Runs `script` on `minion` with `cmd.run` and returns its output. Fails with a message if the job
 /// fails or does not return in time.
-async fn shell(client: &mut Client, minion: &str, script: String) -> Result<String, String> {
+async fn run_on_minion(
+    client: &mut Client,
+    minion: &str,
+    script: String,
+) -> Result<String, String> {
     let job = jobs::job(TargetKind::List, minion, "cmd.run", &[Value::String(script)]);
-    let submitted = within(ANSWER_WITHIN, jobs::submit(client, &job))
+    let submitted = with_request_timeout(REQUEST_TIMEOUT, jobs::submit(client, &job))
         .await
         .map_err(|error| error.to_string())?;
     let jid: JobId = submitted.jid;
-    let view = within(NOTES_WITHIN, jobs::wait(client, jid, NOTES_WITHIN))
-        .await
-        .map_err(|error| error.to_string())?;
+    let view =
+        with_request_timeout(EXECUTION_LOG_TIMEOUT, jobs::wait(client, jid, EXECUTION_LOG_TIMEOUT))
+            .await
+            .map_err(|error| error.to_string())?;
     match view.returns.values().next() {
         Some(returned) if returned.success => {
             Ok(returned.value.as_str().unwrap_or_default().to_owned())
@@ -150,7 +155,7 @@ async fn shell(client: &mut Client, minion: &str, script: String) -> Result<Stri
 
 /// Parses the output of `uniq -c`, a count and a jid per line, into a map from jid to count.
 /// Malformed lines are skipped.
-fn counted(text: &str) -> BTreeMap<String, u64> {
+fn parse_counts(text: &str) -> BTreeMap<String, u64> {
     let line = |line: &str| {
         let (times, jid) = line.trim().split_once(' ')?;
         Some((jid.trim().to_owned(), times.parse::<u64>().ok()?))
@@ -163,11 +168,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notes_are_counted() {
+    fn uniq_output_is_parsed_into_counts() {
         let text = "      1 20261123180000000001\n      2 20261123180000000002\n\nnonsense\n";
         let expect =
             [("20261123180000000001".to_owned(), 1), ("20261123180000000002".to_owned(), 2)];
-        assert_eq!(counted(text), BTreeMap::from(expect));
-        assert!(counted("").is_empty());
+        assert_eq!(parse_counts(text), BTreeMap::from(expect));
+        assert!(parse_counts("").is_empty());
     }
 }

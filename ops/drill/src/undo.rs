@@ -6,11 +6,11 @@
 //!
 //! An undo is removed from the list only after its effect has been confirmed.
 
-use crate::clients::{ANSWER_WITHIN, Clients, within};
+use crate::clients::{MasterClients, REQUEST_TIMEOUT, with_request_timeout};
 use parking_lot::Mutex;
 use saltern_client::{Client, ClientError};
-use saltern_wire::api::drill::{DrillRequest, Undo, UndoList};
-use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest};
+use saltern_wire::api::drill::{DrillRequest, UndoList, UndoStep};
+use saltern_wire::api::member::{MemberChange, MemberRequest, MemberResponse};
 use saltern_wire::api::{ApiError, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::key::KeyState;
@@ -22,45 +22,45 @@ use std::time::Duration;
 pub const LEASE_MS: u64 = 12_000;
 
 /// The pause between two attempts at an undo.
-const AGAIN_EVERY: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The cluster-wide changes that a drill still has to undo. Every lease renewal sends this list to
 /// the masters. Clones share the list.
 #[derive(Clone)]
-pub struct Owed {
+pub struct PendingUndos {
     drill: String,
     title: String,
     undo_list: Arc<Mutex<UndoList>>,
 }
 
-impl Owed {
+impl PendingUndos {
     /// Creates an empty list for the drill with the id `drill` and the given title.
     pub fn new(drill: &str, title: &str) -> Self {
         Self { drill: drill.into(), title: title.into(), undo_list: Arc::default() }
     }
 
     /// Adds an undo to the list. Call this before making the change that it reverts.
-    pub fn add(&self, undo: Undo) {
+    pub fn add(&self, undo: UndoStep) {
         let mut undo_list = self.undo_list.lock();
         undo_list.version += 1;
         undo_list.undos.push(undo);
     }
 
     /// Removes an undo from the list, after it has been performed.
-    pub fn settle(&self, undo: &Undo) {
+    pub fn remove(&self, undo: &UndoStep) {
         let mut undo_list = self.undo_list.lock();
         undo_list.version += 1;
         undo_list.undos.retain(|pending| pending != undo);
     }
 
     /// Returns the undos that are still pending, oldest first.
-    pub fn left(&self) -> Vec<Undo> {
+    pub fn remaining(&self) -> Vec<UndoStep> {
         self.undo_list.lock().undos.clone()
     }
 
     /// Returns the request that renews the drill's lease at a master and carries the current list
     /// of undos.
-    pub fn word(&self) -> DrillRequest {
+    pub fn renewal_request(&self) -> DrillRequest {
         let drill = self.drill.clone();
         let title = self.title.clone();
         let undo_list = self.undo_list.lock().clone();
@@ -72,12 +72,16 @@ impl Owed {
 ///
 /// Fails after the timeout, with the last attempt's error or with the code `Unknown` if no attempt
 /// completed.
-pub async fn perform(undo: &Undo, clients: &Clients, timeout: Duration) -> Result<(), ClientError> {
+pub async fn perform(
+    undo: &UndoStep,
+    clients: &MasterClients,
+    timeout: Duration,
+) -> Result<(), ClientError> {
     let mut last_error = None;
     let attempts = async {
-        while let Err(error) = once(undo, clients).await {
+        while let Err(error) = try_once(undo, clients).await {
             last_error = Some(error);
-            tokio::time::sleep(AGAIN_EVERY).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     };
 
@@ -92,10 +96,10 @@ pub async fn perform(undo: &Undo, clients: &Clients, timeout: Duration) -> Resul
 
 /// Makes one attempt to perform `undo` through any master. Succeeds too if a key turns out to be
 /// accepted already.
-async fn once(undo: &Undo, clients: &Clients) -> Result<(), ClientError> {
+async fn try_once(undo: &UndoStep, clients: &MasterClients) -> Result<(), ClientError> {
     let mut client = clients.any();
     match undo {
-        Undo::Undrain { master } => {
+        UndoStep::Undrain { master } => {
             let request = MemberRequest {
                 change: MemberChange::Undrain,
                 master: master.clone(),
@@ -103,15 +107,21 @@ async fn once(undo: &Undo, clients: &Clients) -> Result<(), ClientError> {
                 dry_run: false,
             };
 
-            within(ANSWER_WITHIN, client.post::<_, MemberAnswer>("/v1/cluster/members", &request))
-                .await
-                .map(drop)
+            with_request_timeout(
+                REQUEST_TIMEOUT,
+                client.post::<_, MemberResponse>("/v1/cluster/members", &request),
+            )
+            .await
+            .map(drop)
         }
-        Undo::Accept { fingerprint, .. } => {
+        UndoStep::Accept { fingerprint, .. } => {
             let select = KeySelection::Fingerprint(fingerprint.to_string());
             let decision = KeyDecision { select, include_decided: true };
-            match within(ANSWER_WITHIN, client.post::<_, KeyChanges>("/v1/keys/accept", &decision))
-                .await
+            match with_request_timeout(
+                REQUEST_TIMEOUT,
+                client.post::<_, KeyChanges>("/v1/keys/accept", &decision),
+            )
+            .await
             {
                 Ok(response) if !response.value.changed.is_empty() => Ok(()),
                 // Nothing changed. The key may already be accepted, by an earlier attempt whose
@@ -133,9 +143,12 @@ async fn require_accepted(
     fingerprint: &Fingerprint,
     message: &str,
 ) -> Result<(), ClientError> {
-    let keys = within(ANSWER_WITHIN, client.get::<Vec<KeyView>>("/v1/keys", "consistent=true"))
-        .await?
-        .value;
+    let keys = with_request_timeout(
+        REQUEST_TIMEOUT,
+        client.get::<Vec<KeyView>>("/v1/keys", "consistent=true"),
+    )
+    .await?
+    .value;
     if keys.iter().any(|key| key.fingerprint == *fingerprint && key.state == KeyState::Accepted) {
         return Ok(());
     }
@@ -146,15 +159,17 @@ async fn require_accepted(
 mod tests {
     use super::*;
 
-    fn undrain(master: &str) -> Undo {
-        Undo::Undrain { master: master.into() }
+    fn undrain(master: &str) -> UndoStep {
+        UndoStep::Undrain { master: master.into() }
     }
 
     #[test]
-    fn every_word_says_what_is_left_and_a_later_one_is_known_by_its_edition() {
-        let pending = Owed::new("d1", "a drain");
-        let renewal_content = |pending: &Owed| {
-            let DrillRequest::Renew { undo_list, .. } = pending.word() else { panic!("it renews") };
+    fn renewal_carries_the_pending_undos_with_a_rising_version() {
+        let pending = PendingUndos::new("d1", "a drain");
+        let renewal_content = |pending: &PendingUndos| {
+            let DrillRequest::Renew { undo_list, .. } = pending.renewal_request() else {
+                panic!("it renews")
+            };
             (undo_list.version, undo_list.undos)
         };
         assert_eq!(renewal_content(&pending), (0, vec![]));
@@ -163,16 +178,17 @@ mod tests {
         pending.add(undrain("m2"));
         assert_eq!(renewal_content(&pending), (2, vec![undrain("m1"), undrain("m2")]));
 
-        pending.settle(&undrain("m1"));
+        pending.remove(&undrain("m1"));
         assert_eq!(
-            (renewal_content(&pending), pending.left()),
+            (renewal_content(&pending), pending.remaining()),
             ((3, vec![undrain("m2")]), vec![undrain("m2")])
         );
     }
 
     #[test]
-    fn a_drill_that_owes_nothing_speaks_as_before() {
-        let renewal = serde_json::to_value(Owed::new("d1", "a crash").word()).expect("JSON");
+    fn renewal_omits_an_empty_undo_list() {
+        let renewal = serde_json::to_value(PendingUndos::new("d1", "a crash").renewal_request())
+            .expect("JSON");
         assert!(
             renewal.get("undo_list").is_none(),
             "a master of an earlier version takes it: {renewal}"

@@ -1,7 +1,7 @@
 //! The health check that a drill uses before and after its faults. A cluster is healthy if all
 //! masters respond and reach each other, all name the same leader, and none lags far behind.
 
-use crate::clients::{Clients, within};
+use crate::clients::{MasterClients, with_request_timeout};
 use saltern_wire::api::ClusterStatus;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,21 +11,24 @@ use std::time::Duration;
 const LAG_MAX: u64 = 200;
 
 /// The pause between two health checks.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The timeout for one master's response to a health check.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Checks once whether the cluster is healthy according to every master. If `minions_min` is set,
 /// at least that many minions must be connected.
 ///
 /// Fails with a description of the first problem found.
-pub async fn look(clients: &Clients, minions_min: Option<u64>) -> Result<(), String> {
+pub async fn check(clients: &MasterClients, minions_min: Option<u64>) -> Result<(), String> {
     let mut leaders = BTreeSet::new();
     for name in clients.names() {
         let mut client = clients.client(&name);
-        let response =
-            within(ANSWER_WITHIN, client.get::<ClusterStatus>("/v1/cluster/status", "")).await;
+        let response = with_request_timeout(
+            REQUEST_TIMEOUT,
+            client.get::<ClusterStatus>("/v1/cluster/status", ""),
+        )
+        .await;
         let status = response.map_err(|error| format!("{name} does not answer: {error}"))?.value;
         if !status.quorum {
             return Err(format!("{name} has no contact to a majority"));
@@ -63,16 +66,16 @@ pub async fn look(clients: &Clients, minions_min: Option<u64>) -> Result<(), Str
 /// connected.
 ///
 /// Fails with a description of the last problem if the cluster is still unhealthy after `timeout`.
-pub async fn wait(
-    clients: &Clients,
+pub async fn wait_until_healthy(
+    clients: &MasterClients,
     timeout: Duration,
     minions_min: Option<u64>,
 ) -> Result<(), String> {
     let mut last_problem = "not checked yet".to_owned();
     let poll = async {
-        while let Err(problem) = look(clients, minions_min).await {
+        while let Err(problem) = check(clients, minions_min).await {
             last_problem = problem;
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
 

@@ -16,10 +16,10 @@
 use std::process::{Command, ExitStatus, Stdio};
 
 /// The environment variable that marks a process as already running inside the namespaces.
-const MARK: &str = "SALTERN_REAL_NAMESPACE";
+const INSIDE_VARIABLE: &str = "SALTERN_REAL_NAMESPACE";
 
 /// The arguments with which `unshare` creates the namespaces.
-const UNSHARE: [&str; 8] = [
+const UNSHARE_ARGS: [&str; 8] = [
     "--mount",
     "--net",
     "--pid",
@@ -33,30 +33,31 @@ const UNSHARE: [&str; 8] = [
 /// The error for a machine that lacks a tool or privilege that a run needs. Holds the message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Absent(pub String);
+pub struct MissingPrerequisite(pub String);
 
 /// Runs this program again with the same arguments in new Linux namespaces, and returns its exit
 /// status. Returns `None` if this process already runs inside them, and the caller should then do
 /// the real work.
 ///
 /// Fails if namespaces, bridges or nftables are not available, usually for lack of root.
-pub fn enter() -> Result<Option<ExitStatus>, Absent> {
-    if std::env::var_os(MARK).is_some() {
+pub fn enter() -> Result<Option<ExitStatus>, MissingPrerequisite> {
+    if std::env::var_os(INSIDE_VARIABLE).is_some() {
         return Ok(None);
     }
 
-    let spawn_error = |error: std::io::Error| Absent(format!("unshare cannot be run: {error}"));
+    let spawn_error =
+        |error: std::io::Error| MissingPrerequisite(format!("unshare cannot be run: {error}"));
     let mut probe = Command::new("unshare");
 
     // Try the first steps of a run in throwaway namespaces, to fail early with a clear message.
     let script = "ip link set lo up && ip link add name trial0 type bridge && nft list ruleset";
-    probe.args(UNSHARE).args(["sh", "-c", script]).stdin(Stdio::null());
+    probe.args(UNSHARE_ARGS).args(["sh", "-c", script]).stdin(Stdio::null());
 
-    let probe_output = with_tools(&mut probe).output().map_err(spawn_error)?;
+    let probe_output = with_sbin_in_path(&mut probe).output().map_err(spawn_error)?;
     if !probe_output.status.success() {
         let reason = String::from_utf8_lossy(&probe_output.stderr);
         let reason = reason.lines().next().unwrap_or("no reason was given").trim().to_owned();
-        return Err(Absent(format!(
+        return Err(MissingPrerequisite(format!(
             "namespaces, bridges or nftables cannot be made here ({reason}); \
              it takes root and `ops/setup --lab`"
         )));
@@ -66,16 +67,20 @@ pub fn enter() -> Result<Option<ExitStatus>, Absent> {
     let program = std::env::current_exe().map_err(spawn_error)?;
     let mut command = Command::new("unshare");
     command
-        .args(UNSHARE)
+        .args(UNSHARE_ARGS)
         .args(["sh", "-c", "\"$0\" \"$@\"; exit $?"])
         .arg(program)
         .args(std::env::args_os().skip(1));
-    with_tools(&mut command).env(MARK, "1").status().map(Some).map_err(spawn_error)
+    with_sbin_in_path(&mut command)
+        .env(INSIDE_VARIABLE, "1")
+        .status()
+        .map(Some)
+        .map_err(spawn_error)
 }
 
 /// Appends `/usr/sbin` and `/sbin` to the `PATH` of `command`, because administration tools may
 /// only be on root's `PATH`.
-fn with_tools(command: &mut Command) -> &mut Command {
+fn with_sbin_in_path(command: &mut Command) -> &mut Command {
     command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default()))
 }
 
@@ -109,7 +114,7 @@ pub fn tool(program: &str, arguments: &[&str], input: &str) -> Result<String, To
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let failed = |cause: std::io::Error| ToolError::Io { program: program.to_owned(), cause };
-    let mut child = with_tools(&mut command).spawn().map_err(failed)?;
+    let mut child = with_sbin_in_path(&mut command).spawn().map_err(failed)?;
     if let Some(mut stdin) = child.stdin.take() {
         stdin.write_all(input.as_bytes()).map_err(failed)?;
     }

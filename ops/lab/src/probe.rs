@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// The longest wait for an acknowledged write. An election across regions takes five seconds.
-const PATIENCE: Duration = Duration::from_secs(40);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Commits a log entry that changes nothing, by setting `job_ttl_ms` to its default.
 ///
@@ -33,7 +33,7 @@ pub async fn write(client: &mut Client) -> anyhow::Result<()> {
 /// A background task that keeps writing to the cluster, failing over between masters, and records
 /// when each write is acknowledged.
 pub struct WriteProbe {
-    over: Arc<AtomicBool>,
+    stop: Arc<AtomicBool>,
     /// The monotonic time of each acknowledged write.
     acknowledged: tokio::sync::watch::Receiver<Vec<Duration>>,
     writer: tokio::task::JoinHandle<()>,
@@ -53,7 +53,7 @@ impl WriteProbe {
                 tokio::time::sleep(PAUSE).await;
             }
         });
-        Self { over, acknowledged, writer }
+        Self { stop: over, acknowledged, writer }
     }
 
     /// Returns the number of writes that were acknowledged so far.
@@ -64,34 +64,35 @@ impl WriteProbe {
     /// Waits until `count` writes in total have been acknowledged.
     ///
     /// Fails on a timeout, or if the writing task has ended.
-    pub async fn has_written(&self, count: usize) -> anyhow::Result<()> {
+    pub async fn wait_for_writes(&self, count: usize) -> anyhow::Result<()> {
         let mut acknowledged = self.acknowledged.clone();
         let wait = acknowledged.wait_for(|times| times.len() >= count);
-        let seen = tokio::time::timeout(PATIENCE, wait).await;
-        let seen = seen.with_context(|| format!("nothing could be written for {PATIENCE:?}"))?;
+        let seen = tokio::time::timeout(WRITE_TIMEOUT, wait).await;
+        let seen =
+            seen.with_context(|| format!("nothing could be written for {WRITE_TIMEOUT:?}"))?;
         seen.map(drop).context("the writer ended")
     }
 
     /// Stops writing and returns the longest time between two acknowledged writes. With fewer than
     /// two such writes, returns the probe's timeout of 40 seconds.
     pub async fn end(self) -> Duration {
-        self.over.store(true, Ordering::Relaxed);
+        self.stop.store(true, Ordering::Relaxed);
         // The task stops after its current write.
         let _ = self.writer.await;
-        longest_gap(&self.acknowledged.borrow()).unwrap_or(PATIENCE)
+        longest_gap(&self.acknowledged.borrow()).unwrap_or(WRITE_TIMEOUT)
     }
 }
 
 /// Observes a failover through the surviving masters. One task keeps writing, and one task per
 /// survivor records when the failed master's minions attach to that survivor.
 pub struct FailoverProbe {
-    over: Arc<AtomicBool>,
+    stop: Arc<AtomicBool>,
     writes: WriteProbe,
     moves: JoinSet<BTreeMap<MinionId, Duration>>,
 }
 
 /// The measurements of a [`FailoverProbe`].
-pub struct Seen {
+pub struct FailoverObservations {
     /// The longest time between two acknowledged writes.
     pub longest_gap: Duration,
     /// The monotonic time at which each watched minion was first seen attached to a surviving
@@ -120,7 +121,7 @@ impl FailoverProbe {
                 .map(|other| cluster.fleet.masters[other].name.clone())
                 .unwrap_or_default();
             let client = cluster.client(*number);
-            moves.spawn(see_moves(
+            moves.spawn(watch_moves(
                 client,
                 survivor,
                 failed_master,
@@ -130,12 +131,12 @@ impl FailoverProbe {
             ));
         }
 
-        Self { over, writes, moves }
+        Self { stop: over, writes, moves }
     }
 
     /// Waits until every watched minion has attached to a surviving master, but no longer than
     /// `within`. Then stops the probe and returns its measurements.
-    pub async fn until_all_seen(mut self, within: Duration) -> Seen {
+    pub async fn wait_for_moves(mut self, within: Duration) -> FailoverObservations {
         let mut moves = BTreeMap::new();
         let all = async {
             while let Some(Ok(seen)) = self.moves.join_next().await {
@@ -152,14 +153,14 @@ impl FailoverProbe {
     }
 
     /// Stops the probe and returns its measurements.
-    pub async fn end(mut self) -> Seen {
-        self.over.store(true, Ordering::Relaxed);
+    pub async fn end(mut self) -> FailoverObservations {
+        self.stop.store(true, Ordering::Relaxed);
         let longest_gap = self.writes.end().await;
         let mut moves = BTreeMap::new();
         while let Some(Ok(seen)) = self.moves.join_next().await {
             merge(&mut moves, seen);
         }
-        Seen { longest_gap, moves }
+        FailoverObservations { longest_gap, moves }
     }
 }
 
@@ -176,7 +177,7 @@ fn merge(into: &mut BTreeMap<MinionId, Duration>, seen: BTreeMap<MinionId, Durat
 ///
 /// Ends when all those minions are attached to masters other than `failed_master`, or when `stop`
 /// is set.
-async fn see_moves(
+async fn watch_moves(
     mut client: Client,
     survivor: String,
     failed_master: String,

@@ -15,17 +15,17 @@ use tokio::sync::oneshot;
 use tokio_util::task::TaskTracker;
 
 /// The time without a new call after which a burst is over.
-const QUIET: Duration = Duration::from_millis(20);
+const QUIET_PERIOD: Duration = Duration::from_millis(20);
 
 /// The longest time for which a call is held back.
-const PATIENCE: Duration = Duration::from_secs(2);
+const HOLD_MAX: Duration = Duration::from_secs(2);
 
 /// A waiting call: the number of its minion, and the channel that releases the call.
-type Caller = (usize, oneshot::Sender<()>);
+type WaitingCall = (usize, oneshot::Sender<()>);
 
 /// The scheduler that holds back the calls of one worker's minions until all of them have received
 /// the job.
-pub struct CallScheduler(UnboundedSender<Caller>);
+pub struct CallScheduler(UnboundedSender<WaitingCall>);
 
 impl CallScheduler {
     /// Creates a scheduler and spawns its loop on `tasks`. The loop ends when the scheduler is
@@ -50,7 +50,7 @@ impl CallScheduler {
 
 /// Releases the first call of each burst at once, and the remaining calls together when the burst
 /// is over.
-async fn release_calls(mut calls: UnboundedReceiver<Caller>) {
+async fn release_calls(mut calls: UnboundedReceiver<WaitingCall>) {
     let mut called = HashSet::new();
     let mut ready = Vec::new();
     while let Some((minion, release)) = calls.recv().await {
@@ -59,7 +59,8 @@ async fn release_calls(mut calls: UnboundedReceiver<Caller>) {
         called.insert(minion);
 
         // After the timeout the calls collected so far are released too.
-        let _ = tokio::time::timeout(PATIENCE, gather(&mut calls, &mut called, &mut ready)).await;
+        let _ = tokio::time::timeout(HOLD_MAX, collect_burst(&mut calls, &mut called, &mut ready))
+            .await;
         for release in ready.drain(..) {
             let _ = release.send(());
         }
@@ -69,12 +70,12 @@ async fn release_calls(mut calls: UnboundedReceiver<Caller>) {
 
 /// Collects calls into `ready` until none arrives for [`QUIET_PERIOD`], or until a minion in
 /// `called` is called a second time.
-async fn gather(
-    calls: &mut UnboundedReceiver<Caller>,
+async fn collect_burst(
+    calls: &mut UnboundedReceiver<WaitingCall>,
     called: &mut HashSet<usize>,
     ready: &mut Vec<oneshot::Sender<()>>,
 ) {
-    while let Ok(Some((minion, release))) = tokio::time::timeout(QUIET, calls.recv()).await {
+    while let Ok(Some((minion, release))) = tokio::time::timeout(QUIET_PERIOD, calls.recv()).await {
         ready.push(release);
         if !called.insert(minion) {
             return;
@@ -89,26 +90,26 @@ mod tests {
     use saltern_wire::io::Clock;
 
     #[tokio::test(start_paused = true)]
-    async fn a_burst_begins_when_it_is_over() {
+    async fn calls_of_a_burst_start_when_the_burst_is_over() {
         let call_scheduler = CallScheduler::new(&TaskTracker::new());
         let clock = SystemClock::new();
         call_scheduler.wait(1).await;
         assert_eq!(clock.monotonic(), Duration::ZERO, "the first one");
 
         let second = tokio::spawn(call_scheduler.wait(2));
-        tokio::time::sleep(QUIET / 2).await;
+        tokio::time::sleep(QUIET_PERIOD / 2).await;
         let third = tokio::spawn(call_scheduler.wait(3));
-        tokio::time::sleep(QUIET * 3 / 4).await;
+        tokio::time::sleep(QUIET_PERIOD * 3 / 4).await;
         assert!(!second.is_finished(), "one more came meanwhile");
         for call in [second, third] {
             call.await.expect("it does not panic");
         }
 
-        assert_eq!(clock.monotonic(), QUIET * 3 / 2);
+        assert_eq!(clock.monotonic(), QUIET_PERIOD * 3 / 2);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn jobs_that_follow_each_other_wait_for_nothing() {
+    async fn consecutive_calls_to_one_minion_do_not_wait() {
         let call_scheduler = CallScheduler::new(&TaskTracker::new());
         let clock = SystemClock::new();
         for _ in 0..100 {
@@ -128,8 +129,8 @@ mod tests {
                 break;
             }
             drop(call_scheduler.wait(minion));
-            tokio::time::sleep(QUIET / 2).await;
+            tokio::time::sleep(QUIET_PERIOD / 2).await;
         }
-        assert!(clock.monotonic() <= PATIENCE + QUIET, "{:?}", clock.monotonic());
+        assert!(clock.monotonic() <= HOLD_MAX + QUIET_PERIOD, "{:?}", clock.monotonic());
     }
 }

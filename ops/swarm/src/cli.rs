@@ -1,7 +1,7 @@
 //! The command line of `saltern-swarm`. The same program runs as the supervisor or, with the hidden
 //! flag `--worker`, as one of its workers.
 
-use crate::{Plan, supervisor, worker, workers_needed};
+use crate::{SwarmConfig, supervisor, worker, workers_needed};
 use anyhow::{Context, ensure};
 use clap::Parser;
 use saltern_minion::agent::StartError;
@@ -97,7 +97,7 @@ struct SwarmArgs {
 impl SwarmArgs {
     /// Builds and validates the swarm's settings from the flags and the configuration file. Also
     /// raises this process's limit of file descriptors.
-    fn plan(&self) -> anyhow::Result<Plan> {
+    fn plan(&self) -> anyhow::Result<SwarmConfig> {
         let keys = MinionKeys {
             id: Some(self.prefix.clone()),
             master: (!self.master.is_empty()).then(|| OneOrMany::Many(self.master.clone())),
@@ -111,7 +111,7 @@ impl SwarmArgs {
         let file = self.config.clone().unwrap_or_else(|| "/dev/null".into());
         let config = load(Flags { config: Some(file), keys }, std::iter::empty(), &self.prefix)?;
         ensure!(!config.masters.is_empty(), StartError::NoMaster);
-        ensure!(config.ca_fingerprint.is_some(), StartError::NoPin);
+        ensure!(config.ca_fingerprint.is_some(), StartError::NoCaFingerprint);
         ensure!(
             (0.05..=3600.0).contains(&self.every),
             "--every {}: give 0.05 to 3600 seconds",
@@ -120,13 +120,13 @@ impl SwarmArgs {
 
         let limit = raise_descriptor_limit()?;
         let workers = self.workers.unwrap_or_else(|| workers_needed(self.count, limit));
-        let plan = Plan {
+        let plan = SwarmConfig {
             count: self.count,
             workers,
             dir: self.data_dir.clone(),
             prefix: self.prefix.clone(),
             per_second: self.per_second,
-            every: Duration::from_secs_f64(self.every),
+            report_interval: Duration::from_secs_f64(self.every),
             events: self.events,
             roots: self.roots.as_ref().map(std::path::absolute).transpose()?,
             config,
@@ -139,7 +139,7 @@ impl SwarmArgs {
 
 /// Installs a panic hook that exits the worker process, which also ends the swarm. Otherwise the
 /// worker would keep counting a minion whose loop has panicked.
-fn die_of_panics() {
+fn exit_on_panic() {
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         default_hook(panic);
@@ -159,7 +159,7 @@ pub fn main() -> ExitCode {
 }
 
 /// Sets up logging, then runs one worker if `--worker` is given, or else the supervisor.
-fn run(plan: Plan, arguments: SwarmArgs) -> anyhow::Result<()> {
+fn run(plan: SwarmConfig, arguments: SwarmArgs) -> anyhow::Result<()> {
     let level = &arguments.log_level;
     let filter = EnvFilter::try_new(level)
         .with_context(|| format!("--log-level {level:?} is no level and no filter"))?;
@@ -172,7 +172,7 @@ fn run(plan: Plan, arguments: SwarmArgs) -> anyhow::Result<()> {
 
     match arguments.worker {
         Some(number) => {
-            die_of_panics();
+            exit_on_panic();
             let runtime = tokio::runtime::Builder::new_multi_thread()
                 .worker_threads(WORKER_THREADS)
                 .max_blocking_threads(WORKER_BLOCKING_THREADS_MAX)
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wrong_flag_is_named_with_its_range() {
+    fn an_out_of_range_flag_is_reported_with_its_range() {
         let line = format!(
             "swarm --count 1 --data-dir /nowhere --master m1 --ca-fingerprint {} --every 0",
             "ab".repeat(32)

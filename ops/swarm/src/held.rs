@@ -25,23 +25,23 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 /// The number of minions of one worker that may connect at the same time. This is enough for a
 /// latency of a third of a second, and a slow processor finishes that many handshakes within a
 /// second.
-const TURNS: usize = 64;
+const DIAL_SLOTS: usize = 64;
 
 /// The longest time for which a minion may hold a permit to connect. The limit is needed because
 /// the minion or its master may be frozen during the handshake.
-const TURN_MAX: Duration = Duration::from_secs(10);
+const DIAL_PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The longest time for which a minion may queue for a permit to connect. It is long because
 /// thousands of other minions may be ahead.
-pub const LINE_MAX: Duration = Duration::from_secs(120);
+pub const DIAL_QUEUE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The number of messages that a minion receives while connecting: the master's part of the
 /// handshake, and the status of the minion's key.
-const FIRST_WORDS: u8 = 2;
+const HANDSHAKE_MESSAGES: u8 = 2;
 
 /// The faults that the swarm has injected into one minion.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Held {
+pub struct MinionFaults {
     /// Whether the minion is frozen, which means that it is not polled.
     pub frozen: bool,
     /// The number of times that the minion's connections have been cut.
@@ -49,7 +49,10 @@ pub struct Held {
 }
 
 /// Runs a minion's future `inner` to completion, but does not poll it while the minion is frozen.
-pub async fn polled_while_free(inner: BoxFuture<'static, ()>, mut faults: watch::Receiver<Held>) {
+pub async fn poll_unless_frozen(
+    inner: BoxFuture<'static, ()>,
+    mut faults: watch::Receiver<MinionFaults>,
+) {
     let mut inner = inner.fuse();
     loop {
         if faults.borrow_and_update().frozen {
@@ -83,7 +86,7 @@ pub struct Dials {
     /// The number of attempts that failed because no master listened or its handshake did not
     /// arrive.
     pub failed: AtomicU64,
-    call_scheduler: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
 }
 
 impl Default for Dials {
@@ -91,19 +94,19 @@ impl Default for Dials {
         Self {
             tried: AtomicU64::new(0),
             failed: AtomicU64::new(0),
-            call_scheduler: Arc::new(Semaphore::new(TURNS)),
+            slots: Arc::new(Semaphore::new(DIAL_SLOTS)),
         }
     }
 }
 
 impl Dials {
-    fn fail(&self) {
+    fn count_failure(&self) {
         self.failed.fetch_add(1, Relaxed);
     }
 
     /// Waits for a permit to connect. The permit expires after [`DIAL_PERMIT_TIMEOUT`].
-    async fn turn(&self) -> Turn {
-        let slots = self.call_scheduler.clone();
+    async fn acquire_permit(&self) -> DialPermit {
+        let slots = self.slots.clone();
         let (sender, receiver) = oneshot::channel();
 
         // A separate task acquires and expires the permit. A minion that is frozen in the queue is
@@ -112,11 +115,11 @@ impl Dials {
             // Acquiring fails only if the semaphore is closed, and this one never is.
             let permit = Arc::new(Mutex::new(slots.acquire_owned().await.ok()));
             let weak_permit = Arc::downgrade(&permit);
-            if sender.send(Turn { _permit: Some(permit) }).is_err() {
+            if sender.send(DialPermit { _permit: Some(permit) }).is_err() {
                 return;
             }
 
-            tokio::time::sleep(TURN_MAX).await;
+            tokio::time::sleep(DIAL_PERMIT_TIMEOUT).await;
             if let Some(permit) = weak_permit.upgrade() {
                 permit.lock().take();
             }
@@ -127,49 +130,49 @@ impl Dials {
 
 /// A minion's permit to connect. It is released when dropped, or after [`DIAL_PERMIT_TIMEOUT`].
 #[derive(Default)]
-struct Turn {
+struct DialPermit {
     _permit: Option<Arc<Mutex<Option<OwnedSemaphorePermit>>>>,
 }
 
 /// A wrapper of the real transport that lets the swarm cut a minion's links and limits concurrent
 /// connection attempts.
-pub struct CutTransport {
+pub struct CuttableTransport {
     inner: Arc<dyn Transport>,
-    held: watch::Receiver<Held>,
+    faults: watch::Receiver<MinionFaults>,
     dials: Arc<Dials>,
 }
 
-impl CutTransport {
+impl CuttableTransport {
     /// Wraps `inner` for one minion. `faults` announces cuts of that minion's links, and `dials` is
     /// shared by all minions of the worker.
     pub fn new(
         inner: Arc<dyn Transport>,
-        faults: watch::Receiver<Held>,
+        faults: watch::Receiver<MinionFaults>,
         dials: Arc<Dials>,
     ) -> Self {
-        Self { inner, held: faults, dials }
+        Self { inner, faults, dials }
     }
 
     /// Returns a signal that fires at the next cut.
-    fn cut(&self) -> Cut {
-        let cuts = self.held.borrow().cuts;
-        Cut { held: self.held.clone(), cuts }
+    fn cut_signal(&self) -> CutSignal {
+        let cuts = self.faults.borrow().cuts;
+        CutSignal { faults: self.faults.clone(), cuts }
     }
 }
 
 /// The signal that closes one link when the swarm cuts the minion's connections.
 #[derive(Clone)]
-struct Cut {
-    held: watch::Receiver<Held>,
+struct CutSignal {
+    faults: watch::Receiver<MinionFaults>,
     /// The minion's count of cuts when the link was opened.
     cuts: u64,
 }
 
-impl Cut {
+impl CutSignal {
     /// Waits for the next cut and returns the error with which the link fails. Cancel safe.
     async fn wait(&mut self) -> TransportError {
         let cuts = self.cuts;
-        if self.held.wait_for(|held| held.cuts != cuts).await.is_err() {
+        if self.faults.wait_for(|held| held.cuts != cuts).await.is_err() {
             std::future::pending::<()>().await;
         }
 
@@ -181,16 +184,16 @@ impl Cut {
 }
 
 /// The receiving half of a link that can be cut.
-struct CutReceiver {
+struct CuttableReceiver {
     inner: Box<dyn LinkReceiver>,
-    cut: Cut,
+    cut: CutSignal,
     /// The permit to connect, and the number of handshake messages left before it is released.
     /// `None` after the handshake.
-    turn: Option<(Turn, u8)>,
+    permit: Option<(DialPermit, u8)>,
     dials: Arc<Dials>,
 }
 
-impl CutReceiver {
+impl CuttableReceiver {
     /// Receives the next message, or fails if the link is cut. Cancel safe.
     async fn next(&mut self) -> Result<Bytes, TransportError> {
         tokio::select! {
@@ -201,24 +204,25 @@ impl CutReceiver {
     }
 
     /// Counts a handshake message, and releases the permit to connect after the last one.
-    fn note_message(&mut self) {
-        self.turn =
-            self.turn.take().filter(|(_, left)| *left > 1).map(|(turn, left)| (turn, left - 1));
+    fn count_handshake_message(&mut self) {
+        self.permit =
+            self.permit.take().filter(|(_, left)| *left > 1).map(|(turn, left)| (turn, left - 1));
     }
 }
 
 #[async_trait::async_trait]
-impl LinkReceiver for CutReceiver {
+impl LinkReceiver for CuttableReceiver {
     async fn recv(&mut self) -> Result<Bytes, TransportError> {
-        let message = if self.turn.is_some() {
-            let message =
-                tokio::time::timeout(TURN_MAX, self.next()).await.unwrap_or_else(|_| Err(silent()));
-            message.inspect_err(|_| self.dials.fail())
+        let message = if self.permit.is_some() {
+            let message = tokio::time::timeout(DIAL_PERMIT_TIMEOUT, self.next())
+                .await
+                .unwrap_or_else(|_| Err(handshake_timeout()));
+            message.inspect_err(|_| self.dials.count_failure())
         } else {
             self.next().await
         };
 
-        self.note_message();
+        self.count_handshake_message();
         message
     }
 
@@ -229,18 +233,21 @@ impl LinkReceiver for CutReceiver {
 
 /// Returns the error for a master that accepted the connection but did not send its handshake in
 /// time.
-fn silent() -> TransportError {
-    TransportError::TimedOut { peer: "a master".into(), after_ms: TURN_MAX.as_secs() * 1_000 }
+fn handshake_timeout() -> TransportError {
+    TransportError::TimedOut {
+        peer: "a master".into(),
+        after_ms: DIAL_PERMIT_TIMEOUT.as_secs() * 1_000,
+    }
 }
 
 /// The sending half of a link that can be cut.
-struct CutSender {
+struct CuttableSender {
     inner: Box<dyn LinkSender>,
-    cut: Cut,
+    cut: CutSignal,
 }
 
 #[async_trait::async_trait]
-impl LinkSender for CutSender {
+impl LinkSender for CuttableSender {
     async fn send(&mut self, message: Bytes) -> Result<(), TransportError> {
         tokio::select! {
             biased;
@@ -251,19 +258,19 @@ impl LinkSender for CutSender {
 }
 
 #[async_trait::async_trait]
-impl Transport for CutTransport {
+impl Transport for CuttableTransport {
     async fn dial(&self, address: &Address) -> Result<Link, TransportError> {
-        let permit = Some((self.dials.turn().await, FIRST_WORDS));
+        let permit = Some((self.dials.acquire_permit().await, HANDSHAKE_MESSAGES));
         self.dials.tried.fetch_add(1, Relaxed);
 
-        let cut = self.cut();
-        let link = self.inner.dial(address).await.inspect_err(|_| self.dials.fail())?;
+        let cut = self.cut_signal();
+        let link = self.inner.dial(address).await.inspect_err(|_| self.dials.count_failure())?;
         Ok(Link {
-            sender: Box::new(CutSender { inner: link.sender, cut: cut.clone() }),
-            receiver: Box::new(CutReceiver {
+            sender: Box::new(CuttableSender { inner: link.sender, cut: cut.clone() }),
+            receiver: Box::new(CuttableReceiver {
                 inner: link.receiver,
                 cut,
-                turn: permit,
+                permit,
                 dials: Arc::clone(&self.dials),
             }),
             peer: link.peer,
@@ -281,9 +288,9 @@ impl Transport for CutTransport {
     ) -> Result<Box<dyn LinkReceiver>, TransportError> {
         // Subscribing needs no permit. It completes a connection that already had one, and queueing
         // again would keep the master waiting.
-        let cut = self.cut();
+        let cut = self.cut_signal();
         let inner = self.inner.subscribe(address, capability).await?;
-        Ok(Box::new(CutReceiver { inner, cut, turn: None, dials: Arc::clone(&self.dials) }))
+        Ok(Box::new(CuttableReceiver { inner, cut, permit: None, dials: Arc::clone(&self.dials) }))
     }
 
     async fn fanout(&self, bind: &Address) -> Result<Arc<dyn Fanout>, TransportError> {
@@ -297,8 +304,8 @@ mod tests {
     use saltern_pubsub::memory::MemoryNetwork;
 
     #[tokio::test(start_paused = true)]
-    async fn who_stands_still_does_nothing_until_thawed() {
-        let (fault_sender, faults) = watch::channel(Held::default());
+    async fn a_frozen_minion_does_nothing_until_thawed() {
+        let (fault_sender, faults) = watch::channel(MinionFaults::default());
         let steps = Arc::new(AtomicU64::new(0));
         let counted = steps.clone();
         let work = async move {
@@ -308,7 +315,7 @@ mod tests {
             }
         };
 
-        let task = tokio::spawn(polled_while_free(work.boxed(), faults));
+        let task = tokio::spawn(poll_unless_frozen(work.boxed(), faults));
         tokio::time::sleep(Duration::from_millis(5_500)).await;
         fault_sender.send_modify(|faults| faults.frozen = true);
         tokio::time::sleep(Duration::from_secs(60)).await;
@@ -320,17 +327,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn so_many_connect_at_one_time_and_a_connected_minion_makes_room() {
+    async fn concurrent_dials_are_limited_and_a_finished_handshake_frees_a_slot() {
         let network = MemoryNetwork::new();
         let address = Address::new("master", 4506);
-        let (_fault_sender, faults) = watch::channel(Held::default());
+        let (_fault_sender, faults) = watch::channel(MinionFaults::default());
         let dials = Arc::new(Dials::default());
-        let transport = CutTransport::new(Arc::new(network.host("minions")), faults, dials.clone());
+        let transport =
+            CuttableTransport::new(Arc::new(network.host("minions")), faults, dials.clone());
         let mut listener = network.host("master").listen(&address).await.expect("it listens");
 
         // Take every slot with a link whose handshake is not finished.
         let mut links = Vec::new();
-        for _ in 0..TURNS {
+        for _ in 0..DIAL_SLOTS {
             links.push(transport.dial(&address).await.expect("its turn"));
         }
 
@@ -342,13 +350,13 @@ mod tests {
         );
         assert_eq!(
             dials.tried.load(Relaxed),
-            TURNS as u64,
+            DIAL_SLOTS as u64,
             "a minion that gave up in line has tried nothing"
         );
 
         // Finishing the first link's handshake frees a slot, and so does dropping a link.
         let mut master = listener.accept().await.expect("the first");
-        for _ in 0..FIRST_WORDS {
+        for _ in 0..HANDSHAKE_MESSAGES {
             master.sender.send(Bytes::from_static(b"word")).await.expect("it leaves");
             links[0].receiver.recv().await.expect("it comes");
         }
@@ -359,27 +367,31 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_minion_frozen_in_the_queue_delays_others_by_one_turn_at_most() {
+    async fn a_minion_frozen_in_the_queue_delays_others_by_one_permit_timeout_at_most() {
         let dials = Arc::new(Dials::default());
-        let permits = futures::future::join_all((0..TURNS).map(|_| dials.turn())).await;
-        let mut frozen: Vec<_> = (0..TURNS).map(|_| Box::pin(dials.turn())).collect();
+        let permits =
+            futures::future::join_all((0..DIAL_SLOTS).map(|_| dials.acquire_permit())).await;
+        let mut frozen: Vec<_> =
+            (0..DIAL_SLOTS).map(|_| Box::pin(dials.acquire_permit())).collect();
         for waiting in &mut frozen {
             assert!(futures::poll!(waiting).is_pending(), "it is in line");
         }
 
         drop(permits);
-        let try_acquire = || tokio::time::timeout(TURN_MAX * 2 / 3, dials.turn());
+        let try_acquire =
+            || tokio::time::timeout(DIAL_PERMIT_TIMEOUT * 2 / 3, dials.acquire_permit());
         assert!(try_acquire().await.is_err(), "they took their turns, and do nothing with them");
         assert!(try_acquire().await.is_ok(), "their turns are over");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_master_that_is_reached_and_says_nothing_counts_as_a_dial_that_failed() {
+    async fn a_silent_master_counts_as_a_failed_dial() {
         let network = MemoryNetwork::new();
         let address = Address::new("master", 4506);
-        let (_fault_sender, faults) = watch::channel(Held::default());
+        let (_fault_sender, faults) = watch::channel(MinionFaults::default());
         let dials = Arc::new(Dials::default());
-        let transport = CutTransport::new(Arc::new(network.host("minions")), faults, dials.clone());
+        let transport =
+            CuttableTransport::new(Arc::new(network.host("minions")), faults, dials.clone());
         let _listener = network.host("master").listen(&address).await.expect("it listens");
         let mut link = transport.dial(&address).await.expect("it is there");
         assert_eq!(dials.failed.load(Relaxed), 0);

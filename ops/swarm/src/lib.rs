@@ -65,7 +65,7 @@ pub const DESCRIPTORS_RESERVED: u64 = 200;
 
 /// The settings of a swarm.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct SwarmConfig {
     /// The total number of minions.
     pub count: usize,
     /// The number of worker processes that run the minions.
@@ -77,7 +77,7 @@ pub struct Plan {
     /// The number of minions that are started per second.
     pub per_second: usize,
     /// The interval between two reports of statistics.
-    pub every: Duration,
+    pub report_interval: Duration,
     /// Whether to report each status change of each minion.
     pub events: bool,
     /// The directory in which each minion has its own root directory, named after its id. `None` if
@@ -89,7 +89,7 @@ pub struct Plan {
 
 /// The reason why a swarm's settings are invalid. Each message is one line and includes the remedy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum PlanError {
+pub enum SwarmConfigError {
     /// The number of minions is out of range.
     #[error(
         "--count {0}: a swarm has 1 to {MINIONS_MAX} minions; \
@@ -120,7 +120,7 @@ pub enum PlanError {
 }
 
 /// Returns the number of file descriptors that a worker needs for `minions` minions.
-fn descriptors(minions: usize) -> u64 {
+fn descriptors_needed(minions: usize) -> u64 {
     minions as u64 * DESCRIPTORS_PER_MINION + DESCRIPTORS_RESERVED
 }
 
@@ -131,25 +131,25 @@ pub fn workers_needed(count: usize, limit: u64) -> usize {
     count.div_ceil(cast::saturating::<usize>(minions_per_worker).max(1)).max(1)
 }
 
-impl Plan {
+impl SwarmConfig {
     /// Validates the settings, given that a process may have `limit` file descriptors.
     ///
     /// Fails if the number of minions or workers is out of range, or if a worker would need more
     /// than `limit` descriptors.
-    pub fn check(&self, limit: u64) -> Result<(), PlanError> {
+    pub fn check(&self, limit: u64) -> Result<(), SwarmConfigError> {
         let count = self.count;
         let workers = self.workers;
         if !(1..=MINIONS_MAX).contains(&count) {
-            return Err(PlanError::Count(count));
+            return Err(SwarmConfigError::Count(count));
         }
         if !(1..=WORKERS_MAX).contains(&workers) {
-            return Err(PlanError::Workers(workers));
+            return Err(SwarmConfigError::Workers(workers));
         }
 
-        let needed = descriptors(count.div_ceil(workers));
+        let needed = descriptors_needed(count.div_ceil(workers));
         if needed > limit {
             let enough = workers_needed(count, limit);
-            return Err(PlanError::Descriptors { count, workers, needed, limit, enough });
+            return Err(SwarmConfigError::Descriptors { count, workers, needed, limit, enough });
         }
 
         Ok(())
@@ -173,14 +173,14 @@ mod tests {
     use super::*;
     use saltern_wire::MinionId;
 
-    fn plan(count: usize, workers: usize) -> Plan {
-        Plan {
+    fn plan(count: usize, workers: usize) -> SwarmConfig {
+        SwarmConfig {
             count,
             workers,
             dir: "/f".into(),
             prefix: "web".into(),
             per_second: 500,
-            every: Duration::from_secs(1),
+            report_interval: Duration::from_secs(1),
             events: false,
             roots: None,
             config: Config::new(MinionId::new("web").expect("an id")),
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn too_few_descriptors_are_refused_with_what_helps() {
+    fn too_few_descriptors_are_refused_with_a_remedy() {
         let error = plan(6000, 1).check(20_000).expect_err("too few").to_string();
         assert!(
             error.contains("need 24200 file descriptors each") && error.contains("--workers 2"),
@@ -204,8 +204,11 @@ mod tests {
 
         let enough = workers_needed(6000, 20_000);
         assert_eq!((enough, plan(6000, enough).check(20_000)), (2, Ok(())));
-        assert!(matches!(plan(6000, enough - 1).check(20_000), Err(PlanError::Descriptors { .. })));
-        assert_eq!(plan(0, 1).check(20_000), Err(PlanError::Count(0)));
-        assert_eq!(plan(1, 65).check(20_000), Err(PlanError::Workers(65)));
+        assert!(matches!(
+            plan(6000, enough - 1).check(20_000),
+            Err(SwarmConfigError::Descriptors { .. })
+        ));
+        assert_eq!(plan(0, 1).check(20_000), Err(SwarmConfigError::Count(0)));
+        assert_eq!(plan(1, 65).check(20_000), Err(SwarmConfigError::Workers(65)));
     }
 }

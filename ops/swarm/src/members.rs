@@ -1,15 +1,15 @@
 //! Starts, stops, freezes and disconnects the minions of one worker.
 
-use crate::Plan;
+use crate::SwarmConfig;
 use crate::call_scheduler::CallScheduler;
-use crate::held::{CutTransport, Dials, Held, LINE_MAX, polled_while_free};
-use crate::states::Rooted;
-use crate::status_table::{StatusTable, follow};
-use crate::work::{Harmless, Tally};
+use crate::held::{CuttableTransport, DIAL_QUEUE_TIMEOUT, Dials, MinionFaults, poll_unless_frozen};
+use crate::states::RootedStateRunner;
+use crate::status_table::{StatusTable, track_status};
+use crate::work::{ExecutionCounters, HarmlessExecutor};
 use futures::FutureExt;
 use saltern_minion::agent::{Agent, AgentHandle, StartError};
 use saltern_minion::config::Config;
-use saltern_minion::dir::Directory;
+use saltern_minion::dir::MinionDataDir;
 use saltern_wire::io::{Disk, Io};
 use saltern_wire::{Map, MinionId};
 use serde_json::json;
@@ -20,10 +20,10 @@ use tokio::task::JoinSet;
 use tokio_util::task::TaskTracker;
 
 /// The pause between two batches of minions that are being started.
-const LOT: Duration = Duration::from_millis(50);
+const START_BATCH_PAUSE: Duration = Duration::from_millis(50);
 
 /// The resources that all minions of one worker share.
-pub struct Shared {
+pub struct WorkerResources {
     /// The I/O interfaces. The disk is the worker's pool, which stores all files in one log.
     pub io: Io,
     /// The configuration of all minions.
@@ -33,19 +33,19 @@ pub struct Shared {
     /// The connection status of each minion.
     pub status_table: Arc<StatusTable>,
     /// The counters of the calls that the minions have run.
-    pub tally: Arc<Tally>,
+    pub tally: Arc<ExecutionCounters>,
     /// The counters and the concurrency limit of connection attempts.
     pub dials: Arc<Dials>,
     /// The scheduler that decides when calls may start.
     pub call_scheduler: Arc<CallScheduler>,
     /// The background tasks: the scheduler's loop, and one status watcher per minion.
-    followers: TaskTracker,
+    tasks: TaskTracker,
     roots: Option<std::path::PathBuf>,
 }
 
-impl Shared {
+impl WorkerResources {
     /// Creates the shared resources for one worker of the swarm that `plan` describes.
-    pub fn new(plan: &Plan, io: Io, status_table: Arc<StatusTable>) -> Self {
+    pub fn new(plan: &SwarmConfig, io: Io, status_table: Arc<StatusTable>) -> Self {
         let facts = json!({
             "os": "Swarm",
             "os_family": "Swarm",
@@ -68,35 +68,39 @@ impl Shared {
             tally,
             dials,
             call_scheduler,
-            followers: tasks,
+            tasks,
             roots: plan.roots.clone(),
         }
     }
 }
 
 /// One minion of a worker.
-struct Member {
+struct SwarmMinion {
     id: MinionId,
-    hold: watch::Sender<Held>,
+    faults: watch::Sender<MinionFaults>,
     /// The running agent, or `None` while the minion is stopped.
     agent: Option<AgentHandle>,
 }
 
 /// The minions of one worker, indexed by their number within the worker.
-pub struct Members {
-    shared: Arc<Shared>,
-    members: Vec<Member>,
+pub struct SwarmMinions {
+    shared: Arc<WorkerResources>,
+    members: Vec<SwarmMinion>,
 }
 
-impl Members {
+impl SwarmMinions {
     /// Creates one stopped minion for each of `ids`.
-    pub fn new(shared: Shared, ids: Vec<MinionId>) -> Self {
-        let member = |id| Member { id, hold: watch::Sender::new(Held::default()), agent: None };
+    pub fn new(shared: WorkerResources, ids: Vec<MinionId>) -> Self {
+        let member = |id| SwarmMinion {
+            id,
+            faults: watch::Sender::new(MinionFaults::default()),
+            agent: None,
+        };
         Self { shared: Arc::new(shared), members: ids.into_iter().map(member).collect() }
     }
 
     /// Returns the numbers of the first `count` minions that satisfy `predicate`.
-    fn numbers(&self, count: usize, predicate: impl Fn(&Member) -> bool) -> Vec<usize> {
+    fn first_matching(&self, count: usize, predicate: impl Fn(&SwarmMinion) -> bool) -> Vec<usize> {
         let found = self.members.iter().enumerate().filter(|(_, member)| predicate(member));
         found.map(|(number, _)| number).take(count).collect()
     }
@@ -105,13 +109,13 @@ impl Members {
     ///
     /// Fails with the error of the first minion that does not start.
     pub async fn start(&mut self, per_second: usize) -> Result<usize, StartError> {
-        let stopped = self.numbers(usize::MAX, |member| member.agent.is_none());
+        let stopped = self.first_matching(usize::MAX, |member| member.agent.is_none());
 
         // There are 20 batches per second. No pause is needed if all fit into one second.
         let batch_size = (per_second / 20).max(1);
         for (batch, numbers) in stopped.chunks(batch_size).enumerate() {
             if batch > 0 && per_second < stopped.len() {
-                tokio::time::sleep(LOT).await;
+                tokio::time::sleep(START_BATCH_PAUSE).await;
             }
 
             // Start the minions of this batch in parallel.
@@ -121,9 +125,9 @@ impl Members {
                 let number = *number;
                 let member = &self.members[number];
                 let id = member.id.clone();
-                let faults = member.hold.subscribe();
-                self.shared.status_table.tell_away(number, false);
-                starting.spawn(async move { (number, start(&shared, number, id, faults)) });
+                let faults = member.faults.subscribe();
+                self.shared.status_table.set_stopped(number, false);
+                starting.spawn(async move { (number, start_agent(&shared, number, id, faults)) });
             }
 
             while let Some(started) = starting.join_next().await {
@@ -132,7 +136,7 @@ impl Members {
                 match started {
                     Ok(agent) => self.members[number].agent = Some(agent),
                     Err(error) => {
-                        self.shared.status_table.tell_away(number, true);
+                        self.shared.status_table.set_stopped(number, true);
                         return Err(error);
                     }
                 }
@@ -144,12 +148,12 @@ impl Members {
 
     /// Stops the first `count` running minions, and returns how many were stopped.
     pub async fn stop(&mut self, count: usize) -> usize {
-        let numbers = self.numbers(count, |member| member.agent.is_some());
+        let numbers = self.first_matching(count, |member| member.agent.is_some());
         let mut stopping = JoinSet::new();
         for number in &numbers {
             let Some(agent) = self.members[*number].agent.take() else { continue };
             self.thaw_one(*number);
-            self.shared.status_table.tell_away(*number, true);
+            self.shared.status_table.set_stopped(*number, true);
             stopping.spawn(agent.stop());
         }
 
@@ -169,9 +173,9 @@ impl Members {
 
     /// Cuts the connections of the first `count` running minions, and returns how many were cut.
     pub fn cut(&self, count: usize) -> usize {
-        let numbers = self.numbers(count, |member| member.agent.is_some());
+        let numbers = self.first_matching(count, |member| member.agent.is_some());
         for number in &numbers {
-            self.members[*number].hold.send_modify(|held| held.cuts += 1);
+            self.members[*number].faults.send_modify(|held| held.cuts += 1);
         }
         numbers.len()
     }
@@ -179,65 +183,75 @@ impl Members {
     /// Freezes the first `count` running minions that are not frozen yet, and returns how many were
     /// frozen.
     pub fn freeze(&self, count: usize) -> usize {
-        let numbers =
-            self.numbers(count, |member| member.agent.is_some() && !member.hold.borrow().frozen);
+        let numbers = self.first_matching(count, |member| {
+            member.agent.is_some() && !member.faults.borrow().frozen
+        });
         for number in &numbers {
-            self.shared.status_table.tell_frozen(*number, true);
-            self.members[*number].hold.send_modify(|held| held.frozen = true);
+            self.shared.status_table.set_frozen(*number, true);
+            self.members[*number].faults.send_modify(|held| held.frozen = true);
         }
         numbers.len()
     }
 
     /// Resumes all frozen minions, and returns how many there were.
     pub fn thaw(&self) -> usize {
-        let numbers = self.numbers(usize::MAX, |member| member.hold.borrow().frozen);
+        let numbers = self.first_matching(usize::MAX, |member| member.faults.borrow().frozen);
         numbers.iter().for_each(|number| self.thaw_one(*number));
         numbers.len()
     }
 
     fn thaw_one(&self, number: usize) {
-        self.shared.status_table.tell_frozen(number, false);
-        self.members[number].hold.send_modify(|held| held.frozen = false);
+        self.shared.status_table.set_frozen(number, false);
+        self.members[number].faults.send_modify(|held| held.frozen = false);
     }
 }
 
 /// Starts the agent of one minion, and a task that copies its status to the status table.
-fn start(
-    shared: &Arc<Shared>,
+fn start_agent(
+    shared: &Arc<WorkerResources>,
     number: usize,
     id: MinionId,
-    faults: watch::Receiver<Held>,
+    faults: watch::Receiver<MinionFaults>,
 ) -> Result<AgentHandle, StartError> {
     // The dial timeout has to cover the wait for a permit to connect. The transport limits the
     // handshake itself.
     let config = Config {
         data_dir: id.as_str().into(),
         id,
-        dial_timeout: LINE_MAX,
+        dial_timeout: DIAL_QUEUE_TIMEOUT,
         ..shared.config.clone()
     };
 
     // Build the executor. To run states it needs the agent's relay to the master, which is sent to
     // it once the agent has started.
     let disk: Arc<dyn Disk> = shared.io.disk.clone();
-    let outbox = Directory::at(disk.clone(), &config.data_dir).outbox();
+    let outbox = MinionDataDir::at(disk.clone(), &config.data_dir).outbox();
     let tally = shared.tally.clone();
     let call_scheduler = shared.call_scheduler.clone();
     let (relay_sender, relay) = watch::channel(None);
-    let rooted =
-        shared.roots.as_ref().map(|roots| Rooted { root: roots.join(config.id.as_str()), relay });
-    let executor =
-        Harmless::new(disk, outbox, shared.facts.clone(), tally, call_scheduler, number, rooted);
+    let rooted = shared
+        .roots
+        .as_ref()
+        .map(|roots| RootedStateRunner { root: roots.join(config.id.as_str()), relay });
+    let executor = HarmlessExecutor::new(
+        disk,
+        outbox,
+        shared.facts.clone(),
+        tally,
+        call_scheduler,
+        number,
+        rooted,
+    );
 
     // Start the agent so that the swarm can cut its links and freeze it.
     let transport =
-        CutTransport::new(shared.io.transport.clone(), faults.clone(), shared.dials.clone());
+        CuttableTransport::new(shared.io.transport.clone(), faults.clone(), shared.dials.clone());
     let io = Io { transport: Arc::new(transport), ..shared.io.clone() };
-    let agent = Agent::start_inside(config, io, Arc::new(executor), |agent| {
-        polled_while_free(agent, faults).boxed()
+    let agent = Agent::start_wrapped(config, io, Arc::new(executor), |agent| {
+        poll_unless_frozen(agent, faults).boxed()
     })?;
 
     relay_sender.send_replace(Some(agent.relay()));
-    shared.followers.spawn(follow(shared.status_table.clone(), number, agent.watch()));
+    shared.tasks.spawn(track_status(shared.status_table.clone(), number, agent.watch()));
     Ok(agent)
 }

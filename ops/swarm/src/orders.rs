@@ -21,7 +21,7 @@ use saltern_wire::JobId;
 use std::fmt;
 
 /// The maximum length of the name in a `mark NAME` order, in bytes.
-pub const MARK_LETTERS_MAX: usize = 64;
+pub const MARK_LEN_MAX: usize = 64;
 
 /// The number of minions to which an order applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,14 +92,14 @@ pub enum OrderError {
     #[error("{0:?} is not how many: give a number, a share such as 30%, or all")]
     HowMany(String),
     /// The name of a mark is missing or too long.
-    #[error("a mark has a name of 1 to {MARK_LETTERS_MAX} letters")]
+    #[error("a mark has a name of 1 to {MARK_LEN_MAX} letters")]
     Mark,
     /// The argument is not a job id.
     #[error("{0:?} is no jid: it has 20 digits")]
     Job(String),
     /// The line has more arguments than the order takes.
     #[error("{0:?} is more than this order takes")]
-    More(String),
+    ExtraArgument(String),
 }
 
 impl Order {
@@ -111,22 +111,23 @@ impl Order {
         let name = words.next().unwrap_or_default();
         let argument = words.next();
         if let Some(extra) = words.next() {
-            return Err(OrderError::More(extra.into()));
+            return Err(OrderError::ExtraArgument(extra.into()));
         }
 
-        let without_argument =
-            |order| argument.map_or(Ok(order), |extra| Err(OrderError::More(extra.into())));
+        let without_argument = |order| {
+            argument.map_or(Ok(order), |extra| Err(OrderError::ExtraArgument(extra.into())))
+        };
         match name {
-            "stop" => how_many(argument).map(Self::Stop),
+            "stop" => parse_how_many(argument).map(Self::Stop),
             "start" => without_argument(Self::Start),
-            "restart" => how_many(argument).map(Self::Restart),
-            "cut" => how_many(argument).map(Self::Cut),
-            "freeze" => how_many(argument).map(Self::Freeze),
+            "restart" => parse_how_many(argument).map(Self::Restart),
+            "cut" => parse_how_many(argument).map(Self::Cut),
+            "freeze" => parse_how_many(argument).map(Self::Freeze),
             "thaw" => without_argument(Self::Thaw),
             "figures" => without_argument(Self::Figures),
             "quit" => without_argument(Self::Quit),
             "mark" => {
-                let name = argument.filter(|name| name.len() <= MARK_LETTERS_MAX);
+                let name = argument.filter(|name| name.len() <= MARK_LEN_MAX);
                 name.map(|name| Self::Mark(name.into())).ok_or(OrderError::Mark)
             }
             "job" => {
@@ -140,7 +141,7 @@ impl Order {
     /// Returns the part of this order that worker `number` (counted from 0) carries out. The swarm
     /// has `minions` minions, spread evenly over `workers` workers. Orders without a count are
     /// unchanged.
-    pub fn share(&self, number: usize, workers: usize, minions: usize) -> Self {
+    pub fn for_worker(&self, number: usize, workers: usize, minions: usize) -> Self {
         let part = |how_many: &HowMany| {
             let count = how_many.of(minions);
             let count_before = |worker: usize| count * worker / workers.max(1);
@@ -180,7 +181,7 @@ impl fmt::Display for Order {
 }
 
 /// Parses the HOW-MANY argument of an order. A missing argument means `all`.
-fn how_many(text: Option<&str>) -> Result<HowMany, OrderError> {
+fn parse_how_many(text: Option<&str>) -> Result<HowMany, OrderError> {
     let Some(text) = text.filter(|text| *text != "all") else { return Ok(HowMany::All) };
     let invalid = || OrderError::HowMany(text.into());
     match text.strip_suffix('%') {
@@ -199,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_orders() {
+    fn valid_orders_round_trip_and_invalid_ones_are_rejected() {
         for (line, expect) in [
             ("stop", Order::Stop(HowMany::All)),
             (" freeze 20 ", Order::Freeze(HowMany::Count(20))),
@@ -228,7 +229,7 @@ mod tests {
 
     #[test]
     #[expect(clippy::wildcard_enum_match_arm, reason = "any other order fails the test")]
-    fn workers_share_an_order() {
+    fn the_parts_of_an_order_add_up_over_all_workers() {
         for (how_many, minions, expect) in [
             (HowMany::All, 10, 10),
             (HowMany::Count(7), 10, 7),
@@ -236,7 +237,7 @@ mod tests {
             (HowMany::Percent(50), 9, 4),
         ] {
             let shares =
-                (0..3).map(|number| match Order::Freeze(how_many).share(number, 3, minions) {
+                (0..3).map(|number| match Order::Freeze(how_many).for_worker(number, 3, minions) {
                     Order::Freeze(HowMany::Count(count)) => count,
                     other => panic!("{other}"),
                 });

@@ -27,10 +27,10 @@ use std::sync::{Arc, OnceLock};
 
 /// The ratio of log size to live data above which the log is compacted, provided that it is also
 /// longer than [`COMPACTION_BYTES_MIN`].
-const LOG_TIMES_MAX: u64 = 4;
+const COMPACTION_RATIO: u64 = 4;
 
 /// The log size, in bytes, up to which compaction is not worthwhile.
-const LOG_BYTES_SPARED: u64 = 16 * 1024 * 1024;
+const COMPACTION_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
 /// The size, in bytes, from which a file shares its memory with the previously written file if both
 /// are equal. This pays off because all minions store the same master list.
@@ -48,23 +48,23 @@ enum Contents {
     /// Contents that were written in one piece. Several files may share them.
     Shared(Arc<[u8]>),
     /// Contents that have been appended to.
-    Own(Vec<u8>),
+    Owned(Vec<u8>),
 }
 
 impl Contents {
     fn bytes(&self) -> &[u8] {
         match self {
             Self::Shared(bytes) => bytes,
-            Self::Own(bytes) => bytes,
+            Self::Owned(bytes) => bytes,
         }
     }
 }
 
 /// The result of one sync, shared by all writers that wait for it. It is unset until the sync ends.
-type Outcome = Arc<OnceLock<std::result::Result<(), String>>>;
+type SyncResult = Arc<OnceLock<std::result::Result<(), String>>>;
 
 /// The files in memory and the progress of writing them to the log.
-struct State {
+struct PoolState {
     files: BTreeMap<PathBuf, Contents>,
     /// The total size of all current paths and contents, in bytes.
     live_bytes: u64,
@@ -74,28 +74,28 @@ struct State {
     log: Option<File>,
     log_bytes: u64,
     /// The encoded records that are applied in memory but not yet part of a sync.
-    waiting: Vec<u8>,
+    unsynced_records: Vec<u8>,
     /// The result of the next sync, which will write those records.
-    next: Outcome,
+    next_sync: SyncResult,
     syncing: bool,
     /// Whether the last write failed, so that the log's content is unknown.
-    suspect: bool,
+    last_write_failed: bool,
     syncs: u64,
 }
 
 /// A [`Disk`] that stores the files of many minions in one log. Paths are only keys within the log.
 pub struct Pool {
     path: PathBuf,
-    state: Mutex<State>,
+    state: Mutex<PoolState>,
     synced: Condvar,
 }
 
 /// The bytes that one sync writes.
-enum Batch {
+enum LogWrite {
     /// New records to append to the log.
-    More(Vec<u8>),
+    Append(Vec<u8>),
     /// A complete log that replaces the old one.
-    Whole(Vec<u8>),
+    Rewrite(Vec<u8>),
 }
 
 impl Pool {
@@ -118,16 +118,16 @@ impl Pool {
         let mut bytes = Vec::new();
         log.read_to_end(&mut bytes).map_err(with_path)?;
 
-        let mut state = State {
+        let mut state = PoolState {
             files: BTreeMap::new(),
             live_bytes: 0,
             last_shared: None,
             log: None,
             log_bytes: 0,
-            waiting: Vec::new(),
-            next: Outcome::default(),
+            unsynced_records: Vec::new(),
+            next_sync: SyncResult::default(),
             syncing: false,
-            suspect: false,
+            last_write_failed: false,
             syncs: 0,
         };
 
@@ -170,12 +170,12 @@ impl Pool {
     /// Applies one change in memory and blocks until a sync has made it durable. If no sync is
     /// running, this thread performs it.
     fn commit(&self, kind: u8, path: &Path, bytes: &[u8]) -> Result<()> {
-        let record = record(kind, path, bytes)?;
+        let record = encode_record(kind, path, bytes)?;
         let mut state = self.state.lock();
         state.apply(kind, path, bytes);
-        state.waiting.extend_from_slice(&record);
+        state.unsynced_records.extend_from_slice(&record);
 
-        let outcome = state.next.clone();
+        let outcome = state.next_sync.clone();
         loop {
             if let Some(outcome) = outcome.get() {
                 return outcome
@@ -193,16 +193,18 @@ impl Pool {
 
     /// Writes and syncs all unsynced records, then wakes the writers that wait for them. The lock
     /// is released during the I/O.
-    fn sync<'a>(&'a self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
-        let outcome = std::mem::take(&mut state.next);
-        let needs_compaction =
-            state.log_bytes > LOG_BYTES_SPARED.max(state.live_bytes.saturating_mul(LOG_TIMES_MAX));
-        let records = std::mem::take(&mut state.waiting);
+    fn sync<'a>(&'a self, mut state: MutexGuard<'a, PoolState>) -> MutexGuard<'a, PoolState> {
+        let outcome = std::mem::take(&mut state.next_sync);
+        let needs_compaction = state.log_bytes
+            > COMPACTION_BYTES_MIN.max(state.live_bytes.saturating_mul(COMPACTION_RATIO));
+        let records = std::mem::take(&mut state.unsynced_records);
         let log = state.log.take();
         let (batch, log) = match log {
-            Some(log) if !state.suspect && !needs_compaction => (Batch::More(records), Some(log)),
+            Some(log) if !state.last_write_failed && !needs_compaction => {
+                (LogWrite::Append(records), Some(log))
+            }
             // The unsynced records are already applied in memory, so the rewrite includes them.
-            _ => (Batch::Whole(state.whole()), None),
+            _ => (LogWrite::Rewrite(state.compacted_log()), None),
         };
 
         // Write without the lock, so that other writers can queue records for the next sync.
@@ -213,14 +215,14 @@ impl Pool {
         let mut state = self.state.lock();
         state.syncing = false;
         state.syncs += 1;
-        state.suspect = written.is_err();
+        state.last_write_failed = written.is_err();
 
         let result = match written {
             Ok(log) => {
                 state.log = Some(log);
                 state.log_bytes = match &batch {
-                    Batch::More(bytes) => state.log_bytes + bytes.len() as u64,
-                    Batch::Whole(bytes) => bytes.len() as u64,
+                    LogWrite::Append(bytes) => state.log_bytes + bytes.len() as u64,
+                    LogWrite::Rewrite(bytes) => bytes.len() as u64,
                 };
                 Ok(())
             }
@@ -234,14 +236,14 @@ impl Pool {
 
     /// Appends `batch` to `log`, or atomically replaces the log with a new file. Returns the
     /// synced, open log.
-    fn write(&self, batch: &Batch, log: Option<File>) -> Result<File> {
+    fn write(&self, batch: &LogWrite, log: Option<File>) -> Result<File> {
         match (batch, log) {
-            (Batch::More(bytes), Some(mut log)) => {
+            (LogWrite::Append(bytes), Some(mut log)) => {
                 log.write_all(bytes)?;
                 log.sync_data()?;
                 Ok(log)
             }
-            (Batch::More(bytes) | Batch::Whole(bytes), _) => {
+            (LogWrite::Append(bytes) | LogWrite::Rewrite(bytes), _) => {
                 let temporary = self.path.with_extension("tmp");
                 let mut log = open_for_append(&temporary)?;
                 log.set_len(0)?;
@@ -258,7 +260,7 @@ impl Pool {
     }
 }
 
-impl State {
+impl PoolState {
     /// Applies one record to the files in memory, and updates `live_bytes`.
     fn apply(&mut self, kind: u8, path: &Path, bytes: &[u8]) {
         let size_of =
@@ -268,18 +270,18 @@ impl State {
                 let before = self.files.remove(path);
                 self.live_bytes -= before.as_ref().map_or(0, size_of);
                 let mut buffer = match before {
-                    Some(Contents::Own(buffer)) => buffer,
+                    Some(Contents::Owned(buffer)) => buffer,
                     Some(Contents::Shared(buffer)) => buffer.to_vec(),
                     None => Vec::new(),
                 };
                 buffer.extend_from_slice(bytes);
-                let contents = Contents::Own(buffer);
+                let contents = Contents::Owned(buffer);
                 self.live_bytes += size_of(&contents);
                 self.files.insert(path.into(), contents);
             }
             REMOVE => self.live_bytes -= self.files.remove(path).as_ref().map_or(0, size_of),
             _ => {
-                let contents = Contents::Shared(self.shared(bytes));
+                let contents = Contents::Shared(self.deduplicate(bytes));
                 self.live_bytes += size_of(&contents);
                 let before = self.files.insert(path.into(), contents);
                 self.live_bytes -= before.as_ref().map_or(0, size_of);
@@ -288,7 +290,7 @@ impl State {
     }
 
     /// Copies `bytes` into an `Arc`, or reuses the previous large contents if they are equal.
-    fn shared(&mut self, bytes: &[u8]) -> Arc<[u8]> {
+    fn deduplicate(&mut self, bytes: &[u8]) -> Arc<[u8]> {
         if bytes.len() < SHARED_BYTES_MIN {
             return bytes.into();
         }
@@ -302,9 +304,9 @@ impl State {
     }
 
     /// Encodes all current files as a compacted log, with one put record per file.
-    fn whole(&self) -> Vec<u8> {
+    fn compacted_log(&self) -> Vec<u8> {
         let put = |(path, contents): (&PathBuf, &Contents)| {
-            record(PUT, path, contents.bytes()).unwrap_or_default()
+            encode_record(PUT, path, contents.bytes()).unwrap_or_default()
         };
         self.files.iter().flat_map(put).collect()
     }
@@ -313,7 +315,7 @@ impl State {
     /// bytes applied.
     fn replay(&mut self, bytes: &[u8]) -> usize {
         let mut offset = 0;
-        while let Some((kind, path, contents, len)) = record_at(&bytes[offset..]) {
+        while let Some((kind, path, contents, len)) = decode_record(&bytes[offset..]) {
             self.apply(kind, &path, contents);
             offset += len;
         }
@@ -332,7 +334,7 @@ fn sync_dir_of(path: &Path) -> Result<()> {
 }
 
 /// Encodes one log record. Fails if the path or the contents are too long for their length fields.
-fn record(kind: u8, path: &Path, bytes: &[u8]) -> Result<Vec<u8>> {
+fn encode_record(kind: u8, path: &Path, bytes: &[u8]) -> Result<Vec<u8>> {
     use std::os::unix::ffi::OsStrExt;
 
     let name = path.as_os_str().as_bytes();
@@ -357,7 +359,7 @@ fn record(kind: u8, path: &Path, bytes: &[u8]) -> Result<Vec<u8>> {
 
 /// Decodes the record at the start of `bytes` into its kind, path, contents and total encoded
 /// length. Returns `None` if the record is incomplete or invalid.
-fn record_at(bytes: &[u8]) -> Option<(u8, PathBuf, &[u8], usize)> {
+fn decode_record(bytes: &[u8]) -> Option<(u8, PathBuf, &[u8], usize)> {
     use std::os::unix::ffi::OsStrExt;
 
     let header = bytes.get(..HEADER_BYTES)?;
@@ -381,7 +383,8 @@ fn record_at(bytes: &[u8]) -> Option<(u8, PathBuf, &[u8], usize)> {
 /// Returns whether a valid record starts anywhere in `bytes`. If so, the damage before it is not a
 /// torn write at the end of the log.
 fn has_record(bytes: &[u8]) -> bool {
-    (0..bytes.len()).any(|at| bytes[at..].starts_with(&MAGIC) && record_at(&bytes[at..]).is_some())
+    (0..bytes.len())
+        .any(|at| bytes[at..].starts_with(&MAGIC) && decode_record(&bytes[at..]).is_some())
 }
 
 impl Disk for Pool {
@@ -434,12 +437,12 @@ mod tests {
     use super::*;
 
     /// Reads the file `path` from the pool, or returns `None` if it does not exist.
-    fn there(pool: &Pool, path: &str) -> Option<Vec<u8>> {
+    fn read_file(pool: &Pool, path: &str) -> Option<Vec<u8>> {
         pool.read(Path::new(path), 1 << 20).expect("read")
     }
 
     #[test]
-    fn what_was_done_is_there_after_a_restart() {
+    fn changes_survive_a_restart() {
         let home = tempfile::tempdir().expect("a directory");
         let log = home.path().join("pool");
         let pool = Pool::open(&log).expect("opens");
@@ -455,10 +458,10 @@ mod tests {
 
         drop(pool);
         let pool = Pool::open(&log).expect("opens");
-        assert_eq!(there(&pool, "web-1/born").as_deref(), Some(b"two".as_slice()));
-        assert_eq!(there(&pool, "web-1/journal").as_deref(), Some(b"ab".as_slice()));
+        assert_eq!(read_file(&pool, "web-1/born").as_deref(), Some(b"two".as_slice()));
+        assert_eq!(read_file(&pool, "web-1/journal").as_deref(), Some(b"ab".as_slice()));
         assert_eq!(pool.list(Path::new("web-1/outbox")).expect("listed"), ["1"]);
-        assert_eq!(there(&pool, "web-1/outbox/2"), None);
+        assert_eq!(read_file(&pool, "web-1/outbox/2"), None);
     }
 
     #[test]
@@ -477,7 +480,7 @@ mod tests {
             std::fs::write(&log, &bytes[..cut]).expect("cut");
             let pool = Pool::open(&log).expect("opens");
             assert_eq!(
-                (there(&pool, "a").is_some(), there(&pool, "b")),
+                (read_file(&pool, "a").is_some(), read_file(&pool, "b")),
                 (true, None),
                 "cut at {cut}"
             );
@@ -485,7 +488,7 @@ mod tests {
             pool.append(Path::new("b"), b"again").expect("written");
             drop(pool);
             let pool = Pool::open(&log).expect("opens");
-            assert_eq!(there(&pool, "b").as_deref(), Some(b"again".as_slice()), "cut at {cut}");
+            assert_eq!(read_file(&pool, "b").as_deref(), Some(b"again".as_slice()), "cut at {cut}");
         }
 
         // Damage in the first record is an error, because a valid record follows it.
@@ -497,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_is_shortened_and_keeps_everything() {
+    fn compaction_shortens_the_log_and_keeps_all_files() {
         let home = tempfile::tempdir().expect("a directory");
         let log = home.path().join("pool");
         let pool = Pool::open(&log).expect("opens");
@@ -513,12 +516,12 @@ mod tests {
         drop(pool);
         let pool = Pool::open(&log).expect("opens");
         let journal: Vec<u8> = (0..40).collect();
-        assert_eq!(there(&pool, "journal"), Some(journal));
-        assert_eq!(there(&pool, "large").map(|bytes| bytes[0]), Some(39));
+        assert_eq!(read_file(&pool, "journal"), Some(journal));
+        assert_eq!(read_file(&pool, "large").map(|bytes| bytes[0]), Some(39));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn many_who_write_at_once_share_syncs() {
+    async fn concurrent_writers_share_syncs() {
         let home = tempfile::tempdir().expect("a directory");
         let log = home.path().join("pool");
         let pool = Arc::new(Pool::open(&log).expect("opens"));
@@ -537,6 +540,8 @@ mod tests {
         assert!(pool.syncs() < 150, "{} syncs for 200 writers", pool.syncs());
         drop(pool);
         let pool = Pool::open(&log).expect("opens");
-        assert!((0..200).all(|number| there(&pool, &format!("web-{number}/journal")).is_some()));
+        assert!(
+            (0..200).all(|number| read_file(&pool, &format!("web-{number}/journal")).is_some())
+        );
     }
 }

@@ -4,10 +4,10 @@
 //! **Caveat.** Files are written below that directory, but programs are not confined to it.
 //! `cmd.run` and `pkg.installed` affect this machine.
 
-use saltern_minion::executor::Work;
+use saltern_minion::executor::JobSpec;
 use saltern_minion::modules::{self, Context, FunctionError};
-use saltern_states::masters::{Direct, Relay};
-use saltern_states::{self as states, Site};
+use saltern_states::masters::{InProcessMasters, Relay};
+use saltern_states::{self as states, RunLocation};
 use saltern_wire::job::Outcome;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use tokio::sync::{Semaphore, watch};
 
 /// The limit on concurrent state runs in one worker. Each run occupies a blocking thread, and the
 /// agents need the same threads for disk access.
-static RUNS: Semaphore = Semaphore::const_new(24);
+static RUN_PERMITS: Semaphore = Semaphore::const_new(24);
 
 /// The runner of one minion's states, with a root directory that takes the place of a host.
 #[derive(Clone)]
-pub struct Rooted {
+pub struct RootedStateRunner {
     /// The directory that the minion's states treat as `/`.
     pub root: PathBuf,
     /// The relay through which the agent sends requests to its master. `None` until the agent has
@@ -28,17 +28,17 @@ pub struct Rooted {
     pub relay: watch::Receiver<Option<Relay>>,
 }
 
-impl Rooted {
+impl RootedStateRunner {
     /// Returns whether `function` belongs to a module that this runner handles: `state`, `cp`,
     /// `pillar` or `config`.
-    pub fn runs(function: &str) -> bool {
+    pub fn handles(function: &str) -> bool {
         matches!(function.split('.').next(), Some("state" | "cp" | "pillar" | "config"))
     }
 
     /// Runs a job below the root directory, as a real minion's job supervisor would, and returns
     /// its outcome. Waits first for a permit and for the agent to start.
-    pub async fn run(mut self, mut work: Work, context: Context) -> Outcome {
-        let _permit = RUNS.acquire().await;
+    pub async fn run(mut self, mut work: JobSpec, context: Context) -> Outcome {
+        let _permit = RUN_PERMITS.acquire().await;
         let Some(relay) =
             self.relay.wait_for(Option::is_some).await.ok().and_then(|relay| relay.clone())
         else {
@@ -50,11 +50,11 @@ impl Rooted {
         };
 
         let (_, settings) = work.host.take().unwrap_or_default();
-        let location = Site {
-            masters: Some(Arc::new(Direct { relay, runtime: Handle::current() })),
+        let location = RunLocation {
+            masters: Some(Arc::new(InProcessMasters { relay, runtime: Handle::current() })),
             revisions: work.revisions.clone(),
             root: self.root.clone(),
-            ..Site::local(self.root.join("var/lib/saltern-minion"))
+            ..RunLocation::local(self.root.join("var/lib/saltern-minion"))
         };
 
         states::run(

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use saltern_minion::agent::Status;
 use saltern_wire::io::Clock;
 use saltern_wire::session::KeyStatus;
-use saltern_wire::testing::swarm::{Event, Figures, Line};
+use saltern_wire::testing::swarm::{SwarmEvent, SwarmLine, SwarmStats};
 use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
@@ -19,7 +19,7 @@ struct Row {
     /// Whether the minion can receive jobs: its key is accepted, and it is connected and
     /// subscribed.
     ready: bool,
-    standing: Option<KeyStatus>,
+    key_status: Option<KeyStatus>,
     /// The number of outcomes that the minion has yet to deliver.
     waiting: usize,
     /// Whether the minion has a standby session with a second master.
@@ -27,7 +27,7 @@ struct Row {
     /// The connection attempts counted by the minion's current agent.
     attempts: u64,
     /// Whether the swarm has stopped the minion on purpose, possibly for a restart.
-    away: bool,
+    stopped: bool,
     frozen: bool,
 }
 
@@ -50,7 +50,7 @@ pub struct StatusTable {
     clock: Arc<dyn Clock>,
     /// The channel for status changes, if `--events` was given. It holds at most one line per
     /// change.
-    events: Option<UnboundedSender<Line>>,
+    events: Option<UnboundedSender<SwarmLine>>,
 }
 
 impl StatusTable {
@@ -58,22 +58,22 @@ impl StatusTable {
     pub fn new(
         ids: impl Iterator<Item = String>,
         clock: Arc<dyn Clock>,
-        events: Option<UnboundedSender<Line>>,
+        events: Option<UnboundedSender<SwarmLine>>,
     ) -> Self {
-        let rows = ids.map(|id| Row { id, away: true, ..Row::default() }).collect();
+        let rows = ids.map(|id| Row { id, stopped: true, ..Row::default() }).collect();
         let ready_since_us = clock.wall_unix_micros();
         Self { rows: Mutex::new(Rows { rows, ready_since_us, ..Rows::default() }), clock, events }
     }
 
     /// Records whether the swarm has stopped minion `number` on purpose.
-    pub fn tell_away(&self, number: usize, stopped: bool) {
+    pub fn set_stopped(&self, number: usize, stopped: bool) {
         if let Some(row) = self.rows.lock().rows.get_mut(number) {
-            row.away = stopped;
+            row.stopped = stopped;
         }
     }
 
     /// Records whether minion `number` is frozen.
-    pub fn tell_frozen(&self, number: usize, frozen: bool) {
+    pub fn set_frozen(&self, number: usize, frozen: bool) {
         if let Some(row) = self.rows.lock().rows.get_mut(number) {
             row.frozen = frozen;
         }
@@ -83,7 +83,7 @@ impl StatusTable {
     /// has exited.
     ///
     /// Sends an event if the master through which the minion is ready has changed.
-    fn note(&self, number: usize, status: Option<&Status>) {
+    fn record_status(&self, number: usize, status: Option<&Status>) {
         let at_us = self.clock.wall_unix_micros();
         let mut guard = self.rows.lock();
         let rows = &mut *guard;
@@ -93,7 +93,7 @@ impl StatusTable {
         let master_name =
             |status: &Status| status.attached.as_ref().map(|attached| attached.name.clone());
         row.attached = status.and_then(master_name);
-        row.standing = status.and_then(|status| status.standing).or(row.standing);
+        row.key_status = status.and_then(|status| status.key_status).or(row.key_status);
         row.waiting = status.map_or(row.waiting, |status| status.waiting);
         row.standby = status.is_some_and(|status| status.standby.is_some());
         let attempts = status.map_or(0, |status| status.attempts);
@@ -103,7 +103,7 @@ impl StatusTable {
         row.attempts = attempts;
 
         // The rest applies only if the minion became ready, stopped being ready or changed masters.
-        let accepted = matches!(row.standing, Some(KeyStatus::Accepted { .. }));
+        let accepted = matches!(row.key_status, Some(KeyStatus::Accepted { .. }));
         row.ready =
             accepted && row.attached.is_some() && status.is_some_and(|status| status.subscribed);
         let master_now = if row.ready { row.attached.clone() } else { None };
@@ -112,32 +112,32 @@ impl StatusTable {
         }
 
         let minion = row.id.clone();
-        let was_stopped = row.away;
+        let was_stopped = row.stopped;
         rows.lost += u64::from(master_now.is_none() && !was_stopped);
         if master_before.is_none() || master_now.is_none() {
             rows.ready_since_us = at_us;
         }
         if let Some(events) = &self.events {
             // Sending fails only when the worker is exiting.
-            let _ = events.send(Line::Event(Event { minion, master: master_now, at_us }));
+            let _ = events.send(SwarmLine::Event(SwarmEvent { minion, master: master_now, at_us }));
         }
     }
 
     /// Returns the statistics on the minions' connections and keys. Other fields have their default
     /// values.
-    pub fn figures(&self) -> Figures {
+    pub fn figures(&self) -> SwarmStats {
         let rows = self.rows.lock();
-        let mut figures = Figures {
+        let mut figures = SwarmStats {
             at_us: self.clock.wall_unix_micros(),
             minions: rows.rows.len(),
             lost: rows.lost,
             attempts: rows.attempts,
             ready_since_us: rows.ready_since_us,
-            ..Figures::default()
+            ..SwarmStats::default()
         };
 
         for row in &rows.rows {
-            figures.away += usize::from(row.away);
+            figures.away += usize::from(row.stopped);
             figures.frozen += usize::from(row.frozen);
             figures.attached += usize::from(row.attached.is_some());
             figures.ready += usize::from(row.ready);
@@ -151,7 +151,7 @@ impl StatusTable {
                 }
             }
 
-            match row.standing {
+            match row.key_status {
                 Some(KeyStatus::Pending) => figures.pending += 1,
                 Some(
                     KeyStatus::Rejected
@@ -168,16 +168,16 @@ impl StatusTable {
 }
 
 /// Copies each status change of minion `number` into the table, until its agent exits.
-pub async fn follow(
+pub async fn track_status(
     status_table: Arc<StatusTable>,
     number: usize,
     mut status: watch::Receiver<Status>,
 ) {
     loop {
         let current = status.borrow_and_update().clone();
-        status_table.note(number, Some(&current));
+        status_table.record_status(number, Some(&current));
         if status.changed().await.is_err() {
-            status_table.note(number, None);
+            status_table.record_status(number, None);
             return;
         }
     }
@@ -205,7 +205,7 @@ mod tests {
         Status {
             fingerprint: Identity::from_seed([1; 32]).public_key().fingerprint(),
             attached: master.map(attached),
-            standing: Some(KeyStatus::Accepted { ordinal: Ordinal(1) }),
+            key_status: Some(KeyStatus::Accepted { ordinal: Ordinal(1) }),
             standby: None,
             attempts: 1,
             subscribed,
@@ -215,23 +215,23 @@ mod tests {
     }
 
     #[test]
-    fn second_sessions_and_attempts_are_counted_over_an_agents_lives() {
+    fn standby_sessions_and_attempts_are_counted_across_agent_restarts() {
         let ids = std::iter::once("web-1".to_owned());
         let status_table = StatusTable::new(ids, Arc::new(SystemClock::new()), None);
         let with_standby =
             Status { standby: status(Some("b"), true).attached, ..status(Some("a"), true) };
-        status_table.note(0, Some(&with_standby));
+        status_table.record_status(0, Some(&with_standby));
         assert_eq!((status_table.figures().standby, status_table.figures().attempts), (1, 1));
 
-        status_table.note(0, Some(&Status { attempts: 4, ..status(Some("b"), true) }));
+        status_table.record_status(0, Some(&Status { attempts: 4, ..status(Some("b"), true) }));
         assert_eq!(
             (status_table.figures().standby, status_table.figures().attempts),
             (0, 4),
             "it works through that one now"
         );
 
-        status_table.note(0, None);
-        status_table.note(0, Some(&with_standby));
+        status_table.record_status(0, None);
+        status_table.record_status(0, Some(&with_standby));
         assert_eq!(
             (status_table.figures().standby, status_table.figures().attempts),
             (1, 5),
@@ -240,16 +240,16 @@ mod tests {
     }
 
     #[test]
-    fn a_minion_works_once_it_listens_and_is_lost_unless_it_was_told_to_go() {
+    fn a_minion_is_ready_once_subscribed_and_counts_as_lost_unless_stopped_on_purpose() {
         let (events, mut received) = mpsc::unbounded_channel();
         let ids = ["web-1".to_owned(), "web-2".to_owned()].into_iter();
         let status_table = StatusTable::new(ids, Arc::new(SystemClock::new()), Some(events));
 
         // Both minions connect to master "a" and then subscribe.
         for number in 0..2 {
-            status_table.tell_away(number, false);
-            status_table.note(number, Some(&status(Some("a"), false)));
-            status_table.note(number, Some(&status(Some("a"), true)));
+            status_table.set_stopped(number, false);
+            status_table.record_status(number, Some(&status(Some("a"), false)));
+            status_table.record_status(number, Some(&status(Some("a"), true)));
         }
 
         let figures = status_table.figures();
@@ -257,16 +257,16 @@ mod tests {
 
         // web-1 moves to its standby master without a gap, and then loses it. web-2 is stopped on
         // purpose, so only web-1 counts as lost.
-        status_table.note(0, Some(&status(Some("b"), true)));
-        status_table.note(0, Some(&status(None, false)));
-        status_table.tell_away(1, true);
-        status_table.note(1, None);
+        status_table.record_status(0, Some(&status(Some("b"), true)));
+        status_table.record_status(0, Some(&status(None, false)));
+        status_table.set_stopped(1, true);
+        status_table.record_status(1, None);
         let figures = status_table.figures();
         assert_eq!((figures.attached, figures.ready, figures.away, figures.lost), (0, 0, 1, 1));
 
         // Each change of a minion's master produced one event.
         let mut masters = Vec::new();
-        while let Ok(Line::Event(event)) = received.try_recv() {
+        while let Ok(SwarmLine::Event(event)) = received.try_recv() {
             masters.push((event.minion, event.master));
         }
 

@@ -6,18 +6,18 @@
 //! one minion is counted, as long as its first start is among the last [`STARTS_MAX`].
 
 use crate::call_scheduler::CallScheduler;
-use crate::orders::MARK_LETTERS_MAX;
-use crate::states::Rooted;
+use crate::orders::MARK_LEN_MAX;
+use crate::states::RootedStateRunner;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use saltern_minion::executor::{Executor, InProcess, Work};
+use saltern_minion::executor::{Executor, InProcess, JobSpec};
 use saltern_minion::modules::{self, Context, FunctionError, Invocation};
 use saltern_minion::outbox;
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::io::{Clock, Disk};
 use saltern_wire::job::Outcome;
-use saltern_wire::testing::swarm::Mark;
+use saltern_wire::testing::swarm::RunStats;
 use saltern_wire::{JobId, Map};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -40,7 +40,7 @@ const MARK_PREFIX: &str = "mark:";
 
 /// The counters of the calls and jobs that the minions of one worker have run.
 #[derive(Default)]
-pub struct Tally {
+pub struct ExecutionCounters {
     /// The number of functions that have run.
     pub executed: AtomicU64,
     /// The number of functions that failed.
@@ -49,54 +49,54 @@ pub struct Tally {
     pub jobs: AtomicU64,
     /// The number of times that a journalled job started again on the same minion.
     pub doubled: AtomicU64,
-    starts: Mutex<Starts>,
+    starts: Mutex<RecentStarts>,
 }
 
 /// The recent starts of jobs and marked calls.
 #[derive(Default)]
-struct Starts {
+struct RecentStarts {
     /// The job and the minion's number of each start, to detect duplicates.
     starts: BTreeSet<(JobId, usize)>,
     /// The statistics of marked calls, by the mark's name.
-    marks: BTreeMap<String, Mark>,
+    marks: BTreeMap<String, RunStats>,
     /// The statistics of each journalled job, and the number of minions that are running it now.
-    jobs: BTreeMap<JobId, (Mark, u64)>,
+    jobs: BTreeMap<JobId, (RunStats, u64)>,
 }
 
-impl Tally {
+impl ExecutionCounters {
     /// Returns how many minions ran the call marked `name`, and when. The count is 0 for an unknown
     /// mark.
-    pub fn mark(&self, name: &str) -> Mark {
+    pub fn mark(&self, name: &str) -> RunStats {
         self.starts.lock().marks.get(name).copied().unwrap_or_default()
     }
 
     /// Returns how many minions started the journalled job `jid`, and when. The count is 0 for an
     /// unknown job.
-    pub fn job(&self, jid: JobId) -> Mark {
+    pub fn job(&self, jid: JobId) -> RunStats {
         self.starts.lock().jobs.get(&jid).map(|(mark, _)| *mark).unwrap_or_default()
     }
 
     /// Counts a call that is not journalled, and also its mark if it has one.
-    fn note_call(&self, call: &Invocation, clock: &dyn Clock) {
+    fn record_call(&self, call: &Invocation, clock: &dyn Clock) {
         self.executed.fetch_add(1, Relaxed);
         let marked =
             call.arguments.first().and_then(|text| text.as_str()?.strip_prefix(MARK_PREFIX));
-        let Some(name) = marked.filter(|name| name.len() <= MARK_LETTERS_MAX) else { return };
+        let Some(name) = marked.filter(|name| name.len() <= MARK_LEN_MAX) else { return };
 
         let mut starts = self.starts.lock();
         if starts.marks.len() >= MARKS_MAX && !starts.marks.contains_key(name) {
             starts.marks.pop_first();
         }
-        starts.marks.entry(name.to_owned()).or_default().note(clock.wall_unix_micros());
+        starts.marks.entry(name.to_owned()).or_default().record(clock.wall_unix_micros());
     }
 
-    fn note_outcome(&self, outcome: &Outcome) {
+    fn record_outcome(&self, outcome: &Outcome) {
         self.failed.fetch_add(u64::from(!outcome.success), Relaxed);
     }
 
     /// Counts the start of a journalled job on `minion`, and detects whether the job has started
     /// there before.
-    fn note_start(&self, jid: JobId, minion: usize, clock: &dyn Clock) {
+    fn record_start(&self, jid: JobId, minion: usize, clock: &dyn Clock) {
         self.executed.fetch_add(1, Relaxed);
         self.jobs.fetch_add(1, Relaxed);
         let mut starts = self.starts.lock();
@@ -106,7 +106,7 @@ impl Tally {
 
         let (mark, running) = starts.jobs.entry(jid).or_default();
         *running += 1;
-        mark.note(clock.wall_unix_micros());
+        mark.record(clock.wall_unix_micros());
         mark.most = mark.most.max(*running);
 
         if !starts.starts.insert((jid, minion)) {
@@ -118,10 +118,10 @@ impl Tally {
     }
 }
 
-impl Tally {
+impl ExecutionCounters {
     /// Records that a minion has finished a journalled job. This is called before its agent is
     /// notified.
-    fn note_end(&self, jid: JobId) {
+    fn record_end(&self, jid: JobId) {
         if let Some((_, running)) = self.starts.lock().jobs.get_mut(&jid) {
             *running = running.saturating_sub(1);
         }
@@ -129,31 +129,31 @@ impl Tally {
 }
 
 /// The executor of one minion of a swarm. It refuses functions that would change the host.
-pub struct Harmless {
+pub struct HarmlessExecutor {
     inner: InProcess,
     disk: Arc<dyn Disk>,
     outbox: PathBuf,
-    tally: Arc<Tally>,
+    tally: Arc<ExecutionCounters>,
     call_scheduler: Arc<CallScheduler>,
     /// One task per running job, which records the job's end before it notifies the agent.
-    ends: TaskTracker,
+    end_watchers: TaskTracker,
     /// The minion's number in its worker.
     minion: usize,
     /// The runner for states, if the swarm was started with `--roots`.
-    rooted: Option<Rooted>,
+    state_runner: Option<RootedStateRunner>,
 }
 
-impl Harmless {
+impl HarmlessExecutor {
     /// Creates the executor of the minion with number `minion`. Outcomes are written to the
     /// directory `outbox` on `disk`, and `facts` are the host's grains.
     pub fn new(
         disk: Arc<dyn Disk>,
         outbox: PathBuf,
         facts: Map,
-        tally: Arc<Tally>,
+        tally: Arc<ExecutionCounters>,
         call_scheduler: Arc<CallScheduler>,
         minion: usize,
-        rooted: Option<Rooted>,
+        rooted: Option<RootedStateRunner>,
     ) -> Self {
         Self {
             inner: InProcess::new(disk.clone(), outbox.clone(), facts),
@@ -161,9 +161,9 @@ impl Harmless {
             outbox,
             tally,
             call_scheduler,
-            ends: TaskTracker::new(),
+            end_watchers: TaskTracker::new(),
             minion,
-            rooted,
+            state_runner: rooted,
         }
     }
 }
@@ -175,30 +175,36 @@ fn is_harmless(function: &str) -> bool {
         || catalog::find(function).is_none_or(|entry| entry.has(Flag::Pure))
 }
 
-impl Executor for Harmless {
+impl Executor for HarmlessExecutor {
     fn facts(&self) -> Map {
         self.inner.facts()
     }
 
     fn call(&self, context: Context, call: Invocation) -> BoxFuture<'static, Outcome> {
-        self.tally.note_call(&call, context.clock.as_ref());
+        self.tally.record_call(&call, context.clock.as_ref());
         let tally = self.tally.clone();
         let run = self.call_scheduler.wait(self.minion).then(move |()| modules::run(context, call));
-        run.inspect(move |outcome| tally.note_outcome(outcome)).boxed()
+        run.inspect(move |outcome| tally.record_outcome(outcome)).boxed()
     }
 
-    fn start(&self, work: Work, context: Context, ended: UnboundedSender<JobId>) -> io::Result<()> {
+    fn start(
+        &self,
+        work: JobSpec,
+        context: Context,
+        ended: UnboundedSender<JobId>,
+    ) -> io::Result<()> {
         let jid = work.jid;
         let tally = self.tally.clone();
-        tally.note_start(jid, self.minion, context.clock.as_ref());
+        tally.record_start(jid, self.minion, context.clock.as_ref());
 
-        let rooted = self.rooted.clone().filter(|_| Rooted::runs(&work.function));
+        let rooted =
+            self.state_runner.clone().filter(|_| RootedStateRunner::handles(&work.function));
         if rooted.is_some() || is_harmless(&work.function) {
             // Intercept the end of the job, so that it is counted before the agent is notified.
             let (end_sender, mut end_receiver) = unbounded_channel();
-            self.ends.spawn(async move {
+            self.end_watchers.spawn(async move {
                 let finished = end_receiver.recv().await;
-                tally.note_end(jid);
+                tally.record_end(jid);
                 if let Some(jid) = finished {
                     // If the agent has stopped, it finds the outcome in the outbox when it
                     // restarts.
@@ -212,7 +218,7 @@ impl Executor for Harmless {
         }
 
         // The function could change the host, so the job fails without running.
-        tally.note_end(jid);
+        tally.record_end(jid);
         self.tally.failed.fetch_add(1, Relaxed);
         let text = format!(
             "a minion of a swarm does not run {}: it runs test.* and what changes nothing",
@@ -227,16 +233,16 @@ impl Executor for Harmless {
         Ok(())
     }
 
-    fn is_living(&self, jid: JobId) -> io::Result<bool> {
-        self.inner.is_living(jid)
+    fn is_running(&self, jid: JobId) -> io::Result<bool> {
+        self.inner.is_running(jid)
     }
 
-    fn started(&self, jid: JobId) -> Option<Work> {
-        self.inner.started(jid)
+    fn started_job(&self, jid: JobId) -> Option<JobSpec> {
+        self.inner.started_job(jid)
     }
 
-    fn end(&self, jid: JobId) -> io::Result<bool> {
-        self.inner.end(jid)
+    fn kill(&self, jid: JobId) -> io::Result<bool> {
+        self.inner.kill(jid)
     }
 }
 
@@ -248,7 +254,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn commands_are_not_run_thousands_of_times_on_one_host() {
+    fn only_functions_that_cannot_change_the_host_are_harmless() {
         for (function, expect) in [
             ("test.ping", true),
             ("test.sleep", true),
@@ -261,8 +267,8 @@ mod tests {
     }
 
     #[test]
-    fn marks_and_second_starts_are_counted() {
-        let tally = Tally::default();
+    fn marks_and_duplicate_starts_are_counted() {
+        let tally = ExecutionCounters::default();
         let clock = SystemClock::new();
         let call = |text: &str| Invocation {
             function: "test.echo".into(),
@@ -270,7 +276,7 @@ mod tests {
             keywords: Map::new(),
         };
         for text in ["mark:a", "mark:a", "mark:b", "hello"] {
-            tally.note_call(&call(text), &clock);
+            tally.record_call(&call(text), &clock);
         }
 
         assert_eq!(["a", "b", "c"].map(|name| tally.mark(name).count), [2, 1, 0]);
@@ -278,15 +284,15 @@ mod tests {
         // Minion 1 starts the same job twice.
         let jid = JobId::mint(LogicalTime::from_unix_micros(1_795_392_390_000_000), 1);
         for minion in [1, 2, 1] {
-            tally.note_start(jid, minion, &clock);
+            tally.record_start(jid, minion, &clock);
         }
 
         assert_eq!((tally.jobs.load(Relaxed), tally.doubled.load(Relaxed)), (3, 1));
 
         // Each further start follows an end, so never more than three run at once.
         for minion in 3..9 {
-            tally.note_end(jid);
-            tally.note_start(jid, minion, &clock);
+            tally.record_end(jid);
+            tally.record_start(jid, minion, &clock);
         }
 
         let mark = tally.job(jid);

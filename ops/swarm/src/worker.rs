@@ -4,8 +4,8 @@
 //! **Invariants.** Orders are carried out one at a time, and each gets one line as its reply. The
 //! worker exits when standard input is closed, so no process is left behind if the supervisor dies.
 
-use crate::Plan;
-use crate::members::{Members, Shared};
+use crate::SwarmConfig;
+use crate::members::{SwarmMinions, WorkerResources};
 use crate::orders::{HowMany, Order};
 use crate::pool::Pool;
 use crate::status_table::StatusTable;
@@ -17,7 +17,7 @@ use saltern_wire::MinionId;
 use saltern_wire::id::IdError;
 use saltern_wire::io::{Clock, Io};
 use saltern_wire::testing::memo;
-use saltern_wire::testing::swarm::{Done, Figures, Line};
+use saltern_wire::testing::swarm::{SwarmCommandResult, SwarmLine, SwarmStats};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio_util::task::TaskTracker;
 
 /// The time that the agents get to stop when the worker exits.
-const FAREWELL: Duration = Duration::from_secs(10);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The capacity of the cache of verified signatures, which all minions of a worker share. It is
 /// enough for several minutes of jobs.
@@ -47,16 +47,16 @@ pub enum WorkerError {
 }
 
 /// The counters from which a worker's statistics are collected.
-struct Sources {
+struct WorkerCounters {
     status_table: Arc<StatusTable>,
-    tally: Arc<crate::work::Tally>,
+    tally: Arc<crate::work::ExecutionCounters>,
     dials: Arc<crate::held::Dials>,
     pool: Arc<Pool>,
 }
 
-impl Sources {
-    fn figures(&self) -> Figures {
-        Figures {
+impl WorkerCounters {
+    fn figures(&self) -> SwarmStats {
+        SwarmStats {
             executed: self.tally.executed.load(Relaxed),
             failed: self.tally.failed.load(Relaxed),
             jobs: self.tally.jobs.load(Relaxed),
@@ -89,8 +89,8 @@ fn processor_us() -> Option<u64> {
 ///
 /// Fails if the prefix yields invalid minion ids, if files or sockets cannot be used, or if a
 /// minion does not start.
-pub async fn run(plan: Plan, number: usize) -> Result<(), WorkerError> {
-    memo::turn_on(SIGNATURES_MAX);
+pub async fn run(plan: SwarmConfig, number: usize) -> Result<(), WorkerError> {
+    memo::enable(SIGNATURES_MAX);
     let ids =
         plan.minions_of(number).map(|minion| MinionId::new(format!("{}-{minion}", plan.prefix)));
     let ids = ids.collect::<Result<Vec<MinionId>, _>>()?;
@@ -111,8 +111,8 @@ pub async fn run(plan: Plan, number: usize) -> Result<(), WorkerError> {
     let names = ids.iter().map(ToString::to_string);
     let status_table =
         Arc::new(StatusTable::new(names, clock.clone(), plan.events.then(|| lines.clone())));
-    let shared = Shared::new(&plan, io, status_table.clone());
-    let counters = Arc::new(Sources {
+    let shared = WorkerResources::new(&plan, io, status_table.clone());
+    let counters = Arc::new(WorkerCounters {
         status_table,
         tally: shared.tally.clone(),
         dials: shared.dials.clone(),
@@ -121,24 +121,24 @@ pub async fn run(plan: Plan, number: usize) -> Result<(), WorkerError> {
 
     // Write output in the background while this task carries out the orders.
     let tasks = TaskTracker::new();
-    tasks.spawn(write(line_receiver));
-    tasks.spawn(tell_figures(plan.every, counters.clone(), lines.clone()));
-    let mut minions = Members::new(shared, ids);
-    obey(&plan, &mut minions, &counters, &lines, clock.as_ref()).await?;
+    tasks.spawn(write_lines(line_receiver));
+    tasks.spawn(report_figures(plan.report_interval, counters.clone(), lines.clone()));
+    let mut minions = SwarmMinions::new(shared, ids);
+    run_orders(&plan, &mut minions, &counters, &lines, clock.as_ref()).await?;
 
     // Stop the minions, with a timeout. The last reply is still being written, and the supervisor
     // may already be gone.
-    let _ = tokio::time::timeout(FAREWELL, minions.stop(usize::MAX)).await;
+    let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, minions.stop(usize::MAX)).await;
     Ok(())
 }
 
 /// Starts all minions, then carries out the orders from standard input until `quit` or the end of
 /// the input. Sends one reply per order to `lines`.
-async fn obey(
-    plan: &Plan,
-    minions: &mut Members,
-    counters: &Sources,
-    lines: &UnboundedSender<Line>,
+async fn run_orders(
+    plan: &SwarmConfig,
+    minions: &mut SwarmMinions,
+    counters: &WorkerCounters,
+    lines: &UnboundedSender<SwarmLine>,
     clock: &dyn Clock,
 ) -> Result<(), WorkerError> {
     minions.start((plan.per_second / plan.workers.max(1)).max(1)).await?;
@@ -148,19 +148,22 @@ async fn obey(
             Ok(Order::Quit) => break,
             Ok(order) => order,
             Err(error) => {
-                drop(lines.send(Line::Error(error.to_string())));
+                drop(lines.send(SwarmLine::Error(error.to_string())));
                 continue;
             }
         };
 
-        let mut done =
-            Done { order: order.to_string(), at_us: clock.wall_unix_micros(), ..Done::default() };
+        let mut done = SwarmCommandResult {
+            order: order.to_string(),
+            at_us: clock.wall_unix_micros(),
+            ..SwarmCommandResult::default()
+        };
         match &order {
-            Order::Stop(count) => done.minions = minions.stop(number_of(*count)).await,
+            Order::Stop(count) => done.minions = minions.stop(minion_count(*count)).await,
             Order::Start => done.minions = minions.start(usize::MAX).await?,
-            Order::Restart(count) => done.minions = minions.restart(number_of(*count)).await?,
-            Order::Cut(count) => done.minions = minions.cut(number_of(*count)),
-            Order::Freeze(count) => done.minions = minions.freeze(number_of(*count)),
+            Order::Restart(count) => done.minions = minions.restart(minion_count(*count)).await?,
+            Order::Cut(count) => done.minions = minions.cut(minion_count(*count)),
+            Order::Freeze(count) => done.minions = minions.freeze(minion_count(*count)),
             Order::Thaw => done.minions = minions.thaw(),
             Order::Mark(name) => done.mark = Some(counters.tally.mark(name)),
             Order::Job(jid) => done.mark = Some(counters.tally.job(*jid)),
@@ -169,7 +172,7 @@ async fn obey(
         }
 
         // Sending fails only when the worker is exiting.
-        let _ = lines.send(Line::Done(done));
+        let _ = lines.send(SwarmLine::Done(done));
     }
 
     Ok(())
@@ -177,25 +180,29 @@ async fn obey(
 
 /// Converts the count of an order to a number of minions. The supervisor has already resolved
 /// percentages and `all`.
-fn number_of(how_many: HowMany) -> usize {
+fn minion_count(how_many: HowMany) -> usize {
     how_many.of(crate::MINIONS_MAX)
 }
 
 /// Sends the worker's statistics to `lines` at a fixed interval, until the channel is closed.
-async fn tell_figures(every: Duration, counters: Arc<Sources>, lines: UnboundedSender<Line>) {
+async fn report_figures(
+    every: Duration,
+    counters: Arc<WorkerCounters>,
+    lines: UnboundedSender<SwarmLine>,
+) {
     let mut ticks = tokio::time::interval(every);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
 
     loop {
         ticks.tick().await;
-        if lines.send(Line::Figures(Box::new(counters.figures()))).is_err() {
+        if lines.send(SwarmLine::Figures(Box::new(counters.figures()))).is_err() {
             return;
         }
     }
 }
 
 /// Writes `lines` to standard output as JSON, in batches when several are queued.
-async fn write(mut lines: UnboundedReceiver<Line>) {
+async fn write_lines(mut lines: UnboundedReceiver<SwarmLine>) {
     let mut stdout = tokio::io::stdout();
     let mut waiting = Vec::new();
     while lines.recv_many(&mut waiting, 256).await > 0 {

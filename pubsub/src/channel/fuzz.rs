@@ -3,32 +3,32 @@
 use super::*;
 use saltern_wire::MinionId;
 use saltern_wire::crypto::{Identity, Signed};
-use saltern_wire::handshake::{Expectation, Initiator, Responder};
+use saltern_wire::handshake::{Initiator, MasterRequirements, Responder};
 use saltern_wire::io::Entropy;
 use saltern_wire::master::Certificate;
 use saltern_wire::session::ToMaster;
 
 /// A link that never delivers anything. The fuzz target passes chunks to the receiver directly.
-struct NoLink;
+struct SilentLink;
 
 #[async_trait::async_trait]
-impl LinkReceiver for NoLink {
+impl LinkReceiver for SilentLink {
     async fn recv(&mut self) -> Result<Bytes, TransportError> {
         std::future::pending().await
     }
 }
 
 /// An entropy source that always yields the same bytes.
-struct Fixed;
+struct FixedEntropy;
 
-impl Entropy for Fixed {
+impl Entropy for FixedEntropy {
     fn fill(&self, out: &mut [u8]) {
         out.fill(7);
     }
 }
 
 /// Runs a handshake between a minion and a master, and returns the master's receiving half.
-fn receiver() -> MessageReceiver<ToMaster> {
+fn master_receiver() -> MessageReceiver<ToMaster> {
     let [ca, master, minion] = [1, 2, 3].map(|seed| Identity::from_seed([seed; 32]));
     let cluster = saltern_wire::ClusterId::from_bytes([5; 16]);
     let public_key = master.public_key();
@@ -42,19 +42,19 @@ fn receiver() -> MessageReceiver<ToMaster> {
 
     // Run the three messages of the handshake.
     let expectation =
-        Expectation { ca: ca.public_key().fingerprint(), cluster: None, generation_min: 0 };
+        MasterRequirements { ca: ca.public_key().fingerprint(), cluster: None, generation_min: 0 };
     let mut responder =
-        Responder::new(master, Signed::new(&certificate, &ca), ca.public_key(), &Fixed);
+        Responder::new(master, Signed::new(&certificate, &ca), ca.public_key(), &FixedEntropy);
     let mut initiator =
-        Initiator::new(minion, MinionId::new("web-1").expect("valid"), expectation, &Fixed);
+        Initiator::new(minion, MinionId::new("web-1").expect("valid"), expectation, &FixedEntropy);
     let answer = responder.handle_hello(&initiator.hello().expect("hello")).expect("answer");
     let (proof, _) = initiator.handle_answer(&answer).expect("proof");
     let established = responder.handle_proof(&proof).expect("a session");
-    MessageReceiver::new(Box::new(NoLink), established.receiver, "peer".into())
+    MessageReceiver::new(Box::new(SilentLink), established.receiver, "peer".into())
 }
 
 /// Encodes chunks as fuzz input, in which each chunk is preceded by its one-byte length.
-fn chunks(parts: &[&[u8]]) -> Vec<u8> {
+fn encode_chunks(parts: &[&[u8]]) -> Vec<u8> {
     parts
         .iter()
         .flat_map(|part| [&[u8::try_from(part.len()).expect("short")], *part].concat())
@@ -68,14 +68,14 @@ fn fuzz_session_chunks() {
     let unsplit = [&[LAST][..], &ping].concat();
     let (first, rest) = ping.split_at(ping.len() / 2);
     let split = [[&[MORE][..], first].concat(), [&[LAST][..], rest].concat()];
-    saltern_wire::keep!("session_chunks", "whole", chunks(&[&unsplit]));
-    saltern_wire::keep!("session_chunks", "cut", chunks(&[&split[0], &split[1]]));
-    saltern_wire::keep!("session_chunks", "two", chunks(&[&unsplit, &split[0], &split[1]]));
+    saltern_wire::keep!("session_chunks", "whole", encode_chunks(&[&unsplit]));
+    saltern_wire::keep!("session_chunks", "cut", encode_chunks(&[&split[0], &split[1]]));
+    saltern_wire::keep!("session_chunks", "two", encode_chunks(&[&unsplit, &split[0], &split[1]]));
 
     // Whatever the input, decoded messages must round-trip and the buffer must stay bounded.
-    let mut receiver = receiver();
+    let mut receiver = master_receiver();
     saltern_wire::fuzz!("session_chunks", |bytes: &[u8]| {
-        receiver.joined.clear();
+        receiver.partial_message.clear();
         let mut rest = bytes;
         let mut messages = 0;
         while let Some((len, after)) = rest.split_first() {
@@ -86,7 +86,7 @@ fn fuzz_session_chunks() {
                     assert_eq!(decode::<ToMaster>(&encode(&message)), Ok(message));
                     messages += 1;
                 }
-                Ok(None) => assert!(receiver.joined.len() <= SESSION_MESSAGE_BYTES_MAX),
+                Ok(None) => assert!(receiver.partial_message.len() <= SESSION_MESSAGE_BYTES_MAX),
                 Err(_) => return false,
             }
         }

@@ -87,7 +87,7 @@ pub enum SessionError {
     /// An earlier send was cancelled or failed partway through a message, so no further message can
     /// be sent.
     #[error("the session with {peer} ended when a send was given up half way")]
-    Torn {
+    SendInterrupted {
         /// The peer's address.
         peer: String,
     },
@@ -118,13 +118,13 @@ pub struct MessageSender<T> {
     cipher: SendCipher,
     peer: String,
     /// Whether a send has started and not completed, so that the peer may hold a partial message.
-    torn: bool,
-    of: PhantomData<fn(&T)>,
+    send_incomplete: bool,
+    message_type: PhantomData<fn(&T)>,
 }
 
 impl<T: Encoded> MessageSender<T> {
     pub(crate) fn new(link: Box<dyn LinkSender>, cipher: SendCipher, peer: String) -> Self {
-        Self { link, cipher, peer, torn: false, of: PhantomData }
+        Self { link, cipher, peer, send_incomplete: false, message_type: PhantomData }
     }
 
     /// Sends one message, waiting while the link's buffer is full.
@@ -158,8 +158,8 @@ impl<T: Encoded> MessageSender<T> {
         message: &T,
         stall_timeout: Option<Duration>,
     ) -> Result<(), SessionError> {
-        if self.torn {
-            return Err(SessionError::Torn { peer: self.peer.clone() });
+        if self.send_incomplete {
+            return Err(SessionError::SendInterrupted { peer: self.peer.clone() });
         }
 
         let body = encode(message);
@@ -170,7 +170,7 @@ impl<T: Encoded> MessageSender<T> {
         }
 
         // The flag stays set if this future is dropped or fails before the last chunk is sent.
-        self.torn = true;
+        self.send_incomplete = true;
         let mut chunks = body.chunks(CHUNK_BYTES).peekable();
         let mut plaintext = Vec::with_capacity(1 + len.min(CHUNK_BYTES));
         while let Some(chunk) = chunks.next() {
@@ -184,12 +184,14 @@ impl<T: Encoded> MessageSender<T> {
 
             let sending = self.link.send(Bytes::from(sealed));
             match stall_timeout {
-                Some(timeout) => in_time(&self.peer, timeout, async { Ok(sending.await?) }).await?,
+                Some(timeout) => {
+                    with_timeout(&self.peer, timeout, async { Ok(sending.await?) }).await?
+                }
                 None => sending.await?,
             }
         }
 
-        self.torn = false;
+        self.send_incomplete = false;
         Ok(())
     }
 
@@ -205,13 +207,13 @@ pub struct MessageReceiver<T> {
     cipher: ReceiveCipher,
     peer: String,
     /// The chunks received so far of a message that is still incomplete.
-    joined: BytesMut,
-    of: PhantomData<fn() -> T>,
+    partial_message: BytesMut,
+    message_type: PhantomData<fn() -> T>,
 }
 
 impl<T: Encoded> MessageReceiver<T> {
     pub(crate) fn new(link: Box<dyn LinkReceiver>, cipher: ReceiveCipher, peer: String) -> Self {
-        Self { link, cipher, peer, joined: BytesMut::new(), of: PhantomData }
+        Self { link, cipher, peer, partial_message: BytesMut::new(), message_type: PhantomData }
     }
 
     /// Waits for the next complete message. Cancel safe.
@@ -233,7 +235,7 @@ impl<T: Encoded> MessageReceiver<T> {
     pub async fn recv_or_progress(&mut self) -> Result<Received<T>, SessionError> {
         // Progress is counted in bytes, so that a peer cannot keep a session alive with tiny
         // chunks.
-        let chunks_before = self.joined.len() / CHUNK_BYTES;
+        let chunks_before = self.partial_message.len() / CHUNK_BYTES;
         loop {
             let sealed = self.link.recv().await?;
             let plaintext = self.cipher.decrypt(&sealed);
@@ -242,7 +244,7 @@ impl<T: Encoded> MessageReceiver<T> {
             if let Some(message) = self.handle_chunk(&plaintext)? {
                 return Ok(Received::Message(message));
             }
-            if self.joined.len() / CHUNK_BYTES > chunks_before {
+            if self.partial_message.len() / CHUNK_BYTES > chunks_before {
                 return Ok(Received::Progress);
             }
         }
@@ -254,7 +256,7 @@ impl<T: Encoded> MessageReceiver<T> {
         let malformed = |cause| SessionError::Chunks { peer: self.peer.clone(), cause };
         let (flag, chunk) =
             plaintext.split_first().ok_or_else(|| malformed("a chunk without a flag"))?;
-        let len = self.joined.len() + chunk.len();
+        let len = self.partial_message.len() + chunk.len();
         let max = SESSION_MESSAGE_BYTES_MAX;
         if len > max {
             return Err(SessionError::Large { peer: self.peer.clone(), len, max });
@@ -265,7 +267,7 @@ impl<T: Encoded> MessageReceiver<T> {
                 return Err(malformed("an empty chunk that says more follows"));
             }
             MORE => {
-                self.joined.extend_from_slice(chunk);
+                self.partial_message.extend_from_slice(chunk);
                 return Ok(None);
             }
             LAST => {}
@@ -273,11 +275,11 @@ impl<T: Encoded> MessageReceiver<T> {
         }
 
         // A message that fits in one chunk is decoded without copying it.
-        let message = if self.joined.is_empty() {
+        let message = if self.partial_message.is_empty() {
             decode(chunk)
         } else {
-            self.joined.extend_from_slice(chunk);
-            decode(&std::mem::take(&mut self.joined))
+            self.partial_message.extend_from_slice(chunk);
+            decode(&std::mem::take(&mut self.partial_message))
         };
 
         message.map(Some).map_err(|source| SessionError::Codec { peer: self.peer.clone(), source })
@@ -292,7 +294,7 @@ impl<T: Encoded> MessageReceiver<T> {
 /// Awaits `work` for at most `timeout`.
 ///
 /// Fails with the error of `work`, or with a [`TransportError::TimedOut`] that names `peer`.
-pub(crate) async fn in_time<T>(
+pub(crate) async fn with_timeout<T>(
     peer: &str,
     timeout: Duration,
     work: impl Future<Output = Result<T, SessionError>>,

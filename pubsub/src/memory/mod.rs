@@ -38,7 +38,7 @@ type Endpoint = (String, u16);
 
 /// The state of one fan-out (a master's broadcast socket) on the in-memory network.
 #[derive(Default)]
-struct Fan {
+struct FanoutState {
     /// The capabilities that may still be used, once each, to subscribe.
     admitted: BTreeSet<Capability>,
     /// Each subscriber's pipe, with the capability that it used.
@@ -47,20 +47,20 @@ struct Fan {
 
 /// The endpoints, connections and injected faults of an in-memory network.
 #[derive(Default)]
-struct State {
+struct NetworkState {
     listeners: BTreeMap<Endpoint, mpsc::Sender<Link>>,
-    fans: BTreeMap<Endpoint, Fan>,
+    fanouts: BTreeMap<Endpoint, FanoutState>,
     pipes: Vec<Weak<Pipe>>,
     /// The blocked routes, as (sending host, receiving host).
     blocked: BTreeSet<(String, String)>,
     frozen: BTreeSet<String>,
     /// The next ephemeral port to try, as an offset from `EPHEMERAL_PORT_FIRST`.
-    ports: u16,
+    next_port_offset: u16,
 }
 
-impl State {
+impl NetworkState {
     /// Returns whether data sent by host `from` currently reaches host `to`.
-    fn flows(&self, from: &str, to: &str) -> bool {
+    fn is_route_open(&self, from: &str, to: &str) -> bool {
         let frozen = self.frozen.contains(from) || self.frozen.contains(to);
         !frozen && !self.blocked.contains(&(from.to_owned(), to.to_owned()))
     }
@@ -77,10 +77,10 @@ impl State {
     /// Returns an ephemeral port of `host` to which no listener or fan-out is bound.
     fn free_port(&mut self, host: &str) -> u16 {
         loop {
-            let port = EPHEMERAL_PORT_FIRST + self.ports;
-            self.ports = (self.ports + 1) % (u16::MAX - EPHEMERAL_PORT_FIRST);
+            let port = EPHEMERAL_PORT_FIRST + self.next_port_offset;
+            self.next_port_offset = (self.next_port_offset + 1) % (u16::MAX - EPHEMERAL_PORT_FIRST);
             let endpoint = (host.to_owned(), port);
-            if !self.listeners.contains_key(&endpoint) && !self.fans.contains_key(&endpoint) {
+            if !self.listeners.contains_key(&endpoint) && !self.fanouts.contains_key(&endpoint) {
                 return port;
             }
         }
@@ -88,22 +88,22 @@ impl State {
 }
 
 /// The state that all hosts of one in-memory network share.
-struct Shared {
-    state: Mutex<State>,
+struct SharedNetwork {
+    state: Mutex<NetworkState>,
     /// Notified when a route or an endpoint opens or closes.
     changed: Notify,
 }
 
-impl Shared {
-    fn flows(&self, from: &str, to: &str) -> bool {
-        self.state.lock().flows(from, to)
+impl SharedNetwork {
+    fn is_route_open(&self, from: &str, to: &str) -> bool {
+        self.state.lock().is_route_open(from, to)
     }
 
     /// Wakes every task that waits for a route.
-    fn ring(&self) {
+    fn wake_all(&self) {
         let pipes: Vec<_> = self.state.lock().pipes.iter().filter_map(Weak::upgrade).collect();
         for pipe in pipes {
-            pipe.ring();
+            pipe.wake();
         }
         self.changed.notify_waiters();
     }
@@ -112,7 +112,7 @@ impl Shared {
 /// An in-memory network with fault injection. Clones refer to the same network.
 #[derive(Clone)]
 pub struct MemoryNetwork {
-    shared: Arc<Shared>,
+    shared: Arc<SharedNetwork>,
 }
 
 impl Default for MemoryNetwork {
@@ -125,8 +125,8 @@ impl MemoryNetwork {
     /// Creates a network on which every host can reach every other host.
     pub fn new() -> Self {
         Self {
-            shared: Arc::new(Shared {
-                state: Mutex::new(State::default()),
+            shared: Arc::new(SharedNetwork {
+                state: Mutex::new(NetworkState::default()),
                 changed: Notify::new(),
             }),
         }
@@ -147,7 +147,7 @@ impl MemoryNetwork {
     /// Blocks traffic from host `from` to host `to`. The opposite direction stays open.
     pub fn partition_one_way(&self, from: &str, to: &str) {
         self.shared.state.lock().blocked.insert((from.to_owned(), to.to_owned()));
-        self.shared.ring();
+        self.shared.wake_all();
     }
 
     /// Unblocks traffic between two hosts in both directions.
@@ -157,41 +157,45 @@ impl MemoryNetwork {
             state.blocked.remove(&(a.to_owned(), b.to_owned()));
             state.blocked.remove(&(b.to_owned(), a.to_owned()));
         }
-        self.shared.ring();
+        self.shared.wake_all();
     }
 
     /// Removes all partitions. Frozen hosts stay frozen.
     pub fn heal_all(&self) {
         self.shared.state.lock().blocked.clear();
-        self.shared.ring();
+        self.shared.wake_all();
     }
 
     /// Blocks all traffic from and to `host`, as if its machine were paused. Its connections stay
     /// open.
     pub fn freeze(&self, host: &str) {
         self.shared.state.lock().frozen.insert(host.to_owned());
-        self.shared.ring();
+        self.shared.wake_all();
     }
 
     /// Lets traffic from and to a frozen host flow again.
     pub fn thaw(&self, host: &str) {
         self.shared.state.lock().frozen.remove(host);
-        self.shared.ring();
+        self.shared.wake_all();
     }
 
     /// Resets every link and subscription between two hosts. New ones can be opened immediately.
     pub fn drop_links(&self, a: &str, b: &str) {
         let pipes: Vec<_> =
             self.shared.state.lock().pipes.iter().filter_map(Weak::upgrade).collect();
-        for pipe in pipes.iter().filter(|pipe| pipe.joins(a, b)) {
-            pipe.cut("the connection was reset");
+        for pipe in pipes.iter().filter(|pipe| pipe.connects(a, b)) {
+            pipe.reset("the connection was reset");
         }
     }
 }
 
 /// Fails with a protocol error if a message of `len` bytes exceeds `max`, as the real transport
 /// does.
-fn fits(peer: &str, len: usize, max: usize) -> Result<(), saltern_wire::io::TransportError> {
+fn check_message_size(
+    peer: &str,
+    len: usize,
+    max: usize,
+) -> Result<(), saltern_wire::io::TransportError> {
     if len <= max {
         return Ok(());
     }
@@ -200,6 +204,6 @@ fn fits(peer: &str, len: usize, max: usize) -> Result<(), saltern_wire::io::Tran
 }
 
 /// Formats an endpoint as `host:port`, for error messages.
-fn named(endpoint: &Endpoint) -> String {
+fn format_endpoint(endpoint: &Endpoint) -> String {
     Address::new(endpoint.0.clone(), endpoint.1).to_string()
 }

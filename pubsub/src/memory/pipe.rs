@@ -1,7 +1,7 @@
 //! One direction of an in-memory connection: a bounded queue of complete messages, on a route that
 //! may be blocked.
 
-use super::Shared;
+use super::SharedNetwork;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -27,7 +27,7 @@ struct Queue {
 
 /// One direction of a connection between two hosts.
 pub(super) struct Pipe {
-    network: Arc<Shared>,
+    network: Arc<SharedNetwork>,
     from: String,
     to: String,
     bytes_max: usize,
@@ -36,17 +36,22 @@ pub(super) struct Pipe {
 }
 
 /// The result of trying to queue a message on a pipe.
-pub(super) enum Offered {
+pub(super) enum TrySendOutcome {
     /// The message was queued.
-    Taken,
+    Queued,
     /// The queue is full. The message is handed back.
     Full(Bytes),
     /// The connection is closed, for the given reason.
-    Gone(String),
+    Closed(String),
 }
 
 impl Pipe {
-    pub(super) fn new(network: Arc<Shared>, from: &str, to: &str, bytes_max: usize) -> Arc<Self> {
+    pub(super) fn new(
+        network: Arc<SharedNetwork>,
+        from: &str,
+        to: &str,
+        bytes_max: usize,
+    ) -> Arc<Self> {
         let queue =
             Queue { messages: VecDeque::new(), bytes: 0, ended: None, cut: None, abandoned: None };
         let from = from.to_owned();
@@ -59,35 +64,35 @@ impl Pipe {
     }
 
     /// Returns whether this pipe connects hosts `a` and `b`, in either direction.
-    pub(super) fn joins(&self, a: &str, b: &str) -> bool {
+    pub(super) fn connects(&self, a: &str, b: &str) -> bool {
         (self.from == a && self.to == b) || (self.from == b && self.to == a)
     }
 
     /// Wakes the waiting sender and receiver so that they check the pipe again.
-    pub(super) fn ring(&self) {
+    pub(super) fn wake(&self) {
         self.changed.notify_waiters();
     }
 
     /// Queues a message if the queue has capacity for it. An empty queue accepts a message of any
     /// size.
-    pub(super) fn offer(&self, message: Bytes) -> Offered {
-        let return_route_open = self.network.flows(&self.to, &self.from);
+    pub(super) fn try_send(&self, message: Bytes) -> TrySendOutcome {
+        let return_route_open = self.network.is_route_open(&self.to, &self.from);
         let mut queue = self.queue.lock();
         let abandoned = if return_route_open { queue.abandoned.as_ref() } else { None };
         if let Some(cause) = queue.cut.as_ref().or(queue.ended.as_ref()).or(abandoned) {
-            return Offered::Gone(cause.clone());
+            return TrySendOutcome::Closed(cause.clone());
         }
 
         let cost = message.len() + OVERHEAD_BYTES;
         if queue.bytes > 0 && queue.bytes + cost > self.bytes_max {
-            return Offered::Full(message);
+            return TrySendOutcome::Full(message);
         }
 
         queue.bytes += cost;
         queue.messages.push_back(message);
         drop(queue);
-        self.ring();
-        Offered::Taken
+        self.wake();
+        TrySendOutcome::Queued
     }
 
     /// Queues a message, waiting while the queue is full. Fails with the reason if the pipe is
@@ -97,10 +102,10 @@ impl Pipe {
             let changed = self.changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            match self.offer(message) {
-                Offered::Taken => return Ok(()),
-                Offered::Gone(cause) => return Err(cause),
-                Offered::Full(returned) => message = returned,
+            match self.try_send(message) {
+                TrySendOutcome::Queued => return Ok(()),
+                TrySendOutcome::Closed(cause) => return Err(cause),
+                TrySendOutcome::Full(returned) => message = returned,
             }
             changed.await;
         }
@@ -113,7 +118,7 @@ impl Pipe {
             let changed = self.changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            if let Some(outcome) = self.take() {
+            if let Some(outcome) = self.try_recv() {
                 return outcome;
             }
             changed.await;
@@ -122,8 +127,8 @@ impl Pipe {
 
     /// Returns the next message, or the reason why the pipe is closed. Returns `None` if the
     /// receiver has to wait.
-    fn take(&self) -> Option<Result<Bytes, String>> {
-        let route_open = self.network.flows(&self.from, &self.to);
+    fn try_recv(&self) -> Option<Result<Bytes, String>> {
+        let route_open = self.network.is_route_open(&self.from, &self.to);
         let mut queue = self.queue.lock();
         if let Some(cause) = &queue.cut {
             return Some(Err(cause.clone()));
@@ -137,36 +142,36 @@ impl Pipe {
 
         queue.bytes -= message.len() + OVERHEAD_BYTES;
         drop(queue);
-        self.ring();
+        self.wake();
         Some(Ok(message))
     }
 
     /// Closes the pipe gracefully. The receiver still gets the queued messages.
-    pub(super) fn end(&self, cause: &str) {
+    pub(super) fn close(&self, cause: &str) {
         self.queue.lock().ended.get_or_insert_with(|| cause.to_owned());
-        self.ring();
+        self.wake();
     }
 
     /// Closes the pipe immediately and discards the queued messages.
-    pub(super) fn cut(&self, cause: &str) {
+    pub(super) fn reset(&self, cause: &str) {
         {
             let mut queue = self.queue.lock();
             queue.cut.get_or_insert_with(|| cause.to_owned());
             queue.messages.clear();
             queue.bytes = 0;
         }
-        self.ring();
+        self.wake();
     }
 
     /// Records that the receiver was dropped.
     pub(super) fn abandon(&self, cause: &str) {
         self.queue.lock().abandoned.get_or_insert_with(|| cause.to_owned());
-        self.ring();
+        self.wake();
     }
 
     /// Returns whether the pipe is closed from the sender's point of view.
-    pub(super) fn is_gone(&self) -> bool {
-        let return_route_open = self.network.flows(&self.to, &self.from);
+    pub(super) fn is_closed(&self) -> bool {
+        let return_route_open = self.network.is_route_open(&self.to, &self.from);
         let queue = self.queue.lock();
         queue.cut.is_some()
             || queue.ended.is_some()

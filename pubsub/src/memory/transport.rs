@@ -1,7 +1,9 @@
 //! The transport through which one host uses the in-memory network.
 
-use super::pipe::{Offered, Pipe};
-use super::{BACKLOG_MAX, Endpoint, Fan, Shared, fits, named};
+use super::pipe::{Pipe, TrySendOutcome};
+use super::{
+    BACKLOG_MAX, Endpoint, FanoutState, SharedNetwork, check_message_size, format_endpoint,
+};
 use bytes::Bytes;
 use saltern_wire::io::{
     Address, Capability, Fanout, Link, LinkReceiver, LinkSender, Listener, Transport,
@@ -23,12 +25,12 @@ const SUBSCRIBER_QUEUE_BYTES_MAX: usize = 4 * FANOUT_FRAME_BYTES_MAX;
 /// The transport of one host on an in-memory network.
 #[derive(Clone)]
 pub struct MemoryTransport {
-    network: Arc<Shared>,
+    network: Arc<SharedNetwork>,
     name: String,
 }
 
 impl MemoryTransport {
-    pub(super) fn new(network: Arc<Shared>, name: String) -> Self {
+    pub(super) fn new(network: Arc<SharedNetwork>, name: String) -> Self {
         Self { network, name }
     }
 
@@ -44,7 +46,7 @@ impl MemoryTransport {
     /// Returns the local endpoint for the address `bind`, and picks a free port if its port is 0.
     ///
     /// Fails if the address belongs to another host or is already in use.
-    fn endpoint(&self, bind: &Address) -> Result<Endpoint, TransportError> {
+    fn local_endpoint(&self, bind: &Address) -> Result<Endpoint, TransportError> {
         let bind_error =
             |kind| TransportError::Address { address: bind.clone(), source: Error::from(kind) };
         let is_wildcard_or_loopback =
@@ -56,7 +58,7 @@ impl MemoryTransport {
         let mut state = self.network.state.lock();
         let port = if bind.port() == 0 { state.free_port(&self.name) } else { bind.port() };
         let endpoint = (self.name.clone(), port);
-        if state.listeners.contains_key(&endpoint) || state.fans.contains_key(&endpoint) {
+        if state.listeners.contains_key(&endpoint) || state.fanouts.contains_key(&endpoint) {
             return Err(bind_error(ErrorKind::AddrInUse));
         }
         Ok(endpoint)
@@ -64,14 +66,14 @@ impl MemoryTransport {
 
     /// Waits until traffic can flow to and from `endpoint`, as a TCP handshake would. Fails after
     /// the handshake timeout.
-    async fn reach(&self, endpoint: &Endpoint) -> Result<(), TransportError> {
+    async fn wait_until_reachable(&self, endpoint: &Endpoint) -> Result<(), TransportError> {
         let both_routes_open = async {
             loop {
                 let changed = self.network.changed.notified();
                 tokio::pin!(changed);
                 changed.as_mut().enable();
-                if self.network.flows(&self.name, &endpoint.0)
-                    && self.network.flows(&endpoint.0, &self.name)
+                if self.network.is_route_open(&self.name, &endpoint.0)
+                    && self.network.is_route_open(&endpoint.0, &self.name)
                 {
                     return;
                 }
@@ -80,8 +82,10 @@ impl MemoryTransport {
         };
 
         let timeout = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
-        let timed_out =
-            |_| TransportError::TimedOut { peer: named(endpoint), after_ms: HANDSHAKE_TIMEOUT_MS };
+        let timed_out = |_| TransportError::TimedOut {
+            peer: format_endpoint(endpoint),
+            after_ms: HANDSHAKE_TIMEOUT_MS,
+        };
         tokio::time::timeout(timeout, both_routes_open).await.map_err(timed_out)
     }
 
@@ -90,7 +94,8 @@ impl MemoryTransport {
         let to_remote = Pipe::new(self.network.clone(), &self.name, &endpoint.0, LINK_WINDOW_BYTES);
         let from_remote =
             Pipe::new(self.network.clone(), &endpoint.0, &self.name, LINK_WINDOW_BYTES);
-        let local = link_from_pipes(to_remote.clone(), from_remote.clone(), named(endpoint));
+        let local =
+            link_from_pipes(to_remote.clone(), from_remote.clone(), format_endpoint(endpoint));
         let remote = link_from_pipes(from_remote, to_remote, self.name.clone());
         (local, remote)
     }
@@ -98,20 +103,20 @@ impl MemoryTransport {
 
 /// One end of an in-memory connection, shared by its sender and its receiver. Dropping both of them
 /// closes the connection.
-struct End {
+struct ConnectionEnd {
     outgoing: Arc<Pipe>,
     incoming: Arc<Pipe>,
     peer: String,
 }
 
-impl Drop for End {
+impl Drop for ConnectionEnd {
     fn drop(&mut self) {
-        self.outgoing.end("the other side closed it");
+        self.outgoing.close("the other side closed it");
         self.incoming.abandon("the other side closed it");
     }
 }
 
-impl End {
+impl ConnectionEnd {
     fn closed(&self, cause: String) -> TransportError {
         TransportError::Closed { peer: self.peer.clone(), cause }
     }
@@ -119,7 +124,7 @@ impl End {
 
 /// Builds a link that sends on `outgoing` and receives from `incoming`.
 fn link_from_pipes(outgoing: Arc<Pipe>, incoming: Arc<Pipe>, peer: String) -> Link {
-    let end = Arc::new(End { outgoing, incoming, peer: peer.clone() });
+    let end = Arc::new(ConnectionEnd { outgoing, incoming, peer: peer.clone() });
     Link {
         sender: Box::new(MemorySender(end.clone())),
         receiver: Box::new(MemoryReceiver(end)),
@@ -127,17 +132,17 @@ fn link_from_pipes(outgoing: Arc<Pipe>, incoming: Arc<Pipe>, peer: String) -> Li
     }
 }
 
-struct MemorySender(Arc<End>);
+struct MemorySender(Arc<ConnectionEnd>);
 
 #[async_trait::async_trait]
 impl LinkSender for MemorySender {
     async fn send(&mut self, message: Bytes) -> Result<(), TransportError> {
-        fits(&self.0.peer, message.len(), NOISE_MESSAGE_BYTES_MAX)?;
+        check_message_size(&self.0.peer, message.len(), NOISE_MESSAGE_BYTES_MAX)?;
         self.0.outgoing.send(message).await.map_err(|cause| self.0.closed(cause))
     }
 }
 
-struct MemoryReceiver(Arc<End>);
+struct MemoryReceiver(Arc<ConnectionEnd>);
 
 #[async_trait::async_trait]
 impl LinkReceiver for MemoryReceiver {
@@ -147,7 +152,7 @@ impl LinkReceiver for MemoryReceiver {
 }
 
 struct MemoryListener {
-    network: Arc<Shared>,
+    network: Arc<SharedNetwork>,
     endpoint: Endpoint,
     links: mpsc::Receiver<Link>,
 }
@@ -156,7 +161,7 @@ struct MemoryListener {
 impl Listener for MemoryListener {
     async fn accept(&mut self) -> Result<Link, TransportError> {
         let gone = || TransportError::Closed {
-            peer: named(&self.endpoint),
+            peer: format_endpoint(&self.endpoint),
             cause: "the listener is gone".into(),
         };
         self.links.recv().await.ok_or_else(gone)
@@ -175,18 +180,19 @@ impl Drop for MemoryListener {
 }
 
 struct MemoryFanout {
-    network: Arc<Shared>,
+    network: Arc<SharedNetwork>,
     endpoint: Endpoint,
 }
 
 impl MemoryFanout {
     /// Removes closed subscribers from this fan-out and applies `change` to it. Then releases the
     /// lock and resets the pipes that `change` returned, with `cause` as the reason.
-    fn change(&self, change: impl FnOnce(&mut Fan) -> Vec<Arc<Pipe>>, cause: &str) {
-        let closed: Vec<_> = self.pipes().into_iter().filter(|pipe| pipe.is_gone()).collect();
+    fn update(&self, change: impl FnOnce(&mut FanoutState) -> Vec<Arc<Pipe>>, cause: &str) {
+        let closed: Vec<_> =
+            self.subscriber_pipes().into_iter().filter(|pipe| pipe.is_closed()).collect();
         let to_reset = {
             let mut state = self.network.state.lock();
-            let Some(fanout) = state.fans.get_mut(&self.endpoint) else { return };
+            let Some(fanout) = state.fanouts.get_mut(&self.endpoint) else { return };
             fanout
                 .subscribers
                 .retain(|(_, pipe)| !closed.iter().any(|other| Arc::ptr_eq(other, pipe)));
@@ -194,14 +200,14 @@ impl MemoryFanout {
         };
 
         for pipe in to_reset {
-            pipe.cut(cause);
+            pipe.reset(cause);
         }
     }
 
     /// Returns the pipes to all subscribers of this fan-out.
-    fn pipes(&self) -> Vec<Arc<Pipe>> {
+    fn subscriber_pipes(&self) -> Vec<Arc<Pipe>> {
         let state = self.network.state.lock();
-        let fanout = state.fans.get(&self.endpoint);
+        let fanout = state.fanouts.get(&self.endpoint);
         fanout
             .map(|fanout| fanout.subscribers.iter().map(|(_, pipe)| pipe.clone()).collect())
             .unwrap_or_default()
@@ -210,16 +216,16 @@ impl MemoryFanout {
 
 impl Fanout for MemoryFanout {
     fn publish(&self, frame: Bytes) {
-        for pipe in self.pipes() {
-            match pipe.offer(frame.clone()) {
-                Offered::Taken | Offered::Gone(_) => {}
-                Offered::Full(_) => pipe.cut("it did not drain its queue"),
+        for pipe in self.subscriber_pipes() {
+            match pipe.try_send(frame.clone()) {
+                TrySendOutcome::Queued | TrySendOutcome::Closed(_) => {}
+                TrySendOutcome::Full(_) => pipe.reset("it did not drain its queue"),
             }
         }
     }
 
     fn admit(&self, capability: Capability) {
-        self.change(
+        self.update(
             |fanout| {
                 fanout.admitted.insert(capability);
                 Vec::new()
@@ -229,7 +235,7 @@ impl Fanout for MemoryFanout {
     }
 
     fn revoke(&self, capability: Capability) {
-        self.change(
+        self.update(
             |fanout| {
                 fanout.admitted.remove(&capability);
                 let (revoked, remaining) =
@@ -243,7 +249,7 @@ impl Fanout for MemoryFanout {
     }
 
     fn subscribers(&self) -> usize {
-        self.pipes().iter().filter(|pipe| !pipe.is_gone()).count()
+        self.subscriber_pipes().iter().filter(|pipe| !pipe.is_closed()).count()
     }
 
     fn address(&self) -> Address {
@@ -253,10 +259,10 @@ impl Fanout for MemoryFanout {
 
 impl Drop for MemoryFanout {
     fn drop(&mut self) {
-        let pipes = self.pipes();
-        self.network.state.lock().fans.remove(&self.endpoint);
+        let pipes = self.subscriber_pipes();
+        self.network.state.lock().fanouts.remove(&self.endpoint);
         for pipe in pipes {
-            pipe.end("the fan-out closed");
+            pipe.close("the fan-out closed");
         }
         self.network.changed.notify_waiters();
     }
@@ -286,7 +292,7 @@ impl Drop for MemorySubscription {
 impl Transport for MemoryTransport {
     async fn dial(&self, address: &Address) -> Result<Link, TransportError> {
         let endpoint = self.resolve(address);
-        self.reach(&endpoint).await?;
+        self.wait_until_reachable(&endpoint).await?;
         let closed =
             |cause: &str| TransportError::Closed { peer: address.to_string(), cause: cause.into() };
         let backlog = self.network.state.lock().listeners.get(&endpoint).cloned();
@@ -297,7 +303,7 @@ impl Transport for MemoryTransport {
     }
 
     async fn listen(&self, bind: &Address) -> Result<Box<dyn Listener>, TransportError> {
-        let endpoint = self.endpoint(bind)?;
+        let endpoint = self.local_endpoint(bind)?;
         let (sender, links) = mpsc::channel(BACKLOG_MAX);
         self.network.state.lock().listeners.insert(endpoint.clone(), sender);
         Ok(Box::new(MemoryListener { network: self.network.clone(), endpoint, links }))
@@ -309,13 +315,14 @@ impl Transport for MemoryTransport {
         capability: Capability,
     ) -> Result<Box<dyn LinkReceiver>, TransportError> {
         let endpoint = self.resolve(address);
-        self.reach(&endpoint).await?;
+        self.wait_until_reachable(&endpoint).await?;
         let closed =
             |cause: &str| TransportError::Closed { peer: address.to_string(), cause: cause.into() };
         let pipe =
             Pipe::new(self.network.clone(), &endpoint.0, &self.name, SUBSCRIBER_QUEUE_BYTES_MAX);
         let mut state = self.network.state.lock();
-        let fanout = state.fans.get_mut(&endpoint).ok_or_else(|| closed("connection refused"))?;
+        let fanout =
+            state.fanouts.get_mut(&endpoint).ok_or_else(|| closed("connection refused"))?;
         if !fanout.admitted.remove(&capability) {
             return Err(closed("the capability is unknown or used"));
         }
@@ -326,8 +333,8 @@ impl Transport for MemoryTransport {
     }
 
     async fn fanout(&self, bind: &Address) -> Result<Arc<dyn Fanout>, TransportError> {
-        let endpoint = self.endpoint(bind)?;
-        self.network.state.lock().fans.insert(endpoint.clone(), Fan::default());
+        let endpoint = self.local_endpoint(bind)?;
+        self.network.state.lock().fanouts.insert(endpoint.clone(), FanoutState::default());
         Ok(Arc::new(MemoryFanout { network: self.network.clone(), endpoint }))
     }
 }

@@ -3,12 +3,12 @@
 
 use super::frame::READY_BYTES_MAX;
 use super::limits::ConnectionLimits;
-use super::mux::Number;
-use super::proxy::{self, Called};
-use super::relay::{Connection, Flow, Inbox, LinkGuard, Streams, relay};
-use super::shared::{Dealer, Shared, Sockets};
-use super::stream::{FrameReader, shake_hands};
-use super::violation::{CutReason, ViolationLog};
+use super::mux::MuxConnectionId;
+use super::proxy::{self, ReachedAddress};
+use super::relay::{LinkGuard, LinkState, RelayConnection, RelayStreams, ZmqLinkReceiver, relay};
+use super::shared::{ClientSockets, DealerSendQueue, SharedSocket};
+use super::stream::{FrameReader, zmtp_handshake};
+use super::violation::{DisconnectReason, ViolationLog};
 use bytes::Bytes;
 use saltern_wire::io::{Address, Link, LinkSender, TransportError};
 use std::sync::Arc;
@@ -21,12 +21,18 @@ pub(super) async fn dial(
     address: &Address,
     limits: &ConnectionLimits,
     violation_log: ViolationLog,
-    sockets: &Sockets,
+    sockets: &ClientSockets,
 ) -> Result<Link, TransportError> {
-    let reached_address = Called::default();
+    let reached_address = ReachedAddress::default();
     let opening = open(address, limits, &violation_log, sockets, &reached_address);
-    proxy::in_time(address, limits.handshake_timeout, &violation_log, &reached_address, opening)
-        .await
+    proxy::dial_with_timeout(
+        address,
+        limits.handshake_timeout,
+        &violation_log,
+        &reached_address,
+        opening,
+    )
+    .await
 }
 
 /// Connects to a master, performs the ZMTP handshake and starts the relay task. The caller applies
@@ -35,8 +41,8 @@ async fn open(
     address: &Address,
     limits: &ConnectionLimits,
     violation_log: &ViolationLog,
-    sockets: &Sockets,
-    reached_address: &Called,
+    sockets: &ClientSockets,
+    reached_address: &ReachedAddress,
 ) -> Result<Link, TransportError> {
     let peer = address.to_string();
     let closed = |cause: String| TransportError::Closed { peer: peer.clone(), cause };
@@ -44,24 +50,23 @@ async fn open(
     // Connect, and check that the peer is a ROUTER socket.
     let tcp = proxy::connect(address, limits).await?;
     proxy::limit_unsent(&tcp).map_err(|error| closed(error.to_string()))?;
-    let master = reached_address.reached(&tcp)?;
+    let master = reached_address.record(&tcp)?;
     let mut reader = FrameReader::new(&tcp, READY_BYTES_MAX);
-    if let Err(error) = shake_hands(&mut reader, "DEALER", &[], "ROUTER").await {
-        let reason = CutReason::from(error);
-        violation_log.ended(master.ip(), master.port(), &reason);
+    if let Err(error) = zmtp_handshake(&mut reader, "DEALER", &[], "ROUTER").await {
+        let reason = DisconnectReason::from(error);
+        violation_log.record_disconnect(master.ip(), master.port(), &reason);
         return Err(closed(reason.to_string()));
     }
 
     // Register the connection with the DEALER socket that all sessions share.
     let read_ahead = reader.into_buffer();
     let socket = sockets.dealer().await.map_err(closed)?;
-    let (connection_id, queue) = socket.connection();
-    let flow = Flow::new(peer.clone());
-    let streams =
-        Streams { outer: tcp, outer_ahead: read_ahead, behind: socket.mux.channel(connection_id) };
-    let connection = Connection {
+    let (connection_id, queue) = socket.register_connection();
+    let flow = LinkState::new(peer.clone());
+    let streams = RelayStreams { tcp, read_ahead, mux_channel: socket.mux.channel(connection_id) };
+    let connection = RelayConnection {
         flow: flow.clone(),
-        place: None,
+        permit: None,
         peer: master,
         port: master.port(),
         limits: limits.clone(),
@@ -81,29 +86,33 @@ async fn open(
 
     let guard = Arc::new(LinkGuard(flow.clone()));
     Ok(Link {
-        sender: Box::new(DealtSender {
+        sender: Box::new(DealerLinkSender {
             flow: flow.clone(),
-            number: connection_id,
+            connection_id,
             socket,
             _guard: guard.clone(),
         }),
-        receiver: Box::new(Inbox { flow, queue, _guard: guard }),
+        receiver: Box::new(ZmqLinkReceiver { flow, queue, _guard: guard }),
         peer,
     })
 }
 
 /// The sending half of a minion's session link, which sends through the shared DEALER socket.
-struct DealtSender {
-    flow: Arc<Flow>,
-    number: Number,
-    socket: Arc<Shared<Dealer>>,
+struct DealerLinkSender {
+    flow: Arc<LinkState>,
+    connection_id: MuxConnectionId,
+    socket: Arc<SharedSocket<DealerSendQueue>>,
     _guard: Arc<LinkGuard>,
 }
 
 #[async_trait::async_trait]
-impl LinkSender for DealtSender {
+impl LinkSender for DealerLinkSender {
     async fn send(&mut self, message: Bytes) -> Result<(), TransportError> {
-        self.flow.reserve(message.len()).await?;
-        if self.socket.send(self.number, message) { Ok(()) } else { Err(self.flow.closed()) }
+        self.flow.reserve_outbound(message.len()).await?;
+        if self.socket.send(self.connection_id, message) {
+            Ok(())
+        } else {
+            Err(self.flow.closed_error())
+        }
     }
 }

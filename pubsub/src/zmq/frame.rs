@@ -103,11 +103,11 @@ pub(super) fn check_greeting(bytes: &[u8; GREETING_BYTES]) -> Result<(), FrameEr
 
 /// Encodes the READY command frame for a socket of type `socket_type`. An empty `identity` is
 /// omitted.
-pub(super) fn ready(socket_type: &str, identity: &[u8]) -> Vec<u8> {
+pub(super) fn encode_ready(socket_type: &str, identity: &[u8]) -> Vec<u8> {
     let mut body = b"\x05READY".to_vec();
-    property(&mut body, "Socket-Type", socket_type.as_bytes());
+    push_property(&mut body, "Socket-Type", socket_type.as_bytes());
     if !identity.is_empty() {
-        property(&mut body, "Identity", identity);
+        push_property(&mut body, "Identity", identity);
     }
 
     let mut frame = vec![COMMAND, cast::saturating::<u8>(body.len())];
@@ -117,7 +117,7 @@ pub(super) fn ready(socket_type: &str, identity: &[u8]) -> Vec<u8> {
 
 /// Appends one property to the body of a READY command. All names and values that we send are
 /// shorter than 128 bytes.
-fn property(body: &mut Vec<u8>, name: &str, value: &[u8]) {
+fn push_property(body: &mut Vec<u8>, name: &str, value: &[u8]) {
     body.push(cast::saturating::<u8>(name.len()));
     body.extend_from_slice(name.as_bytes());
     body.extend_from_slice(&cast::saturating::<u32>(value.len()).to_be_bytes());
@@ -127,7 +127,7 @@ fn property(body: &mut Vec<u8>, name: &str, value: &[u8]) {
 /// Checks that `frame` is a well-formed READY command that announces the socket type `expected` and
 /// no peer identity.
 pub(super) fn check_ready(frame: &Frame, expected: &'static str) -> Result<(), FrameError> {
-    if !frame.command {
+    if !frame.is_command {
         return Err(FrameError::Ready("is missing"));
     }
 
@@ -167,25 +167,25 @@ pub(super) fn check_ready(frame: &Frame, expected: &'static str) -> Result<(), F
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Frame {
     /// Whether the frame is a command, as opposed to a message.
-    pub(super) command: bool,
+    pub(super) is_command: bool,
     /// Whether more frames of the same message follow.
-    pub(super) more: bool,
+    pub(super) has_more: bool,
     /// The frame's header and body.
     pub(super) raw: Bytes,
     /// The length of the header at the start of `raw`, in bytes.
-    header: usize,
+    header_len: usize,
 }
 
 impl Frame {
     /// Returns the frame's payload, without the header.
     pub(super) fn body(&self) -> &[u8] {
-        &self.raw[self.header..]
+        &self.raw[self.header_len..]
     }
 
     /// Returns this frame if it is a complete single-frame message. Fails if it is a command or
     /// part of a multi-frame message.
-    pub(super) fn whole_message(self) -> Result<Self, FrameError> {
-        match (self.command, self.more) {
+    pub(super) fn require_single_frame_message(self) -> Result<Self, FrameError> {
+        match (self.is_command, self.has_more) {
             (true, _) => Err(FrameError::Command),
             (false, true) => Err(FrameError::Multipart),
             (false, false) => Ok(self),
@@ -198,7 +198,7 @@ impl Frame {
 ///
 /// Fails if the frame has invalid flags or announces a body of more than `max` bytes.
 pub(super) fn take_frame(buffer: &mut BytesMut, max: usize) -> Result<Option<Frame>, FrameError> {
-    let Some((header_len, body_len)) = header(buffer, max)? else { return Ok(None) };
+    let Some((header_len, body_len)) = parse_header(buffer, max)? else { return Ok(None) };
     if buffer.len() < header_len + body_len {
         return Ok(None);
     }
@@ -206,13 +206,13 @@ pub(super) fn take_frame(buffer: &mut BytesMut, max: usize) -> Result<Option<Fra
     let flags = buffer[0];
     let raw = buffer.split_to(header_len + body_len).freeze();
     let command = flags & COMMAND != 0;
-    Ok(Some(Frame { command, more: flags & MORE != 0, raw, header: header_len }))
+    Ok(Some(Frame { is_command: command, has_more: flags & MORE != 0, raw, header_len }))
 }
 
 /// Returns how many more bytes are needed to complete the first frame in `buffer`. Returns 1 if the
 /// frame's header is incomplete or invalid.
-pub(super) fn missing(buffer: &BytesMut, max: usize) -> usize {
-    match header(buffer, max) {
+pub(super) fn missing_bytes(buffer: &BytesMut, max: usize) -> usize {
+    match parse_header(buffer, max) {
         Ok(Some((header, body))) => (header + body).saturating_sub(buffer.len()),
         Ok(None) | Err(_) => 1,
     }
@@ -222,7 +222,7 @@ pub(super) fn missing(buffer: &BytesMut, max: usize) -> usize {
 /// body, or `None` if the header is incomplete.
 ///
 /// Fails if the flags are invalid or the body is longer than `max` bytes.
-fn header(buffer: &BytesMut, max: usize) -> Result<Option<(usize, usize)>, FrameError> {
+fn parse_header(buffer: &BytesMut, max: usize) -> Result<Option<(usize, usize)>, FrameError> {
     let mut rest = &buffer[..];
     let Some(flags) = rest.first().copied() else { return Ok(None) };
     if flags & !(MORE | LONG | COMMAND) != 0 || flags & (MORE | COMMAND) == MORE | COMMAND {
@@ -248,8 +248,8 @@ fn header(buffer: &BytesMut, max: usize) -> Result<Option<(usize, usize)>, Frame
 ///
 /// A heartbeat is a `PING` command with a two-byte time to live and a context, which the reply
 /// echoes. Returns `None` for any other frame, and if the context exceeds the permitted 16 bytes.
-pub(super) fn pong(frame: &Frame) -> Option<Bytes> {
-    if !frame.command {
+pub(super) fn heartbeat_reply(frame: &Frame) -> Option<Bytes> {
+    if !frame.is_command {
         return None;
     }
     let context = frame.body().strip_prefix(b"\x04PING")?.get(2..)?;
@@ -264,7 +264,7 @@ pub(super) fn pong(frame: &Frame) -> Option<Bytes> {
 }
 
 /// Encodes `body` as a single-frame ZMTP message.
-pub(super) fn message(body: &[u8]) -> Bytes {
+pub(super) fn encode_message(body: &[u8]) -> Bytes {
     let mut frame = Vec::with_capacity(9 + body.len());
     match u8::try_from(body.len()) {
         Ok(len) => frame.extend_from_slice(&[0, len]),
@@ -279,7 +279,7 @@ pub(super) fn message(body: &[u8]) -> Bytes {
 }
 
 /// Encodes a connection's id as the first frame of a multi-frame message.
-pub(super) fn number_frame(connection_id: u64) -> Bytes {
+pub(super) fn connection_id_frame(connection_id: u64) -> Bytes {
     let mut frame = vec![MORE, 8];
     frame.extend_from_slice(&connection_id.to_be_bytes());
     frame.into()
@@ -290,7 +290,7 @@ pub(super) fn number_frame(connection_id: u64) -> Bytes {
 ///
 /// A peer cannot forge a control message, because the proxy rejects all multi-frame messages from
 /// peers.
-pub(super) fn control(code: u8) -> Bytes {
+pub(super) fn control_message(code: u8) -> Bytes {
     Bytes::copy_from_slice(&[MORE, 0, 0, 1, code])
 }
 
@@ -301,7 +301,7 @@ mod tests {
 
     /// Parses as many frames from `bytes` as possible. Returns them with the error that stopped the
     /// parser, if any.
-    fn frames(bytes: &[u8], max: usize) -> (Vec<Frame>, Option<FrameError>) {
+    fn parse_frames(bytes: &[u8], max: usize) -> (Vec<Frame>, Option<FrameError>) {
         let mut buffer = BytesMut::from(bytes);
         let mut frames = Vec::new();
         loop {
@@ -331,18 +331,18 @@ mod tests {
     }
 
     #[test]
-    fn ready_says_the_type_and_nothing_else() {
+    fn ready_must_name_the_expected_socket_type_and_no_identity() {
         let check = |bytes: &[u8]| {
-            let (frames, error) = frames(bytes, READY_BYTES_MAX);
+            let (frames, error) = parse_frames(bytes, READY_BYTES_MAX);
             assert_eq!(error, None);
             check_ready(&frames[0], "DEALER")
         };
-        assert_eq!(check(&ready("DEALER", b"")), Ok(()));
-        assert_eq!(check(&ready("DEALER", b"\x01")), Err(FrameError::Identity));
+        assert_eq!(check(&encode_ready("DEALER", b"")), Ok(()));
+        assert_eq!(check(&encode_ready("DEALER", b"\x01")), Err(FrameError::Identity));
 
         let wrong = FrameError::SocketType { found: "SUB".into(), expected: "DEALER" };
-        assert_eq!(check(&ready("SUB", b"")), Err(wrong));
-        assert_eq!(check(&message(b"\x05READY")), Err(FrameError::Ready("is missing")));
+        assert_eq!(check(&encode_ready("SUB", b"")), Err(wrong));
+        assert_eq!(check(&encode_message(b"\x05READY")), Err(FrameError::Ready("is missing")));
         assert_eq!(check(b"\x04\x06\x05READY"), Err(FrameError::Ready("names no socket type")));
         assert_eq!(check(b"\x04\x05\x04PING"), Err(FrameError::Ready("has another name")));
         assert_eq!(check(b"\x04\x07\x05READY\x20"), Err(FrameError::Ready("is torn")));
@@ -352,7 +352,7 @@ mod tests {
         );
 
         let mut empty = b"\x04\x13\x05READY".to_vec();
-        property(&mut empty, "Identity", b"");
+        push_property(&mut empty, "Identity", b"");
         assert_eq!(
             check(&empty),
             Err(FrameError::Ready("names no socket type")),
@@ -366,13 +366,13 @@ mod tests {
             let mut bytes = vec![LONG];
             bytes.extend_from_slice(&(1u64 << shift).to_be_bytes());
             let large = FrameError::Large { len: 1 << shift, max: 1000 };
-            assert_eq!(frames(&bytes, 1000), (vec![], Some(large)), "2^{shift}");
+            assert_eq!(parse_frames(&bytes, 1000), (vec![], Some(large)), "2^{shift}");
         }
     }
 
     #[test]
     fn a_heartbeat_is_answered_with_its_context() {
-        let reply = |bytes: &[u8]| pong(&frames(bytes, 100).0[0]);
+        let reply = |bytes: &[u8]| heartbeat_reply(&parse_frames(bytes, 100).0[0]);
         assert_eq!(
             reply(b"\x04\x09\x04PING\x00\x0aab").as_deref(),
             Some(b"\x04\x07\x04PONGab".as_slice())
@@ -382,7 +382,7 @@ mod tests {
             Some(b"\x04\x05\x04PONG".as_slice())
         );
         assert_eq!(reply(b"\x04\x06\x04PING\x00"), None, "without its time to live");
-        assert_eq!(reply(&message(b"\x04PING\x00\x00")), None, "a message is none");
+        assert_eq!(reply(&encode_message(b"\x04PING\x00\x00")), None, "a message is none");
         assert_eq!(reply(b"\x04\x05\x04PONG"), None);
 
         let long = [b"\x04\x18\x04PING\x00\x00".as_slice(), &[7; 17]].concat();
@@ -390,13 +390,16 @@ mod tests {
     }
 
     #[test]
-    fn flags_without_a_meaning_are_refused() {
+    fn invalid_flags_are_refused() {
         for flags in [8, 16, 32, 64, 128, 5, 7] {
-            assert_eq!(frames(&[flags, 0], 10).1, Some(FrameError::Flags(flags)));
+            assert_eq!(parse_frames(&[flags, 0], 10).1, Some(FrameError::Flags(flags)));
         }
-        let (control, _) = frames(&control(1), 10);
-        assert_eq!((control.len(), control[0].more, control[1].body()), (2, true, [1].as_slice()));
-        assert_eq!(control[0].clone().whole_message(), Err(FrameError::Multipart));
+        let (control, _) = parse_frames(&control_message(1), 10);
+        assert_eq!(
+            (control.len(), control[0].has_more, control[1].body()),
+            (2, true, [1].as_slice())
+        );
+        assert_eq!(control[0].clone().require_single_frame_message(), Err(FrameError::Multipart));
     }
 
     proptest! {
@@ -404,8 +407,8 @@ mod tests {
         fn messages_round_trip(
             bodies in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..600), 0..8),
         ) {
-            let bytes: Vec<u8> = bodies.iter().flat_map(|body| message(body)).collect();
-            let (frames, error) = frames(&bytes, 600);
+            let bytes: Vec<u8> = bodies.iter().flat_map(|body| encode_message(body)).collect();
+            let (frames, error) = parse_frames(&bytes, 600);
             prop_assert_eq!(error, None);
 
             let parsed: Vec<_> = frames.iter().map(|frame| frame.body().to_vec()).collect();
@@ -419,12 +422,12 @@ mod tests {
             bytes in prop::collection::vec(any::<u8>(), 0..2000),
             max in 0usize..1000,
         ) {
-            let (frames, _) = frames(&bytes, max);
+            let (frames, _) = parse_frames(&bytes, max);
             for frame in &frames {
                 prop_assert!(frame.body().len() <= max);
                 let _ = check_ready(frame, "DEALER");
             }
-            prop_assert!(missing(&BytesMut::from(&bytes[..]), max) <= max + 9);
+            prop_assert!(missing_bytes(&BytesMut::from(&bytes[..]), max) <= max + 9);
         }
 
         #[test]
@@ -432,13 +435,13 @@ mod tests {
             body in prop::collection::vec(any::<u8>(), 0..600),
             cut in 0usize..600,
         ) {
-            let bytes = message(&body);
+            let bytes = encode_message(&body);
             let cut = cut.min(bytes.len());
             let mut buffer = BytesMut::from(&bytes[..cut]);
             let early = take_frame(&mut buffer, 600).expect("valid");
             prop_assert_eq!(early.is_some(), cut == bytes.len());
             if early.is_none() {
-                prop_assert!(cut + missing(&buffer, 600) <= bytes.len());
+                prop_assert!(cut + missing_bytes(&buffer, 600) <= bytes.len());
                 buffer.extend_from_slice(&bytes[cut..]);
                 let frame = take_frame(&mut buffer, 600).expect("valid").expect("whole");
                 prop_assert_eq!(frame.body(), body.as_slice());

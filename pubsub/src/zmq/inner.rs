@@ -2,7 +2,7 @@
 //! that only this process uses, and only the proxy connects to them.
 
 use super::frame::READY_BYTES_MAX;
-use super::stream::{FrameReader, StreamError, shake_hands};
+use super::stream::{FrameReader, StreamError, zmtp_handshake};
 use bytes::BytesMut;
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::getuid;
@@ -19,13 +19,13 @@ use tokio::net::UnixStream;
 const DIR_BYTES_MAX: usize = 90;
 
 /// The directory in which Linux keeps files in memory.
-const IN_MEMORY: &str = "/dev/shm";
+const IN_MEMORY_DIR: &str = "/dev/shm";
 
 /// The prefix of every private directory's name.
 const PREFIX: &str = "saltern-gate-";
 
 /// The name of the file in a private directory that the owning process keeps locked while it runs.
-const LOCK: &str = "lock";
+const LOCK_FILE: &str = "lock";
 
 /// The directory that holds one transport's private unix sockets. It is removed on drop. If its
 /// process is killed, the next process that starts removes it.
@@ -33,7 +33,7 @@ const LOCK: &str = "lock";
 pub(super) struct PrivateDirectory {
     dir: tempfile::TempDir,
     _lock: File,
-    next: AtomicU64,
+    next_socket_number: AtomicU64,
 }
 
 impl PrivateDirectory {
@@ -41,36 +41,36 @@ impl PrivateDirectory {
     ///
     /// Falls back to the system's temporary directory, or to `/tmp` if that directory's path is too
     /// long. Fails if the fallback cannot be created either.
-    pub(super) fn make() -> std::io::Result<Self> {
+    pub(super) fn create() -> std::io::Result<Self> {
         let mut parent = std::env::temp_dir();
         if parent.as_os_str().len() + PREFIX.len() + "/123456".len() > DIR_BYTES_MAX {
             parent = PathBuf::from("/tmp");
         }
-        Self::make_in(Path::new(IN_MEMORY)).or_else(|_| Self::make_in(&parent))
+        Self::create_in(Path::new(IN_MEMORY_DIR)).or_else(|_| Self::create_in(&parent))
     }
 
     /// Removes stale private directories from `parent`, then creates and locks a new one there.
-    fn make_in(parent: &Path) -> std::io::Result<Self> {
+    fn create_in(parent: &Path) -> std::io::Result<Self> {
         remove_stale(parent);
         loop {
             let mode = std::fs::Permissions::from_mode(0o700);
             let dir =
                 tempfile::Builder::new().prefix(PREFIX).permissions(mode).tempdir_in(parent)?;
-            let path = dir.path().join(LOCK);
+            let path = dir.path().join(LOCK_FILE);
             let lock = File::create_new(&path)?;
             flock(&lock, FlockOperation::LockExclusive)?;
 
             // Another process may have removed the directory as stale before we locked it. In that
             // case, try again.
             if path.exists() {
-                return Ok(Self { dir, _lock: lock, next: AtomicU64::new(0) });
+                return Ok(Self { dir, _lock: lock, next_socket_number: AtomicU64::new(0) });
             }
         }
     }
 
     /// Binds a new listening unix socket in this directory, and returns it with its path.
     pub(super) fn listen(&self) -> std::io::Result<(UnixListener, PathBuf)> {
-        let path = self.dir.path().join(self.next.fetch_add(1, Relaxed).to_string());
+        let path = self.dir.path().join(self.next_socket_number.fetch_add(1, Relaxed).to_string());
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
         socket.bind(&SockAddr::unix(&path)?)?;
         // The ZMTP proxy connects only once, so a backlog of 1 is enough.
@@ -99,7 +99,7 @@ fn remove_stale(parent: &Path) {
 
         // A directory without a lock file is still being created.
         let path = entry.path();
-        if let Ok(lock) = File::open(path.join(LOCK))
+        if let Ok(lock) = File::open(path.join(LOCK_FILE))
             && flock(&lock, FlockOperation::NonBlockingLockExclusive).is_ok()
             && std::fs::remove_dir_all(&path).is_ok()
         {
@@ -115,7 +115,7 @@ fn remove_stale(parent: &Path) {
 /// `our_type` and `identity`, and expects the socket to be of `their_type`.
 ///
 /// Returns the stream and any bytes that were read beyond the handshake.
-pub(super) async fn enter(
+pub(super) async fn connect(
     path: &Path,
     our_type: &'static str,
     identity: &[u8],
@@ -127,7 +127,7 @@ pub(super) async fn enter(
     let stream = UnixStream::connect(path).await?;
     drop(spare);
     let mut reader = FrameReader::new(&stream, READY_BYTES_MAX);
-    shake_hands(&mut reader, our_type, identity, their_type).await?;
+    zmtp_handshake(&mut reader, our_type, identity, their_type).await?;
     let read_ahead = reader.into_buffer();
     Ok((stream, read_ahead))
 }
@@ -138,21 +138,21 @@ mod tests {
 
     /// Creates a directory like one that a killed process leaves behind, with an unlocked lock
     /// file.
-    fn stale(parent: &Path, name: &str) -> PathBuf {
+    fn create_stale_dir(parent: &Path, name: &str) -> PathBuf {
         let path = parent.join(name);
         std::fs::create_dir(&path).expect("new");
         drop(UnixListener::bind(path.join("0")).expect("a socket"));
-        File::create(path.join(LOCK)).expect("a lock");
+        File::create(path.join(LOCK_FILE)).expect("a lock");
         path
     }
 
     #[test]
-    fn what_a_killed_process_left_is_removed_and_what_is_in_use_is_not() {
+    fn only_directories_of_dead_processes_are_removed() {
         let parent = tempfile::tempdir().expect("a directory");
-        let dead = stale(parent.path(), "saltern-gate-dead01");
-        let foreign = stale(parent.path(), "another-program");
-        let used = stale(parent.path(), "saltern-gate-used01");
-        let held = File::open(used.join(LOCK)).expect("a lock");
+        let dead = create_stale_dir(parent.path(), "saltern-gate-dead01");
+        let foreign = create_stale_dir(parent.path(), "another-program");
+        let used = create_stale_dir(parent.path(), "saltern-gate-used01");
+        let held = File::open(used.join(LOCK_FILE)).expect("a lock");
         flock(&held, FlockOperation::LockExclusive).expect("free");
         let new = parent.path().join("saltern-gate-new001");
         std::fs::create_dir(&new).expect("new");
@@ -169,10 +169,10 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_goes_with_its_transport_and_survives_a_cleaning() {
-        let dir = PrivateDirectory::make().expect("a directory");
+    fn a_directory_survives_cleanup_and_is_removed_on_drop() {
+        let dir = PrivateDirectory::create().expect("a directory");
         let path = dir.dir.path().to_path_buf();
-        let other = PrivateDirectory::make().expect("another one");
+        let other = PrivateDirectory::create().expect("another one");
         assert!(path.exists(), "the second start leaves the first one's directory");
         drop((dir, other));
         assert!(!path.exists());

@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The time that a connection has to authenticate when other connections need its permit. A
 /// handshake takes milliseconds, and this also allows for a few round trips around the earth.
-const PATIENCE: Duration = Duration::from_secs(1);
+const AUTHENTICATION_GRACE: Duration = Duration::from_secs(1);
 
 /// The number of tracked sources at which those without open connections are forgotten. Their rate
 /// limit then starts afresh.
@@ -38,7 +38,7 @@ const SOURCES_MAX: usize = 4096;
 
 /// Returns the source under which `address` is counted for limits: an IPv4 address itself, or the
 /// /64 network of an IPv6 address.
-pub fn source(address: IpAddr) -> IpAddr {
+pub fn source_network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => address.into(),
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
@@ -47,29 +47,29 @@ pub fn source(address: IpAddr) -> IpAddr {
 
 /// The open connections and the rate limit state of one source (an IPv4 address or IPv6 /64).
 #[derive(Default)]
-struct Source {
-    all: usize,
+struct SourceUsage {
+    connections: usize,
     /// The unauthenticated connections, keyed by connection number, so the oldest comes first.
-    unproven: BTreeMap<u64, Unproven>,
+    unauthenticated: BTreeMap<u64, UnauthenticatedConnection>,
     /// The source's token bucket, in thousandths of a connection.
-    tokens: u64,
+    millitokens: u64,
     /// The monotonic time at which the token bucket was last refilled.
-    counted: Duration,
+    refilled_at: Duration,
 }
 
 /// A connection that has not authenticated yet, and can therefore be evicted.
-struct Unproven {
-    since: Duration,
-    cut: CancellationToken,
+struct UnauthenticatedConnection {
+    accepted_at: Duration,
+    evicted: CancellationToken,
 }
 
 /// The counts of open connections on one port, in total and per source.
 #[derive(Default)]
 struct Occupancy {
-    all: usize,
-    unproven: usize,
-    next: u64,
-    sources: BTreeMap<IpAddr, Source>,
+    connections: usize,
+    unauthenticated: usize,
+    next_number: u64,
+    sources: BTreeMap<IpAddr, SourceUsage>,
 }
 
 /// The limiter that decides which new connections one port admits.
@@ -98,21 +98,21 @@ impl ConnectionLimiter {
 
     /// Returns a permit for a new connection from `address`. If a limit is reached, records the
     /// refusal and returns `None`.
-    pub(super) fn enter(self: &Arc<Self>, address: IpAddr) -> Option<Permit> {
-        self.enter_at(address, self.clock.monotonic())
+    pub(super) fn try_admit(self: &Arc<Self>, address: IpAddr) -> Option<Permit> {
+        self.try_admit_at(address, self.clock.monotonic())
     }
 
-    fn enter_at(self: &Arc<Self>, address: IpAddr, now: Duration) -> Option<Permit> {
+    fn try_admit_at(self: &Arc<Self>, address: IpAddr, now: Duration) -> Option<Permit> {
         let counters = &self.violation_log.counters;
         let mut occupancy = self.occupancy.lock();
-        let refused = match occupancy.admit(source(address), now, &self.limits) {
+        let refused = match occupancy.admit(source_network(address), now, &self.limits) {
             Ok((number, evicted)) => {
                 return Some(Permit {
                     limiter: self.clone(),
                     address,
                     number,
-                    cut: evicted,
-                    proven: false,
+                    evicted,
+                    authenticated: false,
                 });
             }
             Err(refused) => refused,
@@ -122,11 +122,13 @@ impl ConnectionLimiter {
         let (counter, reason) = match refused {
             ConnectionLimitError::Rate => (&counters.refused_rate, "refused_rate"),
             ConnectionLimitError::Full => (&counters.refused_full, "refused_full"),
-            ConnectionLimitError::Source => (&counters.refused_address, "refused_address"),
-            ConnectionLimitError::Unproven => (&counters.refused_unproven, "refused_unproven"),
+            ConnectionLimitError::PerSource => (&counters.refused_address, "refused_address"),
+            ConnectionLimitError::Unauthenticated => {
+                (&counters.refused_unproven, "refused_unproven")
+            }
         };
 
-        self.violation_log.refused(address, self.port, counter, reason);
+        self.violation_log.record_refusal(address, self.port, counter, reason);
         None
     }
 }
@@ -135,8 +137,8 @@ impl ConnectionLimiter {
 enum ConnectionLimitError {
     Rate,
     Full,
-    Source,
-    Unproven,
+    PerSource,
+    Unauthenticated,
 }
 
 impl Occupancy {
@@ -153,56 +155,61 @@ impl Occupancy {
     ) -> Result<(u64, CancellationToken), ConnectionLimitError> {
         // Bound the memory for sources by forgetting those without open connections.
         if !self.sources.contains_key(&from) && self.sources.len() >= SOURCES_MAX {
-            self.sources.retain(|_, source| source.all > 0);
+            self.sources.retain(|_, source| source.connections > 0);
         }
 
         // Refill the source's token bucket. A connection costs 1000 millitokens.
         let bucket_capacity = u64::from(limits.arrivals_per_address_burst) * 1000;
         let entry = self.sources.entry(from);
-        let source = entry.or_insert_with(|| Source {
-            tokens: bucket_capacity,
-            counted: now,
-            ..Source::default()
+        let source = entry.or_insert_with(|| SourceUsage {
+            millitokens: bucket_capacity,
+            refilled_at: now,
+            ..SourceUsage::default()
         });
-        let elapsed_ms = cast::millis(now.saturating_sub(source.counted));
+        let elapsed_ms = cast::millis(now.saturating_sub(source.refilled_at));
         if elapsed_ms > 0 {
             let earned =
                 elapsed_ms.saturating_mul(u64::from(limits.arrivals_per_address_per_second));
-            source.tokens = source.tokens.saturating_add(earned).min(bucket_capacity);
-            source.counted = now;
+            source.millitokens = source.millitokens.saturating_add(earned).min(bucket_capacity);
+            source.refilled_at = now;
         }
 
-        if source.tokens < 1000 {
+        if source.millitokens < 1000 {
             return Err(ConnectionLimitError::Rate);
         }
 
-        source.tokens -= 1000;
-        if source.all >= limits.connections_per_address_max {
-            return Err(ConnectionLimitError::Source);
+        source.millitokens -= 1000;
+        if source.connections >= limits.connections_per_address_max {
+            return Err(ConnectionLimitError::PerSource);
         }
 
-        let own_unauthenticated = source.unproven.len();
+        let own_unauthenticated = source.unauthenticated.len();
 
         // At the total limit, too, an unauthenticated connection is evicted. Until it has closed,
         // there is one connection too many.
-        if self.all >= limits.connections_max && !self.displace(own_unauthenticated, now) {
+        if self.connections >= limits.connections_max && !self.try_evict(own_unauthenticated, now) {
             return Err(ConnectionLimitError::Full);
         }
-        if self.unproven >= limits.unproven_max && !self.displace(own_unauthenticated, now) {
-            return Err(ConnectionLimitError::Unproven);
+        if self.unauthenticated >= limits.unauthenticated_max
+            && !self.try_evict(own_unauthenticated, now)
+        {
+            return Err(ConnectionLimitError::Unauthenticated);
         }
         let Some(source) = self.sources.get_mut(&from) else {
-            return Err(ConnectionLimitError::Unproven);
+            return Err(ConnectionLimitError::Unauthenticated);
         };
 
         // All limits are met. The new connection starts out unauthenticated.
-        let number = self.next;
+        let number = self.next_number;
         let evicted = CancellationToken::new();
-        source.all += 1;
-        source.unproven.insert(number, Unproven { since: now, cut: evicted.clone() });
-        self.all += 1;
-        self.unproven += 1;
-        self.next += 1;
+        source.connections += 1;
+        source.unauthenticated.insert(
+            number,
+            UnauthenticatedConnection { accepted_at: now, evicted: evicted.clone() },
+        );
+        self.connections += 1;
+        self.unauthenticated += 1;
+        self.next_number += 1;
         Ok((number, evicted))
     }
 
@@ -212,28 +219,30 @@ impl Occupancy {
     /// The candidate is the oldest unauthenticated connection of the source that has the most. It
     /// is evicted if its source has more than the new connection's source, or if its grace period
     /// is over.
-    fn displace(&mut self, own_unauthenticated: usize, now: Duration) -> bool {
-        let Some(busiest) = self.sources.values_mut().max_by_key(|source| source.unproven.len())
+    fn try_evict(&mut self, own_unauthenticated: usize, now: Duration) -> bool {
+        let Some(busiest) =
+            self.sources.values_mut().max_by_key(|source| source.unauthenticated.len())
         else {
             return false;
         };
 
-        let busiest_has_more = busiest.unproven.len() > own_unauthenticated;
-        let Some(oldest) = busiest.unproven.first_entry() else { return false };
-        if !busiest_has_more && now.saturating_sub(oldest.get().since) < PATIENCE {
+        let busiest_has_more = busiest.unauthenticated.len() > own_unauthenticated;
+        let Some(oldest) = busiest.unauthenticated.first_entry() else { return false };
+        if !busiest_has_more && now.saturating_sub(oldest.get().accepted_at) < AUTHENTICATION_GRACE
+        {
             return false;
         }
 
-        oldest.remove().cut.cancel();
-        self.unproven -= 1;
+        oldest.remove().evicted.cancel();
+        self.unauthenticated -= 1;
         true
     }
 
     /// Stops counting connection `number` of the source `from` as unauthenticated, if it still is.
-    fn prove(&mut self, from: IpAddr, number: u64) {
+    fn remove_unauthenticated(&mut self, from: IpAddr, number: u64) {
         let removed =
-            self.sources.get_mut(&from).and_then(|source| source.unproven.remove(&number));
-        self.unproven -= usize::from(removed.is_some());
+            self.sources.get_mut(&from).and_then(|source| source.unauthenticated.remove(&number));
+        self.unauthenticated -= usize::from(removed.is_some());
     }
 }
 
@@ -242,35 +251,38 @@ pub(super) struct Permit {
     limiter: Arc<ConnectionLimiter>,
     pub(super) address: IpAddr,
     number: u64,
-    cut: CancellationToken,
-    proven: bool,
+    evicted: CancellationToken,
+    authenticated: bool,
 }
 
 impl Permit {
     /// Records that the peer has proved its identity or presented a valid capability. The
     /// connection can no longer be evicted.
-    pub(super) fn prove(&mut self) {
-        if !self.proven {
-            self.proven = true;
-            self.limiter.occupancy.lock().prove(source(self.address), self.number);
+    pub(super) fn mark_authenticated(&mut self) {
+        if !self.authenticated {
+            self.authenticated = true;
+            self.limiter
+                .occupancy
+                .lock()
+                .remove_unauthenticated(source_network(self.address), self.number);
         }
     }
 
     /// Returns a token that is cancelled when this connection is evicted to free a slot for
     /// another.
-    pub(super) fn cut(&self) -> CancellationToken {
-        self.cut.clone()
+    pub(super) fn eviction_token(&self) -> CancellationToken {
+        self.evicted.clone()
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let from = source(self.address);
+        let from = source_network(self.address);
         let mut occupancy = self.limiter.occupancy.lock();
-        occupancy.prove(from, self.number);
-        occupancy.all -= 1;
+        occupancy.remove_unauthenticated(from, self.number);
+        occupancy.connections -= 1;
         if let Some(source) = occupancy.sources.get_mut(&from) {
-            source.all -= 1;
+            source.connections -= 1;
         }
     }
 }
@@ -291,7 +303,7 @@ mod tests {
         ConnectionLimits {
             connections_max: 100,
             connections_per_address_max: 100,
-            unproven_max: 100,
+            unauthenticated_max: 100,
             arrivals_per_address_per_second: 10,
             arrivals_per_address_burst: 100,
             ..ConnectionLimits::default()
@@ -299,20 +311,20 @@ mod tests {
     }
 
     #[test]
-    fn places_are_limited_and_given_back() {
+    fn permits_are_limited_and_released_on_drop() {
         let limiter = limiter(ConnectionLimits {
             connections_max: 3,
             connections_per_address_max: 2,
             ..limits()
         });
-        let [mut first, second] = [(); 2].map(|()| limiter.enter(NEAR).expect("room"));
-        first.prove();
-        assert!(limiter.enter(NEAR).is_none(), "two from one address, of this machine or not");
+        let [mut first, second] = [(); 2].map(|()| limiter.try_admit(NEAR).expect("room"));
+        first.mark_authenticated();
+        assert!(limiter.try_admit(NEAR).is_none(), "two from one address, of this machine or not");
 
-        let third = limiter.enter(FAR).expect("room");
-        assert!(limiter.enter(FAR).is_none(), "full");
+        let third = limiter.try_admit(FAR).expect("room");
+        assert!(limiter.try_admit(FAR).is_none(), "full");
         drop(second);
-        assert!(limiter.enter(FAR).is_some());
+        assert!(limiter.try_admit(FAR).is_some());
 
         let counters = &limiter.violation_log.counters;
         let refused = [&counters.refused_address, &counters.refused_full];
@@ -325,22 +337,26 @@ mod tests {
 
         drop((first, third));
         let occupancy = limiter.occupancy.lock();
-        assert_eq!((occupancy.all, occupancy.unproven), (0, 0));
+        assert_eq!((occupancy.connections, occupancy.unauthenticated), (0, 0));
         assert!(
-            occupancy.sources.values().all(|source| source.all == 0 && source.unproven.is_empty())
+            occupancy
+                .sources
+                .values()
+                .all(|source| source.connections == 0 && source.unauthenticated.is_empty())
         );
     }
 
     #[test]
-    fn a_flood_from_one_source_gives_way_to_others() {
-        let limiter = limiter(ConnectionLimits { unproven_max: 4, ..limits() });
+    fn a_flood_from_one_source_is_evicted_for_other_sources() {
+        let limiter = limiter(ConnectionLimits { unauthenticated_max: 4, ..limits() });
         let now = Duration::from_secs(100);
-        let flood: Vec<_> = (0..4).map(|_| limiter.enter_at(NEAR, now).expect("room")).collect();
-        assert!(limiter.enter_at(NEAR, now).is_none(), "its source is at the limit");
+        let flood: Vec<_> =
+            (0..4).map(|_| limiter.try_admit_at(NEAR, now).expect("room")).collect();
+        assert!(limiter.try_admit_at(NEAR, now).is_none(), "its source is at the limit");
 
         // A connection from another source evicts the oldest connection of the flood.
-        let mut far = limiter.enter_at(FAR, now).expect("another source");
-        let evicted = |permit: &Permit| permit.cut().is_cancelled();
+        let mut far = limiter.try_admit_at(FAR, now).expect("another source");
+        let evicted = |permit: &Permit| permit.eviction_token().is_cancelled();
         assert_eq!(
             flood.iter().map(evicted).collect::<Vec<_>>(),
             [true, false, false, false],
@@ -348,37 +364,43 @@ mod tests {
         );
 
         // Authenticating frees an unauthenticated slot.
-        far.prove();
-        assert!(!far.cut().is_cancelled());
-        let _next = limiter.enter_at(NEAR, now).expect("a place is free again");
-        assert!(limiter.enter_at(NEAR, now + PATIENCE / 2).is_none());
+        far.mark_authenticated();
+        assert!(!far.eviction_token().is_cancelled());
+        let _next = limiter.try_admit_at(NEAR, now).expect("a place is free again");
+        assert!(limiter.try_admit_at(NEAR, now + AUTHENTICATION_GRACE / 2).is_none());
 
         // After the grace period, a source can evict its own connections.
-        let _later = limiter.enter_at(NEAR, now + PATIENCE).expect("they have had their time");
+        let _later = limiter
+            .try_admit_at(NEAR, now + AUTHENTICATION_GRACE)
+            .expect("they have had their time");
         assert!(evicted(&flood[1]) && !evicted(&flood[2]));
         drop(flood);
-        assert_eq!(limiter.occupancy.lock().unproven, 2);
+        assert_eq!(limiter.occupancy.lock().unauthenticated, 2);
     }
 
     #[test]
-    fn an_unproven_connection_is_displaced_at_the_overall_limit() {
+    fn an_unauthenticated_connection_is_evicted_at_the_total_limit() {
         let limiter = limiter(ConnectionLimits { connections_max: 4, ..limits() });
         let now = Duration::from_secs(100);
-        let mut authenticated = limiter.enter_at(FAR, now).expect("room");
-        authenticated.prove();
-        let flood: Vec<_> = (0..3).map(|_| limiter.enter_at(NEAR, now).expect("room")).collect();
-        assert!(limiter.enter_at(NEAR, now).is_none(), "it cannot displace its own source");
+        let mut authenticated = limiter.try_admit_at(FAR, now).expect("room");
+        authenticated.mark_authenticated();
+        let flood: Vec<_> =
+            (0..3).map(|_| limiter.try_admit_at(NEAR, now).expect("room")).collect();
+        assert!(limiter.try_admit_at(NEAR, now).is_none(), "it cannot displace its own source");
 
-        let _other = limiter.enter_at(FAR, now).expect("an unproven one is displaced");
-        assert!(flood[0].cut().is_cancelled() && !authenticated.cut().is_cancelled());
+        let _other = limiter.try_admit_at(FAR, now).expect("an unproven one is displaced");
+        assert!(
+            flood[0].eviction_token().is_cancelled()
+                && !authenticated.eviction_token().is_cancelled()
+        );
     }
 
     #[test]
-    fn a_source_that_knocks_too_often_is_refused_until_it_rests() {
+    fn new_connections_are_rate_limited_per_source() {
         let limiter = limiter(ConnectionLimits { arrivals_per_address_burst: 5, ..limits() });
         let now = Duration::from_secs(100);
         let admitted_of_20 =
-            |address, now| (0..20).filter(|_| limiter.enter_at(address, now).is_some()).count();
+            |address, now| (0..20).filter(|_| limiter.try_admit_at(address, now).is_some()).count();
         assert_eq!(admitted_of_20(NEAR, now), 5);
         assert_eq!(admitted_of_20(FAR, now), 5, "each source for itself");
         assert_eq!(admitted_of_20(NEAR, now + Duration::from_millis(300)), 3, "ten a second");
@@ -398,11 +420,11 @@ mod tests {
     }
 
     #[test]
-    fn sources_that_left_do_not_pile_up() {
+    fn sources_without_connections_are_forgotten() {
         let limiter = limiter(limits());
         for number in 0..10_000 {
             let address = std::net::Ipv4Addr::from_bits(0x0a00_0000 + number);
-            assert!(limiter.enter(address.into()).is_some());
+            assert!(limiter.try_admit(address.into()).is_some());
         }
         assert!(limiter.occupancy.lock().sources.len() <= SOURCES_MAX);
     }

@@ -36,14 +36,14 @@ pub struct ConnectionLimits {
     pub arrivals_per_address_burst: u32,
     /// The maximum number of connections that have not authenticated yet. Each uses at most a few
     /// tens of KiB.
-    pub unproven_max: usize,
+    pub unauthenticated_max: usize,
     /// The maximum size of a frame from an unauthenticated session peer, in bytes. It bounds the
     /// memory that such peers can make a master hold.
     ///
     /// A peer counts as authenticated once the master sends it a second message, which only happens
     /// after a successful handshake. The handshake messages and the first message after them have a
     /// few hundred bytes.
-    pub unproven_frame_bytes_max: usize,
+    pub unauthenticated_frame_bytes_max: usize,
     /// The time within which a peer must send its greeting, its READY command and, if it
     /// subscribes, its capability. It also limits the duration of an outgoing dial.
     pub handshake_timeout: Duration,
@@ -62,12 +62,12 @@ impl ConnectionLimits {
     ///
     /// Any limit on handshakes behind the ZMTP proxy must allow this many, so that the proxy's
     /// limit is the effective one.
-    pub const UNPROVEN_MAX: usize = 4096;
+    pub const UNAUTHENTICATED_MAX: usize = 4096;
 
     /// Returns the limit on unauthenticated connections for a port that allows `connections_max` in
     /// total. When the port is full, those connections can be evicted for new ones.
-    pub(super) fn unproven_of(connections_max: usize) -> usize {
-        (connections_max / 4 * 3).clamp(1, Self::UNPROVEN_MAX)
+    pub(super) fn unauthenticated_limit(connections_max: usize) -> usize {
+        (connections_max / 4 * 3).clamp(1, Self::UNAUTHENTICATED_MAX)
     }
 }
 
@@ -89,8 +89,8 @@ impl Default for ConnectionLimits {
             // core a second or two.
             arrivals_per_address_per_second: 1000,
             arrivals_per_address_burst: 4096,
-            unproven_max: Self::unproven_of(connections_max),
-            unproven_frame_bytes_max: 4 * 1024,
+            unauthenticated_max: Self::unauthenticated_limit(connections_max),
+            unauthenticated_frame_bytes_max: 4 * 1024,
             handshake_timeout: Duration::from_millis(HANDSHAKE_TIMEOUT_MS),
             stall_timeout: Duration::from_millis(UNACKNOWLEDGED_MS_MAX),
             subscriber_queue_bytes_max: 4 * FANOUT_FRAME_BYTES_MAX,

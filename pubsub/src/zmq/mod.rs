@@ -48,16 +48,16 @@ mod subscribe;
 mod subscriber_task;
 mod violation;
 
-pub use limiter::source;
+pub use limiter::source_network;
 pub use limits::{ConnectionLimits, raise_descriptor_limit};
-pub use needs::{Needs, Room, Shortage};
-pub use violation::{News, OFFENDERS_MAX, ProxyCounters, Violation, Violations};
+pub use needs::{AvailableResources, RequiredResources, ResourceShortage};
+pub use violation::{NewViolations, OFFENDERS_MAX, ProxyCounters, Violation, Violations};
 
 use inner::PrivateDirectory;
 use saltern_wire::io::{
     Address, Capability, Fanout, Link, LinkReceiver, Listener, Transport, TransportError,
 };
-use shared::Sockets;
+use shared::ClientSockets;
 use std::sync::Arc;
 use violation::ViolationLog;
 
@@ -68,7 +68,7 @@ pub struct ZmqTransport {
     limits: ConnectionLimits,
     violation_log: ViolationLog,
     dir: Arc<PrivateDirectory>,
-    sockets: Arc<Sockets>,
+    sockets: Arc<ClientSockets>,
 }
 
 impl ZmqTransport {
@@ -78,8 +78,8 @@ impl ZmqTransport {
     /// or in the system's temporary directory.
     pub fn new(limits: ConnectionLimits) -> std::io::Result<Self> {
         limits.congestion.probe();
-        let dir = Arc::new(PrivateDirectory::make()?);
-        let sockets = Arc::new(Sockets::new(dir.clone()));
+        let dir = Arc::new(PrivateDirectory::create()?);
+        let sockets = Arc::new(ClientSockets::new(dir.clone()));
         Ok(Self { limits, violation_log: ViolationLog::default(), dir, sockets })
     }
 

@@ -4,7 +4,7 @@
 //! They are checked before any port is opened. A master that cannot serve its fleet thus fails at
 //! startup, and not later when all minions reconnect at once.
 //!
-//! [`Needs`] and [`Room`] are plain numbers. Only [`Room::read`] queries the system.
+//! [`RequiredResources`] and [`AvailableResources`] are plain numbers. Only [`AvailableResources::read`] queries the system.
 
 use super::limits::{ConnectionLimits, DESCRIPTORS_PER_MINION, DESCRIPTORS_RESERVED};
 use super::proxy::BACKLOG;
@@ -16,7 +16,7 @@ const PORTS: u64 = 2;
 
 /// The maximum number of connections allowed in addition to one per minion. They serve unknown
 /// peers, and minions that reconnect before their old connection is detected as dead.
-const STRANGERS_MAX: u64 = 1024;
+const EXTRA_CONNECTIONS_MAX: u64 = 1024;
 
 /// The minimum kernel memory that a connection needs to make progress, in bytes: a buffer of one
 /// page in each direction.
@@ -24,7 +24,7 @@ const SOCKET_BYTES: u64 = 2 * 4096;
 
 /// The system resources that a master needs to serve a fleet of a given size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Needs {
+pub struct RequiredResources {
     minions: u64,
     /// The number of file descriptors for the whole process.
     pub descriptors: u64,
@@ -36,7 +36,7 @@ pub struct Needs {
 
 /// The system's limits on the resources that a master needs for its minions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Room {
+pub struct AvailableResources {
     /// The process's limit on open files. It is read after being raised as far as possible.
     pub descriptors: u64,
     /// The maximum length of a listen backlog (`net.core.somaxconn`).
@@ -48,37 +48,37 @@ pub struct Room {
 /// A system limit that is too low for the configured number of minions. The message is one line
 /// with the required amount, the available amount and the setting to change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Shortage {
+pub enum ResourceShortage {
     /// The process may open too few file descriptors.
     #[error(
-        "minions_max is {minions}, which needs {needed} file descriptors ({DESCRIPTORS_PER_MINION} \
-         a minion, {DESCRIPTORS_RESERVED} for the rest), and this process may have {given}: \
-         raise the limit (LimitNOFILE={needed} in the unit, \
-         or `ulimit -Hn {needed}` before the start), or set minions_max to {fits} at most"
+        "minions_max is {minions}, which needs {required} file descriptors ({DESCRIPTORS_PER_MINION} \
+         a minion, {DESCRIPTORS_RESERVED} for the rest), and this process may have {available}: \
+         raise the limit (LimitNOFILE={required} in the unit, \
+         or `ulimit -Hn {required}` before the start), or set minions_max to {fits} at most"
     )]
     Descriptors {
         /// The configured `minions_max`.
         minions: u64,
         /// The number of file descriptors required.
-        needed: u64,
+        required: u64,
         /// The number of file descriptors available.
-        given: u64,
+        available: u64,
         /// The largest number of minions that the available descriptors support.
         fits: u64,
     },
     /// The system's maximum listen backlog is too short.
     #[error(
-        "minions_max is {minions}, of whom {needed} may come in the same moment, \
-         and net.core.somaxconn is {given}: the others would be dropped unheard; \
-         set it with `sysctl -w net.core.somaxconn={needed}`, or minions_max to {given} at most"
+        "minions_max is {minions}, of whom {required} may come in the same moment, \
+         and net.core.somaxconn is {available}: the others would be dropped unheard; \
+         set it with `sysctl -w net.core.somaxconn={required}`, or minions_max to {available} at most"
     )]
     Backlog {
         /// The configured `minions_max`.
         minions: u64,
         /// The backlog length required.
-        needed: u64,
+        required: u64,
         /// The backlog length that the system allows.
-        given: u64,
+        available: u64,
     },
     /// The system allows too little memory for TCP sockets.
     #[error(
@@ -100,15 +100,15 @@ pub enum Shortage {
 
 /// Returns the number of connections that one port must allow: one per minion, plus headroom for
 /// peers that have not authenticated yet.
-fn connections(minions: u64) -> u64 {
-    minions.saturating_add((minions / 4).clamp(16, STRANGERS_MAX))
+fn connections_per_port(minions: u64) -> u64 {
+    minions.saturating_add((minions / 4).clamp(16, EXTRA_CONNECTIONS_MAX))
 }
 
-impl Needs {
+impl RequiredResources {
     /// Computes the resources needed to serve `minions` minions.
     #[must_use]
-    pub fn of(minions: u64) -> Self {
-        let per_port = connections(minions);
+    pub fn for_minions(minions: u64) -> Self {
+        let per_port = connections_per_port(minions);
         Self {
             minions,
             descriptors: per_port
@@ -122,7 +122,7 @@ impl Needs {
     /// Checks that the system provides these resources.
     ///
     /// Fails with the first shortage found, in the order file descriptors, backlog, socket memory.
-    pub fn check(&self, available: &Room) -> Result<(), Shortage> {
+    pub fn check(&self, available: &AvailableResources) -> Result<(), ResourceShortage> {
         let minions = self.minions;
 
         // Binary search for the largest fleet whose needs satisfy `fits`. The result is at least 1,
@@ -132,7 +132,7 @@ impl Needs {
             let mut high = minions;
             while low < high {
                 let middle = low + (high - low).div_ceil(2);
-                if fits(&Self::of(middle)) { low = middle } else { high = middle - 1 }
+                if fits(&Self::for_minions(middle)) { low = middle } else { high = middle - 1 }
             }
             low
         };
@@ -141,14 +141,19 @@ impl Needs {
             let needed = self.descriptors;
             let given = available.descriptors;
             let fits = largest_fleet(&|needs| needs.descriptors <= given);
-            return Err(Shortage::Descriptors { minions, needed, given, fits });
+            return Err(ResourceShortage::Descriptors {
+                minions,
+                required: needed,
+                available: given,
+                fits,
+            });
         }
 
         if self.backlog > available.backlog {
-            return Err(Shortage::Backlog {
+            return Err(ResourceShortage::Backlog {
                 minions,
-                needed: self.backlog,
-                given: available.backlog,
+                required: self.backlog,
+                available: available.backlog,
             });
         }
 
@@ -156,14 +161,14 @@ impl Needs {
             let needed = self.socket_bytes;
             let given = available.socket_bytes;
             let fits = largest_fleet(&|needs| needs.socket_bytes <= given);
-            return Err(Shortage::SocketMemory { minions, needed, given, fits });
+            return Err(ResourceShortage::SocketMemory { minions, needed, given, fits });
         }
 
         Ok(())
     }
 }
 
-impl Room {
+impl AvailableResources {
     /// Reads the limits from the system. A limit that cannot be read is treated as unlimited.
     #[must_use]
     pub fn read() -> Self {
@@ -173,15 +178,15 @@ impl Room {
         let page = u64::try_from(rustix::param::page_size()).unwrap_or(4096);
         Self {
             descriptors,
-            backlog: number_in("/proc/sys/net/core/somaxconn", 0),
-            socket_bytes: number_in("/proc/sys/net/ipv4/tcp_mem", 2).saturating_mul(page),
+            backlog: read_kernel_limit("/proc/sys/net/core/somaxconn", 0),
+            socket_bytes: read_kernel_limit("/proc/sys/net/ipv4/tcp_mem", 2).saturating_mul(page),
         }
     }
 }
 
 /// Returns the whitespace-separated number at `index` in the kernel file `path`, or `u64::MAX` if
 /// it cannot be read.
-fn number_in(path: &str, index: usize) -> u64 {
+fn read_kernel_limit(path: &str, index: usize) -> u64 {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     text.split_whitespace().nth(index).and_then(|word| u64::from_str(word).ok()).unwrap_or(u64::MAX)
 }
@@ -191,12 +196,12 @@ impl ConnectionLimits {
     /// have their defaults.
     #[must_use]
     pub fn for_minions(minions: u64) -> Self {
-        let connections_max = cast::saturating::<usize>(connections(minions));
-        let unproven_max = Self::unproven_of(connections_max);
+        let connections_max = cast::saturating::<usize>(connections_per_port(minions));
+        let unproven_max = Self::unauthenticated_limit(connections_max);
         Self {
             connections_max,
             connections_per_address_max: connections_max / 4 * 3,
-            unproven_max,
+            unauthenticated_max: unproven_max,
             ..Self::default()
         }
     }
@@ -206,40 +211,54 @@ impl ConnectionLimits {
 mod tests {
     use super::*;
 
-    const PLENTY: Room = Room { descriptors: u64::MAX, backlog: u64::MAX, socket_bytes: u64::MAX };
+    const PLENTY: AvailableResources =
+        AvailableResources { descriptors: u64::MAX, backlog: u64::MAX, socket_bytes: u64::MAX };
 
     #[test]
-    fn what_a_fleet_needs_is_two_descriptors_a_minion() {
-        let needs = Needs::of(2_000);
+    fn a_fleet_needs_two_descriptors_per_minion() {
+        let needs = RequiredResources::for_minions(2_000);
         assert_eq!(needs.descriptors, (2_000 + 500) * 2 + 2_000);
         assert_eq!((needs.backlog, needs.socket_bytes), (2_000, 2 * 2_500 * 8_192));
         assert_eq!(needs.check(&PLENTY), Ok(()));
-        assert!(Needs::of(u64::MAX).check(&Room { descriptors: 20_000, ..PLENTY }).is_err());
+        assert!(
+            RequiredResources::for_minions(u64::MAX)
+                .check(&AvailableResources { descriptors: 20_000, ..PLENTY })
+                .is_err()
+        );
     }
 
     #[test]
-    fn what_is_missing_is_named_with_both_numbers_and_the_remedy() {
-        let error_text =
-            |room: Room| Needs::of(10_000).check(&room).expect_err("too little").to_string();
-        let text = error_text(Room { descriptors: 20_000, ..PLENTY });
+    fn a_shortage_reports_both_amounts_and_the_remedy() {
+        let error_text = |room: AvailableResources| {
+            RequiredResources::for_minions(10_000).check(&room).expect_err("too little").to_string()
+        };
+        let text = error_text(AvailableResources { descriptors: 20_000, ..PLENTY });
         for expected in
             ["minions_max is 10000", "24048", "20000", "LimitNOFILE=24048", "minions_max to 7976"]
         {
             assert!(text.contains(expected), "{expected} in {text}");
         }
 
-        assert!(Needs::of(7_976).check(&Room { descriptors: 20_000, ..PLENTY }).is_ok());
-        assert!(Needs::of(7_977).check(&Room { descriptors: 20_000, ..PLENTY }).is_err());
-        let text = error_text(Room { backlog: 128, ..PLENTY });
+        assert!(
+            RequiredResources::for_minions(7_976)
+                .check(&AvailableResources { descriptors: 20_000, ..PLENTY })
+                .is_ok()
+        );
+        assert!(
+            RequiredResources::for_minions(7_977)
+                .check(&AvailableResources { descriptors: 20_000, ..PLENTY })
+                .is_err()
+        );
+        let text = error_text(AvailableResources { backlog: 128, ..PLENTY });
         assert!(text.contains("net.core.somaxconn=4096") && text.contains("is 128"), "{text}");
 
-        let text = error_text(Room { socket_bytes: 1 << 20, ..PLENTY });
+        let text = error_text(AvailableResources { socket_bytes: 1 << 20, ..PLENTY });
         assert!(text.contains("net.ipv4.tcp_mem") && text.contains("1048576"), "{text}");
     }
 
     #[test]
-    fn the_system_tells() {
-        let room = Room::read();
+    fn system_limits_can_be_read() {
+        let room = AvailableResources::read();
         assert!(
             room.descriptors >= 64 && room.backlog > 0 && room.socket_bytes > 1 << 20,
             "{room:?}"

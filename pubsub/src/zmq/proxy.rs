@@ -12,7 +12,7 @@
 
 use super::limiter::{ConnectionLimiter, Permit};
 use super::limits::{ConnectionLimits, UNACKNOWLEDGED_MS_MAX};
-use super::violation::{CutReason, ViolationLog, count};
+use super::violation::{DisconnectReason, ViolationLog, increment};
 use crate::congestion::Congestion;
 use saltern_wire::cast;
 use saltern_wire::io::{Address, TransportError};
@@ -29,7 +29,7 @@ pub(super) const BACKLOG: i32 = 4096;
 
 /// The pause in accepting after the system ran out of file descriptors or memory for a new
 /// connection.
-const ACCEPT_REST: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The maximum number of unsent bytes that the kernel buffers for a session. They take four seconds
 /// to send at 128 kbit/s.
@@ -82,22 +82,22 @@ pub(super) async fn accept(
 
         match accepted {
             Ok((stream, address)) => {
-                count(&limiter.violation_log.counters.accepted);
-                if let Some(permit) = limiter.enter(address.ip()) {
+                increment(&limiter.violation_log.counters.accepted);
+                if let Some(permit) = limiter.try_admit(address.ip()) {
                     serve(stream, address, permit);
                 }
             }
-            Err(error) if is_of_one_connection(&error) => {
-                count(&limiter.violation_log.counters.closed)
+            Err(error) if is_per_connection_error(&error) => {
+                increment(&limiter.violation_log.counters.closed)
             }
             Err(error) => {
-                count(&limiter.violation_log.counters.accept_failed);
+                increment(&limiter.violation_log.counters.accept_failed);
                 tracing::warn!(
                     %error,
                     "accepting connections is paused for {} ms",
-                    ACCEPT_REST.as_millis()
+                    ACCEPT_BACKOFF.as_millis()
                 );
-                tokio::time::sleep(ACCEPT_REST).await;
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
             }
         }
     }
@@ -105,7 +105,7 @@ pub(super) async fn accept(
 
 /// Returns whether an accept error affects only the one connection, so that accepting can continue
 /// without a pause.
-fn is_of_one_connection(error: &std::io::Error) -> bool {
+fn is_per_connection_error(error: &std::io::Error) -> bool {
     use std::io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, Interrupted};
     matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset | Interrupted)
 }
@@ -118,7 +118,10 @@ pub(super) fn close_port(listener: &std::net::TcpListener) {
 
 /// Sets the socket options of a connection: the congestion control algorithm, `TCP_NODELAY`, and
 /// the keepalive and timeout with which the kernel detects a dead or unreachable peer.
-pub(super) fn tune(stream: &TcpStream, congestion: &Congestion) -> std::io::Result<()> {
+pub(super) fn set_socket_options(
+    stream: &TcpStream,
+    congestion: &Congestion,
+) -> std::io::Result<()> {
     congestion.select(stream);
     let keepalive = TcpKeepalive::new()
         .with_time(Duration::from_secs(15))
@@ -167,7 +170,7 @@ pub(super) async fn connect(
     for candidate in candidates {
         last_error =
             match tokio::time::timeout(attempt_timeout, TcpStream::connect(candidate)).await {
-                Ok(Ok(stream)) => match tune(&stream, &limits.congestion) {
+                Ok(Ok(stream)) => match set_socket_options(&stream, &limits.congestion) {
                     Ok(()) => return Ok(stream),
                     Err(error) => {
                         TransportError::Closed { peer: peer.clone(), cause: error.to_string() }
@@ -186,11 +189,11 @@ pub(super) async fn connect(
 /// The socket address to which a dial connected, once it has. If the dial then times out, the
 /// violation log needs this address.
 #[derive(Default)]
-pub(super) struct Called(OnceLock<SocketAddr>);
+pub(super) struct ReachedAddress(OnceLock<SocketAddr>);
 
-impl Called {
+impl ReachedAddress {
     /// Records and returns the peer address of `stream`. Fails if the connection is already closed.
-    pub(super) fn reached(&self, stream: &TcpStream) -> Result<SocketAddr, TransportError> {
+    pub(super) fn record(&self, stream: &TcpStream) -> Result<SocketAddr, TransportError> {
         let closed = |error: std::io::Error| TransportError::Closed {
             peer: "a master".into(),
             cause: error.to_string(),
@@ -204,18 +207,22 @@ impl Called {
 ///
 /// On a timeout, fails with `TimedOut`. If the TCP connection had already been established, also
 /// records the timeout in the violation log.
-pub(super) async fn in_time<T>(
+pub(super) async fn dial_with_timeout<T>(
     address: &Address,
     timeout: Duration,
     violation_log: &ViolationLog,
-    reached_address: &Called,
+    reached_address: &ReachedAddress,
     dial: impl Future<Output = Result<T, TransportError>>,
 ) -> Result<T, TransportError> {
     if let Ok(outcome) = tokio::time::timeout(timeout, dial).await {
         return outcome;
     }
     if let Some(peer) = reached_address.0.get() {
-        violation_log.ended(peer.ip(), peer.port(), &CutReason::TimedOut(timeout.as_millis()));
+        violation_log.record_disconnect(
+            peer.ip(),
+            peer.port(),
+            &DisconnectReason::TimedOut(timeout.as_millis()),
+        );
     }
 
     let after_ms = cast::millis(timeout);

@@ -13,10 +13,10 @@
 //! never waits for a subscriber. A queue that is not drained reaches its limit and is closed. The
 //! total size of all queues is limited too.
 
-use super::frame::message;
+use super::frame::encode_message;
 use super::inner;
 use super::limits::ConnectionLimits;
-use super::publish::{DATA, Hub, PROBE, read_header};
+use super::publish::{DATA, FanoutHub, PROBE, read_header};
 use super::stream::{FrameReader, StreamError, write_all};
 use super::subscribe::SUBSCRIBE;
 use bytes::{Buf, Bytes};
@@ -34,22 +34,22 @@ use tokio::sync::Notify;
 ///
 /// Above the limit, any subscriber with more than an equal share is disconnected. A shared frame is
 /// counted once per queue, so the total never underestimates the memory used.
-const WAITING_BYTES_MAX: usize = 512 * FANOUT_FRAME_BYTES_MAX;
+const TOTAL_QUEUED_BYTES_MAX: usize = 512 * FANOUT_FRAME_BYTES_MAX;
 
 /// The maximum number of queued frames that one vectored write sends.
 const WRITE_SLICES: usize = 16;
 
 /// The size in bytes below which a frame is copied out of the read buffer. Otherwise a small frame
 /// would keep the entire buffer allocated.
-const FRAME_COPIED_BYTES: usize = 2048;
+const COPY_THRESHOLD_BYTES: usize = 2048;
 
 /// The reason why the PUB reader closed a subscriber's queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum QueueEnd {
+pub(super) enum QueueCloseReason {
     /// The subscriber did not read fast enough, and its queue exceeded a limit.
     Evicted,
     /// A broadcast frame was lost, or may have been.
-    Gapped,
+    FrameLost,
 }
 
 /// The frames that wait to be written to one subscriber.
@@ -59,7 +59,7 @@ struct Queue {
     bytes: usize,
     /// The total number of bytes written to the subscriber's connection so far.
     written: u64,
-    end: Option<QueueEnd>,
+    close_reason: Option<QueueCloseReason>,
 }
 
 /// One subscriber's queue, between the PUB reader and its subscriber task.
@@ -67,30 +67,34 @@ struct Queue {
 pub(super) struct SubscriberQueue {
     queue: Mutex<Queue>,
     /// Notified when a frame is queued or the queue is closed.
-    bell: Notify,
+    changed: Notify,
 }
 
 /// A snapshot of a subscriber's queue, usually taken after a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct WriteStatus {
     /// Whether frames are still queued.
-    pub(super) waits: bool,
+    pub(super) has_pending: bool,
     /// The total number of bytes written to the subscriber's connection so far.
     pub(super) written: u64,
     /// The reason why the queue was closed, or `None` if it is open.
-    pub(super) end: Option<QueueEnd>,
+    pub(super) close_reason: Option<QueueCloseReason>,
 }
 
 impl SubscriberQueue {
     /// Waits until a frame is queued or the queue is closed.
-    pub(super) async fn rung(&self) {
-        self.bell.notified().await;
+    pub(super) async fn changed(&self) {
+        self.changed.notified().await;
     }
 
     /// Returns a snapshot of the queue's state.
     pub(super) fn status(&self) -> WriteStatus {
         let queue = self.queue.lock();
-        WriteStatus { waits: !queue.frames.is_empty(), written: queue.written, end: queue.end }
+        WriteStatus {
+            has_pending: !queue.frames.is_empty(),
+            written: queue.written,
+            close_reason: queue.close_reason,
+        }
     }
 }
 
@@ -98,9 +102,9 @@ impl SubscriberQueue {
 #[derive(Debug, Default)]
 pub(super) struct Subscribers {
     queues: Mutex<HashMap<u64, Arc<SubscriberQueue>>>,
-    next: AtomicU64,
+    next_number: AtomicU64,
     /// The total number of bytes in all queues.
-    waiting_bytes: AtomicUsize,
+    queued_bytes: AtomicUsize,
 }
 
 impl Subscribers {
@@ -111,17 +115,17 @@ impl Subscribers {
 
     /// Registers a new subscriber. Its queue starts with an empty welcome message, which signals to
     /// the subscriber that it will get every later frame.
-    pub(super) fn join(hub: &Arc<Hub>) -> Registration {
+    pub(super) fn register(hub: &Arc<FanoutHub>) -> Registration {
         let subscriber = Arc::new(SubscriberQueue::default());
-        let welcome = message(&[]);
-        hub.subscribers.waiting_bytes.fetch_add(welcome.len(), Relaxed);
+        let welcome = encode_message(&[]);
+        hub.subscribers.queued_bytes.fetch_add(welcome.len(), Relaxed);
         {
             let mut queue = subscriber.queue.lock();
             queue.bytes = welcome.len();
             queue.frames.push_back(welcome);
         }
 
-        let sequence = hub.subscribers.next.fetch_add(1, Relaxed);
+        let sequence = hub.subscribers.next_number.fetch_add(1, Relaxed);
         hub.subscribers.queues.lock().insert(sequence, subscriber.clone());
         Registration { hub: hub.clone(), number: sequence, subscriber }
     }
@@ -129,51 +133,51 @@ impl Subscribers {
     /// Queues a frame for every subscriber, and closes the queues that exceed a limit as a result.
     fn distribute(&self, frame: &Bytes, limits: &ConnectionLimits) {
         let queues = self.queues.lock();
-        let fair_share = WAITING_BYTES_MAX / queues.len().max(1);
+        let fair_share = TOTAL_QUEUED_BYTES_MAX / queues.len().max(1);
         for subscriber in queues.values() {
             let mut queue = subscriber.queue.lock();
-            if queue.end.is_some() {
+            if queue.close_reason.is_some() {
                 continue;
             }
 
             queue.bytes += frame.len();
             queue.frames.push_back(frame.clone());
-            let total_bytes = self.waiting_bytes.fetch_add(frame.len(), Relaxed) + frame.len();
-            let exceeds_share = total_bytes > WAITING_BYTES_MAX && queue.bytes > fair_share;
+            let total_bytes = self.queued_bytes.fetch_add(frame.len(), Relaxed) + frame.len();
+            let exceeds_share = total_bytes > TOTAL_QUEUED_BYTES_MAX && queue.bytes > fair_share;
             if exceeds_share || queue.bytes > limits.subscriber_queue_bytes_max {
-                self.end(&mut queue, QueueEnd::Evicted);
+                self.close_queue(&mut queue, QueueCloseReason::Evicted);
             }
 
             drop(queue);
-            subscriber.bell.notify_one();
+            subscriber.changed.notify_one();
         }
     }
 
     /// Disconnects all subscribers because a frame was or may have been lost. The minions then
     /// catch up over their sessions.
-    fn cut_all(&self) {
+    fn disconnect_all(&self) {
         for subscriber in self.queues.lock().values() {
             let mut queue = subscriber.queue.lock();
-            if queue.end.is_none() {
-                self.end(&mut queue, QueueEnd::Gapped);
+            if queue.close_reason.is_none() {
+                self.close_queue(&mut queue, QueueCloseReason::FrameLost);
             }
             drop(queue);
-            subscriber.bell.notify_one();
+            subscriber.changed.notify_one();
         }
     }
 
     /// Closes `queue` and frees its frames immediately, without waiting for the subscriber's task.
-    fn end(&self, queue: &mut Queue, reason: QueueEnd) {
-        self.waiting_bytes.fetch_sub(queue.bytes, Relaxed);
+    fn close_queue(&self, queue: &mut Queue, reason: QueueCloseReason) {
+        self.queued_bytes.fetch_sub(queue.bytes, Relaxed);
         queue.frames = VecDeque::new();
         queue.bytes = 0;
-        queue.end = Some(reason);
+        queue.close_reason = Some(reason);
     }
 }
 
 /// A subscriber's entry in the list of queues. Dropping it unregisters the subscriber.
 pub(super) struct Registration {
-    hub: Arc<Hub>,
+    hub: Arc<FanoutHub>,
     number: u64,
     subscriber: Arc<SubscriberQueue>,
 }
@@ -189,7 +193,11 @@ impl Registration {
     pub(super) fn flush(&self, tcp: &TcpStream) -> Result<WriteStatus, StreamError> {
         let mut queue = self.subscriber.queue.lock();
         if queue.frames.is_empty() {
-            return Ok(WriteStatus { waits: false, written: queue.written, end: queue.end });
+            return Ok(WriteStatus {
+                has_pending: false,
+                written: queue.written,
+                close_reason: queue.close_reason,
+            });
         }
 
         let slices: Vec<_> =
@@ -199,7 +207,7 @@ impl Registration {
             Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
             Err(error) => return Err(error.into()),
         };
-        self.hub.subscribers.waiting_bytes.fetch_sub(written, Relaxed);
+        self.hub.subscribers.queued_bytes.fetch_sub(written, Relaxed);
         queue.bytes -= written;
         queue.written += written as u64;
 
@@ -219,7 +227,11 @@ impl Registration {
             queue.frames = VecDeque::new();
         }
 
-        Ok(WriteStatus { waits: !queue.frames.is_empty(), written: queue.written, end: queue.end })
+        Ok(WriteStatus {
+            has_pending: !queue.frames.is_empty(),
+            written: queue.written,
+            close_reason: queue.close_reason,
+        })
     }
 }
 
@@ -227,7 +239,7 @@ impl Drop for Registration {
     fn drop(&mut self) {
         self.hub.subscribers.queues.lock().remove(&self.number);
         let bytes = self.subscriber.queue.lock().bytes;
-        self.hub.subscribers.waiting_bytes.fetch_sub(bytes, Relaxed);
+        self.hub.subscribers.queued_bytes.fetch_sub(bytes, Relaxed);
     }
 }
 
@@ -235,19 +247,19 @@ impl Drop for Registration {
 /// normally lasts as long as the process.
 ///
 /// If it is lost, disconnects all subscribers and returns the error.
-pub(super) async fn carry(hub: &Hub) -> StreamError {
-    let error = match enter(hub).await {
+pub(super) async fn run(hub: &FanoutHub) -> StreamError {
+    let error = match subscribe_to_pub(hub).await {
         Ok((stream, read_ahead, last_sequence)) => {
             let mut frames =
-                FrameReader::resume(&stream, read_ahead, FANOUT_FRAME_BYTES_MAX).greedy();
-            hub.handle_in_force();
+                FrameReader::resume(&stream, read_ahead, FANOUT_FRAME_BYTES_MAX).with_large_reads();
+            hub.handle_reader_subscribed();
             distribute(hub, &mut frames, last_sequence).await
         }
         Err(error) => error,
     };
 
-    hub.handle_pub_lost();
-    hub.subscribers.cut_all();
+    hub.handle_reader_disconnected();
+    hub.subscribers.disconnect_all();
     error
 }
 
@@ -256,21 +268,23 @@ pub(super) async fn carry(hub: &Hub) -> StreamError {
 ///
 /// Returns the stream, the bytes read ahead on it, and the sequence number of the last frame
 /// published before the probe.
-async fn enter(hub: &Hub) -> Result<(tokio::net::UnixStream, bytes::BytesMut, u64), StreamError> {
-    let (stream, read_ahead) = inner::enter(&hub.publisher, "SUB", &[], "PUB").await?;
+async fn subscribe_to_pub(
+    hub: &FanoutHub,
+) -> Result<(tokio::net::UnixStream, bytes::BytesMut, u64), StreamError> {
+    let (stream, read_ahead) = inner::connect(&hub.pub_socket_path, "SUB", &[], "PUB").await?;
     for topic in [DATA, PROBE] {
-        write_all(&stream, &mut message(&[SUBSCRIBE, topic])).await?;
+        write_all(&stream, &mut encode_message(&[SUBSCRIBE, topic])).await?;
     }
 
     // Discard data frames until the first probe arrives.
     let mut frames = FrameReader::resume(&stream, read_ahead, FANOUT_FRAME_BYTES_MAX);
     let last_sequence = loop {
         let frame = frames.next().await?;
-        if frame.more {
+        if frame.has_more {
             let header = read_header(frame.body());
             let frame = frames.next().await?;
             if header.is_some_and(|(kind, _)| kind == DATA) {
-                hub.handle_taken(frame.body().len());
+                hub.handle_frame_read(frame.body().len());
             }
         } else if let Some((PROBE, sequence)) = read_header(frame.body()) {
             break sequence;
@@ -286,7 +300,7 @@ async fn enter(hub: &Hub) -> Result<(tokio::net::UnixStream, bytes::BytesMut, u6
 ///
 /// A gap in the sequence numbers, which continue from `last_sequence`, disconnects all subscribers.
 async fn distribute(
-    hub: &Hub,
+    hub: &FanoutHub,
     frames: &mut FrameReader<'_, tokio::net::UnixStream>,
     mut last_sequence: u64,
 ) -> StreamError {
@@ -298,7 +312,7 @@ async fn distribute(
         };
 
         // Each data frame is preceded by a header frame with its sequence number.
-        if frame.more {
+        if frame.has_more {
             header = read_header(frame.body());
             continue;
         }
@@ -306,15 +320,15 @@ async fn distribute(
         // Skip frames without a header. They are probes that were still in flight when the
         // subscription took effect.
         let Some((DATA, sequence)) = header.take() else { continue };
-        hub.handle_taken(frame.body().len());
+        hub.handle_frame_read(frame.body().len());
         if sequence != last_sequence + 1 {
-            hub.subscribers.cut_all();
+            hub.subscribers.disconnect_all();
         }
 
         last_sequence = sequence;
 
         // Copy a small frame, so that it does not keep the whole read buffer allocated.
-        let raw = if frame.raw.len() < FRAME_COPIED_BYTES {
+        let raw = if frame.raw.len() < COPY_THRESHOLD_BYTES {
             Bytes::copy_from_slice(&frame.raw)
         } else {
             frame.raw

@@ -22,7 +22,7 @@ use super::inner::PrivateDirectory;
 use super::limiter::ConnectionLimiter;
 use super::limits::ConnectionLimits;
 use super::pub_reader::{self, Subscribers};
-use super::violation::{CutReason, ViolationLog, count};
+use super::violation::{DisconnectReason, ViolationLog, increment};
 use super::{proxy, subscriber_task};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -55,19 +55,19 @@ const QUEUE_BYTES_MAX: usize = 128 * FANOUT_FRAME_BYTES_MAX;
 
 /// The number of bytes in flight between the PUB socket and the PUB reader above which publishing
 /// pauses. A single larger frame is still sent.
-const UNDER_WAY_BYTES_MAX: usize = 4 * FANOUT_FRAME_BYTES_MAX;
+const IN_FLIGHT_BYTES_MAX: usize = 4 * FANOUT_FRAME_BYTES_MAX;
 
 /// The time between two probes while the PUB reader waits for its subscription to take effect.
 const PROBE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The longest time that the paused publish loop waits before it checks the bytes in flight again.
-const TAKEN_INTERVAL: Duration = Duration::from_millis(5);
+const IN_FLIGHT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The pause before the PUB reader reconnects to the PUB socket.
 const RECONNECT_AFTER: Duration = Duration::from_millis(100);
 
 /// The state of a capability, the single-use secret with which a minion subscribes.
-enum Right {
+enum CapabilityState {
     /// The capability can still be used for one subscription.
     Unused,
     /// The capability has been used. Cancelling the token closes the connection that used it.
@@ -75,77 +75,80 @@ enum Right {
 }
 
 /// The state that the fan-out's handle, publish loop, PUB reader and subscriber tasks share.
-pub(super) struct Hub {
+pub(super) struct FanoutHub {
     pub(super) limits: ConnectionLimits,
     pub(super) violation_log: ViolationLog,
     pub(super) port: u16,
     /// The path of the unix socket to which the PUB socket is bound.
-    pub(super) publisher: PathBuf,
-    rights: Mutex<HashMap<Capability, Right>>,
+    pub(super) pub_socket_path: PathBuf,
+    capabilities: Mutex<HashMap<Capability, CapabilityState>>,
     /// The queues of the admitted subscribers.
     pub(super) subscribers: Subscribers,
     /// Whether the PUB reader's subscription is in effect, so that it gets every published frame.
-    pub(super) in_force: watch::Sender<bool>,
+    pub(super) reader_subscribed: watch::Sender<bool>,
     /// The number of bytes that were sent to the PUB socket and that the PUB reader has not read
     /// yet.
-    under_way_bytes: AtomicUsize,
+    in_flight_bytes: AtomicUsize,
     /// Notified when the number of bytes in flight decreases.
-    taken: Notify,
+    in_flight_decreased: Notify,
     /// The number of bytes that wait for the publish loop.
     queued_bytes: AtomicUsize,
     /// The number of frames dropped since the last one was numbered. Each leaves a gap in the
     /// sequence numbers.
-    left_out: AtomicU64,
+    dropped_frames: AtomicU64,
 }
 
-impl Hub {
+impl FanoutHub {
     /// Marks a subscriber's capability as used. Returns a token that is cancelled if the capability
     /// is revoked later.
     ///
     /// Fails with `Misrouted` if the capability is well-formed but unknown to this master, and with
     /// `Capability` if it is malformed or already used.
-    pub(super) fn redeem(&self, capability: Capability) -> Result<CancellationToken, CutReason> {
-        let mut capabilities = self.rights.lock();
+    pub(super) fn redeem(
+        &self,
+        capability: Capability,
+    ) -> Result<CancellationToken, DisconnectReason> {
+        let mut capabilities = self.capabilities.lock();
         match capabilities.get_mut(&capability) {
-            Some(state @ Right::Unused) => {
+            Some(state @ CapabilityState::Unused) => {
                 let revoked = CancellationToken::new();
-                *state = Right::Used(revoked.clone());
+                *state = CapabilityState::Used(revoked.clone());
                 Ok(revoked)
             }
-            None if capability.is_well_formed() => Err(CutReason::Misrouted),
-            Some(Right::Used(_)) | None => Err(CutReason::Capability),
+            None if capability.is_well_formed() => Err(DisconnectReason::Misrouted),
+            Some(CapabilityState::Used(_)) | None => Err(DisconnectReason::BadCapability),
         }
     }
 
     /// Records that the PUB reader's subscription has taken effect, so it gets every later frame.
-    pub(super) fn handle_in_force(&self) {
-        self.in_force.send_replace(true);
+    pub(super) fn handle_reader_subscribed(&self) {
+        self.reader_subscribed.send_replace(true);
     }
 
     /// Records that the PUB reader lost its connection to the PUB socket, so no bytes are in
     /// flight.
-    pub(super) fn handle_pub_lost(&self) {
-        self.in_force.send_replace(false);
-        self.under_way_bytes.store(0, Relaxed);
-        self.taken.notify_one();
+    pub(super) fn handle_reader_disconnected(&self) {
+        self.reader_subscribed.send_replace(false);
+        self.in_flight_bytes.store(0, Relaxed);
+        self.in_flight_decreased.notify_one();
     }
 
     /// Records that the PUB reader has read a frame of `bytes` bytes, and wakes the publish loop.
-    pub(super) fn handle_taken(&self, bytes: usize) {
-        let before = self.under_way_bytes.load(Relaxed);
-        self.under_way_bytes.store(before.saturating_sub(bytes), Relaxed);
-        self.taken.notify_one();
+    pub(super) fn handle_frame_read(&self, bytes: usize) {
+        let before = self.in_flight_bytes.load(Relaxed);
+        self.in_flight_bytes.store(before.saturating_sub(bytes), Relaxed);
+        self.in_flight_decreased.notify_one();
     }
 
     /// Forgets a capability whose connection has ended.
     pub(super) fn forget(&self, capability: Capability) {
-        self.rights.lock().remove(&capability);
+        self.capabilities.lock().remove(&capability);
     }
 }
 
 /// The handle to a master's fan-out, which broadcasts frames to its minions over ZeroMQ.
 struct ZmqFanout {
-    hub: Arc<Hub>,
+    hub: Arc<FanoutHub>,
     address: Address,
     queue: mpsc::UnboundedSender<Bytes>,
     port: std::net::TcpListener,
@@ -157,7 +160,7 @@ impl Fanout for ZmqFanout {
     fn publish(&self, frame: Bytes) {
         let len = frame.len();
         if len > FANOUT_FRAME_BYTES_MAX || frame.is_empty() {
-            count(&self.hub.violation_log.counters.unpublished);
+            increment(&self.hub.violation_log.counters.unpublished);
             tracing::error!(
                 bytes = len,
                 "a frame was not published: allowed are 1 to {FANOUT_FRAME_BYTES_MAX} bytes"
@@ -168,8 +171,8 @@ impl Fanout for ZmqFanout {
         let queued = self.hub.queued_bytes.fetch_add(len, Relaxed) + len;
         if queued > QUEUE_BYTES_MAX || self.queue.send(frame).is_err() {
             self.hub.queued_bytes.fetch_sub(len, Relaxed);
-            self.hub.left_out.fetch_add(1, Relaxed);
-            count(&self.hub.violation_log.counters.unpublished);
+            self.hub.dropped_frames.fetch_add(1, Relaxed);
+            increment(&self.hub.violation_log.counters.unpublished);
             tracing::error!(bytes = len, "a frame was not published: too many are waiting");
         }
     }
@@ -177,12 +180,12 @@ impl Fanout for ZmqFanout {
     fn admit(&self, capability: Capability) {
         // The caller bounds this map. It admits one capability per session and revokes it when the
         // session ends.
-        self.hub.rights.lock().insert(capability, Right::Unused);
+        self.hub.capabilities.lock().insert(capability, CapabilityState::Unused);
     }
 
     fn revoke(&self, capability: Capability) {
-        let state = self.hub.rights.lock().remove(&capability);
-        if let Some(Right::Used(revoked)) = state {
+        let state = self.hub.capabilities.lock().remove(&capability);
+        if let Some(CapabilityState::Used(revoked)) = state {
             revoked.cancel();
         }
     }
@@ -225,18 +228,18 @@ pub(super) async fn fanout(
     let listener = port.try_clone().map_err(address_error)?;
 
     let (private_listener, pub_socket_path) = dir.listen().map_err(address_error)?;
-    let hub = Arc::new(Hub {
+    let hub = Arc::new(FanoutHub {
         limits,
         violation_log,
         port: address.port(),
-        publisher: pub_socket_path,
-        rights: Mutex::default(),
+        pub_socket_path,
+        capabilities: Mutex::default(),
         subscribers: Subscribers::default(),
-        in_force: watch::Sender::new(false),
-        under_way_bytes: AtomicUsize::new(0),
-        taken: Notify::new(),
+        reader_subscribed: watch::Sender::new(false),
+        in_flight_bytes: AtomicUsize::new(0),
+        in_flight_decreased: Notify::new(),
         queued_bytes: AtomicUsize::new(0),
-        left_out: AtomicU64::new(0),
+        dropped_frames: AtomicU64::new(0),
     });
 
     // Run the fan-out on its own thread, which also keeps the private directory alive.
@@ -248,7 +251,7 @@ pub(super) async fn fanout(
         .map_err(address_error)?;
     let (started_sender, started_receiver) = oneshot::channel();
     let worker =
-        Stage { hub: hub.clone(), listener, private: private_listener, frames, stop: stop.clone() };
+        FanoutWorker { hub: hub.clone(), listener, private_listener, frames, stop: stop.clone() };
     let thread = std::thread::Builder::new().name("saltern-fanout".into()).spawn(move || {
         let _dir = dir;
         runtime.block_on(worker.run(started_sender));
@@ -265,19 +268,19 @@ pub(super) async fn fanout(
 }
 
 /// The resources that move to the fan-out's thread.
-struct Stage {
-    hub: Arc<Hub>,
+struct FanoutWorker {
+    hub: Arc<FanoutHub>,
     listener: std::net::TcpListener,
-    private: std::os::unix::net::UnixListener,
+    private_listener: std::os::unix::net::UnixListener,
     frames: mpsc::UnboundedReceiver<Bytes>,
     stop: CancellationToken,
 }
 
-impl Stage {
+impl FanoutWorker {
     /// Binds the PUB socket and reports the result on `started`. Then accepts subscribers and
     /// publishes frames until the fan-out is stopped.
     async fn run(self, started: oneshot::Sender<Result<(), String>>) {
-        let Self { hub, listener, private: private_listener, frames, stop } = self;
+        let Self { hub, listener, private_listener: private_listener, frames, stop } = self;
         let mut socket = PubSocket::new();
         let bound = socket.bind_listener(private_listener).await.map_err(|error| error.to_string());
         let listener =
@@ -303,17 +306,17 @@ impl Stage {
 
         tokio::select! {
             () = accepting => {}
-            () = conduct(&hub, socket, frames) => {}
-            () = keep_reading(&hub) => {}
+            () = publish_loop(&hub, socket, frames) => {}
+            () = run_pub_reader(&hub) => {}
             () = stop.cancelled() => {}
         }
     }
 }
 
 /// Runs the PUB reader, and reconnects it if its connection is lost.
-async fn keep_reading(hub: &Hub) {
+async fn run_pub_reader(hub: &FanoutHub) {
     loop {
-        let error = pub_reader::carry(hub).await;
+        let error = pub_reader::run(hub).await;
         tracing::error!(
             %error,
             "the fan-out lost its connection to its own socket: disconnecting all subscribers and \
@@ -325,11 +328,15 @@ async fn keep_reading(hub: &Hub) {
 
 /// Numbers the queued frames and sends them to the PUB socket, no faster than the PUB reader reads
 /// them. Also sends probes until the reader's subscription has taken effect.
-async fn conduct(hub: &Hub, mut socket: PubSocket, mut frames: mpsc::UnboundedReceiver<Bytes>) {
+async fn publish_loop(
+    hub: &FanoutHub,
+    mut socket: PubSocket,
+    mut frames: mpsc::UnboundedReceiver<Bytes>,
+) {
     let mut probe_timer = tokio::time::interval(PROBE_INTERVAL);
     probe_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
 
-    let mut reader_subscribed = hub.in_force.subscribe();
+    let mut reader_subscribed = hub.reader_subscribed.subscribe();
     let mut last_sequence = 0;
     loop {
         let is_subscribed = *reader_subscribed.borrow_and_update();
@@ -339,16 +346,16 @@ async fn conduct(hub: &Hub, mut socket: PubSocket, mut frames: mpsc::UnboundedRe
                 hub.queued_bytes.fetch_sub(frame.len(), Relaxed);
 
                 // Skip one number per dropped frame, so that the PUB reader detects the loss.
-                last_sequence += 1 + hub.left_out.swap(0, Relaxed);
+                last_sequence += 1 + hub.dropped_frames.swap(0, Relaxed);
                 if is_subscribed {
-                    hub.under_way_bytes.fetch_add(frame.len(), Relaxed);
+                    hub.in_flight_bytes.fetch_add(frame.len(), Relaxed);
                 }
-                let mut numbered = ZmqMessage::from(header(DATA, last_sequence));
+                let mut numbered = ZmqMessage::from(encode_header(DATA, last_sequence));
                 numbered.push_back(frame);
                 socket.send(numbered).await
             }
             _ = probe_timer.tick(), if !is_subscribed => {
-                socket.send(header(PROBE, last_sequence).into()).await
+                socket.send(encode_header(PROBE, last_sequence).into()).await
             }
             changed = reader_subscribed.changed() => match changed {
                 Ok(()) => continue,
@@ -362,16 +369,18 @@ async fn conduct(hub: &Hub, mut socket: PubSocket, mut frames: mpsc::UnboundedRe
         }
 
         // Pause until the PUB reader has caught up.
-        while hub.under_way_bytes.load(Relaxed) > UNDER_WAY_BYTES_MAX {
+        while hub.in_flight_bytes.load(Relaxed) > IN_FLIGHT_BYTES_MAX {
             // The notification may come between the check and the wait, so wait only briefly.
-            let _ = tokio::time::timeout(TAKEN_INTERVAL, hub.taken.notified()).await;
+            let _ =
+                tokio::time::timeout(IN_FLIGHT_POLL_INTERVAL, hub.in_flight_decreased.notified())
+                    .await;
         }
     }
 }
 
 /// Encodes the header that is sent on the private PUB socket: `kind` (`DATA` or `PROBE`) followed
 /// by a sequence number.
-fn header(kind: u8, number: u64) -> Bytes {
+fn encode_header(kind: u8, number: u64) -> Bytes {
     let mut bytes = vec![kind];
     bytes.extend_from_slice(&number.to_be_bytes());
     bytes.into()

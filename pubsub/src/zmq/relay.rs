@@ -14,12 +14,12 @@
 //! more than one window per session. When the connection ends, the relay sends the zeromq socket a
 //! control message after the last data message.
 
-use super::frame::{FrameError, control, pong};
+use super::frame::{FrameError, control_message, heartbeat_reply};
 use super::limiter::Permit;
 use super::limits::ConnectionLimits;
-use super::mux::{MuxChannel, MuxSender, Outgoing};
+use super::mux::{MuxChannel, MuxSender, OutgoingFrame};
 use super::stream::{FrameReader, StreamError, write_all};
-use super::violation::{CutReason, ViolationLog, count};
+use super::violation::{DisconnectReason, ViolationLog, increment};
 use bytes::{Bytes, BytesMut};
 use saltern_wire::io::{LinkReceiver, TransportError};
 use saltern_wire::limits::NOISE_MESSAGE_BYTES_MAX;
@@ -47,7 +47,7 @@ const LINGER: Duration = Duration::from_secs(2);
 
 /// The number of messages that a master sends to a minion that has not authenticated yet. The only
 /// such message is the master's handshake response.
-const SENT_UNPROVEN: u32 = 1;
+const MESSAGES_BEFORE_AUTHENTICATION: u32 = 1;
 
 /// The maximum number of heartbeat replies that wait to be written. If a peer sends more heartbeats
 /// without reading, the rest get no reply.
@@ -62,7 +62,7 @@ pub(super) const CLOSED: u8 = 2;
 
 /// The flow-control windows and the status of one connection, shared by both halves of its link and
 /// by its relay task.
-pub(super) struct Flow {
+pub(super) struct LinkState {
     /// The peer's address, for logs and error messages.
     pub(super) peer: String,
     /// The free bytes of the window towards the peer.
@@ -70,9 +70,9 @@ pub(super) struct Flow {
     /// The free bytes of the window from the peer.
     inbound: Semaphore,
     /// Cancelled once the peer has authenticated, or from the start if this side dialled the peer.
-    proven: CancellationToken,
+    authenticated: CancellationToken,
     /// Cancelled when the relay has ended.
-    over: CancellationToken,
+    ended: CancellationToken,
     /// The reason why the relay ended.
     cause: OnceLock<String>,
     /// Cancelled when both halves of the link have been dropped.
@@ -82,19 +82,19 @@ pub(super) struct Flow {
 }
 
 /// Returns the number of window bytes that a message of `len` bytes occupies.
-fn cost(len: usize) -> u32 {
+fn window_cost(len: usize) -> u32 {
     u32::try_from(len).unwrap_or(WINDOW_BYTES).saturating_add(OVERHEAD_BYTES).min(WINDOW_BYTES)
 }
 
-impl Flow {
+impl LinkState {
     pub(super) fn new(peer: String) -> Arc<Self> {
         let window = || Semaphore::new(WINDOW_BYTES as usize);
         Arc::new(Self {
             peer,
             outbound: window(),
             inbound: window(),
-            proven: CancellationToken::new(),
-            over: CancellationToken::new(),
+            authenticated: CancellationToken::new(),
+            ended: CancellationToken::new(),
             cause: OnceLock::new(),
             dropped: CancellationToken::new(),
             partial_bytes: AtomicUsize::new(0),
@@ -109,7 +109,7 @@ impl Flow {
     /// Waits for space for a message of `len` bytes in the outbound window, and reserves it.
     ///
     /// Fails if the message exceeds the size limit or the connection has ended.
-    pub(super) async fn reserve(&self, len: usize) -> Result<(), TransportError> {
+    pub(super) async fn reserve_outbound(&self, len: usize) -> Result<(), TransportError> {
         if len > NOISE_MESSAGE_BYTES_MAX {
             let cause = format!("a message of {len} bytes, the limit is {NOISE_MESSAGE_BYTES_MAX}");
             return Err(TransportError::Protocol { peer: self.peer.clone(), cause });
@@ -117,9 +117,9 @@ impl Flow {
 
         tokio::select! {
             biased;
-            () = self.over.cancelled() => Err(self.closed()),
-            permit = self.outbound.acquire_many(cost(len)) => {
-                permit.map_err(|_| self.closed())?.forget();
+            () = self.ended.cancelled() => Err(self.closed_error()),
+            permit = self.outbound.acquire_many(window_cost(len)) => {
+                permit.map_err(|_| self.closed_error())?.forget();
                 Ok(())
             }
         }
@@ -127,14 +127,18 @@ impl Flow {
 
     /// Frees the inbound window space of a message of `len` bytes that the application has
     /// received.
-    pub(super) fn taken(&self, len: usize) {
-        self.inbound.add_permits(cost(len) as usize);
+    pub(super) fn release_inbound(&self, len: usize) {
+        self.inbound.add_permits(window_cost(len) as usize);
     }
 
     /// Waits for space for an incoming message of `len` bytes in the inbound window, and reserves
     /// it.
-    pub(super) async fn admit(&self, len: usize) -> Result<(), CutReason> {
-        self.inbound.acquire_many(cost(len)).await.map_err(|_| CutReason::Dropped)?.forget();
+    pub(super) async fn reserve_inbound(&self, len: usize) -> Result<(), DisconnectReason> {
+        self.inbound
+            .acquire_many(window_cost(len))
+            .await
+            .map_err(|_| DisconnectReason::Dropped)?
+            .forget();
         Ok(())
     }
 
@@ -145,13 +149,13 @@ impl Flow {
 
     /// Marks the connection as ended. Records `reason` unless an earlier reason is already
     /// recorded.
-    pub(super) fn end(&self, reason: &CutReason) {
+    pub(super) fn end(&self, reason: &DisconnectReason) {
         self.cause.get_or_init(|| reason.to_string());
-        self.over.cancel();
+        self.ended.cancel();
     }
 
     /// Returns the error that operations on this link report after the connection has ended.
-    pub(super) fn closed(&self) -> TransportError {
+    pub(super) fn closed_error(&self) -> TransportError {
         let cause = self.cause.get().cloned().unwrap_or_else(|| "the connection is lost".into());
         TransportError::Closed { peer: self.peer.clone(), cause }
     }
@@ -159,7 +163,7 @@ impl Flow {
 
 /// A guard that both halves of a link share. When the second half is dropped, the guard signals the
 /// relay to close the connection.
-pub(super) struct LinkGuard(pub(super) Arc<Flow>);
+pub(super) struct LinkGuard(pub(super) Arc<LinkState>);
 
 impl Drop for LinkGuard {
     fn drop(&mut self) {
@@ -171,17 +175,17 @@ impl Drop for LinkGuard {
 /// through the zeromq socket.
 ///
 /// The channel itself is unbounded, but the connection's inbound window limits the bytes in it.
-pub(super) struct Inbox {
-    pub(super) flow: Arc<Flow>,
+pub(super) struct ZmqLinkReceiver {
+    pub(super) flow: Arc<LinkState>,
     pub(super) queue: mpsc::UnboundedReceiver<Bytes>,
     pub(super) _guard: Arc<LinkGuard>,
 }
 
 #[async_trait::async_trait]
-impl LinkReceiver for Inbox {
+impl LinkReceiver for ZmqLinkReceiver {
     async fn recv(&mut self) -> Result<Bytes, TransportError> {
-        let message = self.queue.recv().await.ok_or_else(|| self.flow.closed())?;
-        self.flow.taken(message.len());
+        let message = self.queue.recv().await.ok_or_else(|| self.flow.closed_error())?;
+        self.flow.release_inbound(message.len());
         Ok(message)
     }
 
@@ -191,21 +195,21 @@ impl LinkReceiver for Inbox {
 }
 
 /// The two streams between which a relay forwards messages.
-pub(super) struct Streams {
+pub(super) struct RelayStreams {
     /// The connection to the peer.
-    pub(super) outer: TcpStream,
+    pub(super) tcp: TcpStream,
     /// The bytes that were read from the peer beyond the ZMTP handshake.
-    pub(super) outer_ahead: BytesMut,
+    pub(super) read_ahead: BytesMut,
     /// The channel to the zeromq socket behind the ZMTP proxy.
-    pub(super) behind: MuxChannel,
+    pub(super) mux_channel: MuxChannel,
 }
 
 /// The state and settings of the connection that a relay serves.
-pub(super) struct Connection {
-    pub(super) flow: Arc<Flow>,
+pub(super) struct RelayConnection {
+    pub(super) flow: Arc<LinkState>,
     /// The connection limiter's permit on a master. It is `None` on a minion, which dialled the
     /// peer.
-    pub(super) place: Option<Permit>,
+    pub(super) permit: Option<Permit>,
     /// The peer's address.
     pub(super) peer: SocketAddr,
     /// The port on the master's side of the connection.
@@ -215,19 +219,26 @@ pub(super) struct Connection {
 
 /// Forwards one session's messages between its TCP connection and the zeromq socket until either
 /// side closes. Then records the reason and notifies the zeromq socket.
-pub(super) async fn relay(streams: Streams, connection: Connection, violation_log: ViolationLog) {
-    let Streams { outer: tcp, outer_ahead: read_ahead, behind: mut mux_channel } = streams;
+pub(super) async fn relay(
+    streams: RelayStreams,
+    connection: RelayConnection,
+    violation_log: ViolationLog,
+) {
+    let RelayStreams { tcp: tcp, read_ahead: read_ahead, mux_channel: mut mux_channel } = streams;
     let (to_socket, from_socket) = mux_channel.split();
-    let Connection { flow, place: permit, peer, port, limits } = connection;
+    let RelayConnection { flow, permit: permit, peer, port, limits } = connection;
     let (reply_sender, reply_receiver) = mpsc::channel(HEARTBEATS_WAITING_MAX);
-    let eviction = permit.as_ref().map(Permit::cut);
+    let eviction = permit.as_ref().map(Permit::eviction_token);
 
     // A master accepts only small frames until the peer has authenticated. A minion has no permit,
     // and applies the full limit from the start.
-    let initial_frame_limit =
-        if permit.is_some() { limits.unproven_frame_bytes_max } else { NOISE_MESSAGE_BYTES_MAX };
+    let initial_frame_limit = if permit.is_some() {
+        limits.unauthenticated_frame_bytes_max
+    } else {
+        NOISE_MESSAGE_BYTES_MAX
+    };
     if permit.is_none() {
-        flow.proven.cancel();
+        flow.authenticated.cancel();
     }
 
     // Run both directions until one fails, the link is dropped, or the limiter evicts the
@@ -235,35 +246,35 @@ pub(super) async fn relay(streams: Streams, connection: Connection, violation_lo
     let reason = {
         let tcp_reader = FrameReader::resume(&tcp, read_ahead, initial_frame_limit);
         let stall_timeout = limits.stall_timeout;
-        let writer = WayOut {
-            outer: &tcp,
-            place: permit,
+        let writer = OutboundWriter {
+            tcp: &tcp,
+            permit,
             flow: &flow,
             stall_timeout,
             violation_log: &violation_log,
         };
 
         tokio::select! {
-            reason = inbound(
+            reason = forward_inbound(
                 tcp_reader,
                 to_socket,
                 &flow,
                 limits.handshake_timeout,
                 reply_sender,
             ) => reason,
-            reason = outbound(from_socket, writer, reply_receiver) => reason,
-            reason = lingered(&flow) => reason,
-            reason = crowded(eviction) => reason,
+            reason = forward_outbound(from_socket, writer, reply_receiver) => reason,
+            reason = linger_after_drop(&flow) => reason,
+            reason = wait_for_eviction(eviction) => reason,
         }
     };
 
     // Close the TCP connection, and report its end to the link and to the zeromq socket.
     drop(tcp);
-    violation_log.ended(peer.ip(), port, &reason);
+    violation_log.record_disconnect(peer.ip(), port, &reason);
     tracing::debug!(peer = %flow.peer, %reason, "a session link ended");
     flow.end(&reason);
-    if to_socket.send(control(CLOSED)).is_err() && !flow.dropped.is_cancelled() {
-        count(&violation_log.counters.failed);
+    if to_socket.send(control_message(CLOSED)).is_err() && !flow.dropped.is_cancelled() {
+        increment(&violation_log.counters.failed);
     }
 }
 
@@ -273,16 +284,16 @@ pub(super) async fn relay(streams: Streams, connection: Connection, violation_lo
 /// A minion may send a large message right after its part of the handshake, before the master's
 /// reply marks it as authenticated. Such a frame is left unread for up to `authentication_timeout`.
 /// If the peer is still unauthenticated then, the frame is rejected for its size.
-async fn inbound(
+async fn forward_inbound(
     mut reader: FrameReader<'_, TcpStream>,
     to_socket: MuxSender<'_>,
-    flow: &Flow,
+    flow: &LinkState,
     authentication_timeout: Duration,
     heartbeat_replies: mpsc::Sender<Bytes>,
-) -> CutReason {
+) -> DisconnectReason {
     let mut is_authenticated = false;
-    if let Err(error) = to_socket.send(control(OPENED)) {
-        return CutReason::Failed(error);
+    if let Err(error) = to_socket.send(control_message(OPENED)) {
+        return DisconnectReason::Failed(error);
     }
 
     loop {
@@ -290,9 +301,9 @@ async fn inbound(
         let frame = loop {
             tokio::select! {
                 biased;
-                () = flow.proven.cancelled(), if !is_authenticated => {
+                () = flow.authenticated.cancelled(), if !is_authenticated => {
                     is_authenticated = true;
-                    reader.widen(NOISE_MESSAGE_BYTES_MAX);
+                    reader.set_body_bytes_max(NOISE_MESSAGE_BYTES_MAX);
                 }
                 frame = reader.next() => match frame {
                     Err(StreamError::Frame(FrameError::Large { len, .. }))
@@ -300,7 +311,7 @@ async fn inbound(
                     {
                         // The frame is still unread. Wait for the peer to authenticate, and then
                         // parse it again with the higher limit.
-                        let authenticated = flow.proven.cancelled();
+                        let authenticated = flow.authenticated.cancelled();
                         let wait = tokio::time::timeout(authentication_timeout, authenticated);
                         if wait.await.is_err() {
                             break frame;
@@ -315,54 +326,54 @@ async fn inbound(
             Ok(frame) => frame,
             Err(error) => return error.into(),
         };
-        if let Some(reply) = pong(&frame) {
+        if let Some(reply) = heartbeat_reply(&frame) {
             // If too many replies are queued, the peer is not reading, and this one is dropped.
             let _ = heartbeat_replies.try_send(reply);
             continue;
         }
 
         // Forward the message once it fits into the inbound window.
-        let frame = match frame.whole_message() {
+        let frame = match frame.require_single_frame_message() {
             Ok(frame) => frame,
             Err(error) => return StreamError::from(error).into(),
         };
-        if let Err(reason) = flow.admit(frame.body().len()).await {
+        if let Err(reason) = flow.reserve_inbound(frame.body().len()).await {
             return reason;
         }
         if let Err(error) = to_socket.send(frame.raw) {
-            return CutReason::Failed(error);
+            return DisconnectReason::Failed(error);
         }
     }
 }
 
 /// The state needed to write a session's messages to its TCP connection.
-struct WayOut<'a> {
-    outer: &'a TcpStream,
-    place: Option<Permit>,
-    flow: &'a Flow,
+struct OutboundWriter<'a> {
+    tcp: &'a TcpStream,
+    permit: Option<Permit>,
+    flow: &'a LinkState,
     stall_timeout: Duration,
     violation_log: &'a ViolationLog,
 }
 
 /// Forwards messages from the zeromq socket to the TCP connection, and writes heartbeat replies
 /// between them. Returns the reason why the connection ended.
-async fn outbound(
-    from_socket: &mut mpsc::UnboundedReceiver<Outgoing>,
-    mut writer: WayOut<'_>,
+async fn forward_outbound(
+    from_socket: &mut mpsc::UnboundedReceiver<OutgoingFrame>,
+    mut writer: OutboundWriter<'_>,
     mut heartbeat_replies: mpsc::Receiver<Bytes>,
-) -> CutReason {
+) -> DisconnectReason {
     let mut sent = 0;
     loop {
         let (mut raw, len) = tokio::select! {
             message = from_socket.recv() => match message {
                 Some(message) => message,
-                None => return CutReason::Dropped,
+                None => return DisconnectReason::Dropped,
             },
             Some(mut reply) = heartbeat_replies.recv() => {
                 if let Err(reason) = writer.write(&mut reply).await {
                     return reason;
                 }
-                count(&writer.violation_log.counters.heartbeats);
+                increment(&writer.violation_log.counters.heartbeats);
                 continue;
             }
         };
@@ -371,46 +382,46 @@ async fn outbound(
             return reason;
         }
 
-        writer.flow.outbound.add_permits(cost(len) as usize);
+        writer.flow.outbound.add_permits(window_cost(len) as usize);
 
         // A master sends a second message only after a successful handshake, so that message marks
         // the peer as authenticated.
-        if sent < SENT_UNPROVEN {
+        if sent < MESSAGES_BEFORE_AUTHENTICATION {
             sent += 1;
-        } else if let Some(permit) = &mut writer.place {
-            permit.prove();
-            writer.flow.proven.cancel();
+        } else if let Some(permit) = &mut writer.permit {
+            permit.mark_authenticated();
+            writer.flow.authenticated.cancel();
         }
     }
 }
 
-impl WayOut<'_> {
+impl OutboundWriter<'_> {
     /// Writes all of `bytes` to the TCP connection. Fails with `Evicted` if that takes longer than
     /// the stall timeout.
-    async fn write(&self, bytes: &mut Bytes) -> Result<(), CutReason> {
-        match tokio::time::timeout(self.stall_timeout, write_all(self.outer, bytes)).await {
+    async fn write(&self, bytes: &mut Bytes) -> Result<(), DisconnectReason> {
+        match tokio::time::timeout(self.stall_timeout, write_all(self.tcp, bytes)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => Err(error.into()),
-            Err(_) => Err(CutReason::Evicted),
+            Err(_) => Err(DisconnectReason::Evicted),
         }
     }
 }
 
 /// Waits until the connection limiter evicts this connection. Never completes if `eviction` is
 /// `None`.
-async fn crowded(eviction: Option<CancellationToken>) -> CutReason {
+async fn wait_for_eviction(eviction: Option<CancellationToken>) -> DisconnectReason {
     match eviction {
         Some(eviction) => eviction.cancelled().await,
         None => std::future::pending().await,
     }
-    CutReason::Crowded
+    DisconnectReason::TooManyUnauthenticated
 }
 
 /// Waits until the link is dropped, and then until its pending messages are written or `LINGER` has
 /// passed.
-async fn lingered(flow: &Flow) -> CutReason {
+async fn linger_after_drop(flow: &LinkState) -> DisconnectReason {
     flow.dropped.cancelled().await;
     // The whole window becomes free once no message is pending.
     let _ = tokio::time::timeout(LINGER, flow.outbound.acquire_many(WINDOW_BYTES)).await;
-    CutReason::Dropped
+    DisconnectReason::Dropped
 }

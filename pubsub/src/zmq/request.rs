@@ -8,11 +8,13 @@ use super::frame::READY_BYTES_MAX;
 use super::inner::{self, PrivateDirectory};
 use super::limiter::{ConnectionLimiter, Permit};
 use super::limits::ConnectionLimits;
-use super::mux::{Mux, Number, own};
+use super::mux::{Mux, MuxConnectionId, detach_from_buffer};
 use super::proxy;
-use super::relay::{CLOSED, Connection, Flow, Inbox, LinkGuard, OPENED, Streams, relay};
-use super::stream::{FrameReader, shake_hands};
-use super::violation::{CutReason, ViolationLog};
+use super::relay::{
+    CLOSED, LinkGuard, LinkState, OPENED, RelayConnection, RelayStreams, ZmqLinkReceiver, relay,
+};
+use super::stream::{FrameReader, zmtp_handshake};
+use super::violation::{DisconnectReason, ViolationLog};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use saltern_wire::io::{Address, Link, LinkSender, Listener, TransportError};
@@ -28,80 +30,84 @@ use zeromq::{
 };
 
 /// The ZeroMQ peer identity under which the ZMTP proxy connects to the ROUTER.
-const PROXY: &[u8] = b"gate";
+const PROXY_IDENTITY: &[u8] = b"gate";
 
 /// The two frames that address one connection at the ROUTER: the ZMTP proxy's identity and the
 /// connection's id.
 #[derive(Clone)]
 struct RoutingId {
     proxy: Bytes,
-    number: Bytes,
+    connection_id: Bytes,
 }
 
 /// Parses a connection id from its 8-byte frame. Returns `None` if the length is wrong.
-fn number(frame: &[u8]) -> Option<Number> {
+fn parse_connection_id(frame: &[u8]) -> Option<MuxConnectionId> {
     Some(u64::from_be_bytes(frame.try_into().ok()?))
 }
 
 /// The ZMTP proxy's state for the master's session port, shared by all of its connections.
-struct Entrance {
+struct SessionProxy {
     /// The directory of the ROUTER's unix socket, which must exist as long as the ROUTER does.
     _dir: Arc<PrivateDirectory>,
     mux: Mux,
     limits: ConnectionLimits,
     violation_log: ViolationLog,
     port: u16,
-    numbers: AtomicU64,
+    next_connection_id: AtomicU64,
     /// The connections that completed the ZMTP handshake, and for which the ROUTER loop has not
     /// created a link yet.
-    arriving: Mutex<BTreeMap<Number, Arc<Flow>>>,
+    pending_links: Mutex<BTreeMap<MuxConnectionId, Arc<LinkState>>>,
 }
 
-impl Entrance {
+impl SessionProxy {
     /// Serves one accepted connection. Performs the ZMTP handshake, then relays messages until the
     /// connection ends.
     async fn serve(self: Arc<Self>, tcp: TcpStream, peer: SocketAddr, permit: Permit) {
-        let connection_id = self.numbers.fetch_add(1, Relaxed);
+        let connection_id = self.next_connection_id.fetch_add(1, Relaxed);
 
         // The handshake must finish in time, and before the limiter evicts the connection.
         let timeout = self.limits.handshake_timeout;
-        let eviction = permit.cut();
+        let eviction = permit.eviction_token();
         let handshake = tokio::select! {
-            result = tokio::time::timeout(timeout, self.admit(tcp, connection_id)) => {
-                result.unwrap_or(Err(CutReason::TimedOut(timeout.as_millis())))
+            result = tokio::time::timeout(timeout, self.handshake(tcp, connection_id)) => {
+                result.unwrap_or(Err(DisconnectReason::TimedOut(timeout.as_millis())))
             }
-            () = eviction.cancelled() => Err(CutReason::Crowded),
+            () = eviction.cancelled() => Err(DisconnectReason::TooManyUnauthenticated),
         };
 
         let streams = match handshake {
             Ok(streams) => streams,
             Err(reason) => {
-                self.violation_log.ended(peer.ip(), self.port, &reason);
+                self.violation_log.record_disconnect(peer.ip(), self.port, &reason);
                 tracing::debug!(%peer, %reason, "a session connection was refused");
                 return;
             }
         };
 
         // The ROUTER loop picks up this state when the relay reports the connection as opened.
-        let flow = Flow::new(peer.to_string());
-        self.arriving.lock().insert(connection_id, flow.clone());
+        let flow = LinkState::new(peer.to_string());
+        self.pending_links.lock().insert(connection_id, flow.clone());
         let port = self.port;
         let limits = self.limits.clone();
-        let connection = Connection { flow, place: Some(permit), peer, port, limits };
+        let connection = RelayConnection { flow, permit: Some(permit), peer, port, limits };
         relay(streams, connection, self.violation_log.clone()).await;
-        self.arriving.lock().remove(&connection_id);
+        self.pending_links.lock().remove(&connection_id);
     }
 
     /// Sets the socket options of a new connection, performs the ZMTP handshake with the peer, and
     /// opens the connection's channel to the ROUTER.
-    async fn admit(&self, tcp: TcpStream, connection_id: Number) -> Result<Streams, CutReason> {
-        proxy::tune(&tcp, &self.limits.congestion)
-            .map_err(|error| CutReason::Failed(error.into()))?;
-        proxy::limit_unsent(&tcp).map_err(|error| CutReason::Failed(error.into()))?;
+    async fn handshake(
+        &self,
+        tcp: TcpStream,
+        connection_id: MuxConnectionId,
+    ) -> Result<RelayStreams, DisconnectReason> {
+        proxy::set_socket_options(&tcp, &self.limits.congestion)
+            .map_err(|error| DisconnectReason::Failed(error.into()))?;
+        proxy::limit_unsent(&tcp).map_err(|error| DisconnectReason::Failed(error.into()))?;
         let mut reader = FrameReader::new(&tcp, READY_BYTES_MAX);
-        shake_hands(&mut reader, "ROUTER", &[], "DEALER").await?;
+        zmtp_handshake(&mut reader, "ROUTER", &[], "DEALER").await?;
         let read_ahead = reader.into_buffer();
-        Ok(Streams { outer: tcp, outer_ahead: read_ahead, behind: self.mux.channel(connection_id) })
+        Ok(RelayStreams { tcp, read_ahead, mux_channel: self.mux.channel(connection_id) })
     }
 }
 
@@ -161,7 +167,7 @@ pub(super) async fn listen(
 
     // Connect the proxy to the ROUTER. This stream closes with the ROUTER, which closes with its
     // last link.
-    let connected = inner::enter(&router_path, "DEALER", PROXY, "ROUTER").await;
+    let connected = inner::connect(&router_path, "DEALER", PROXY_IDENTITY, "ROUTER").await;
     let (stream, read_ahead) =
         connected.map_err(|error| address_error(std::io::Error::other(error.to_string())))?;
     let mux = Mux::new(stream, read_ahead);
@@ -170,14 +176,14 @@ pub(super) async fn listen(
     let (accepted, links) = mpsc::channel(limits.connections_max.clamp(1, 1 << 16));
     let limiter = ConnectionLimiter::new(limits.clone(), violation_log.clone(), address.port());
 
-    let session_proxy = Arc::new(Entrance {
+    let session_proxy = Arc::new(SessionProxy {
         _dir: dir,
         mux,
         limits,
         violation_log,
         port: address.port(),
-        numbers: AtomicU64::new(0),
-        arriving: Mutex::default(),
+        next_connection_id: AtomicU64::new(0),
+        pending_links: Mutex::default(),
     });
 
     // Start the ROUTER loop and the accept loop.
@@ -197,11 +203,11 @@ pub(super) async fn listen(
 async fn route(
     sender: RouterSendHalf,
     mut receiver: RouterRecvHalf,
-    session_proxy: Arc<Entrance>,
+    session_proxy: Arc<SessionProxy>,
     accepted: mpsc::Sender<Link>,
     closing: CancellationToken,
 ) {
-    let mut links: BTreeMap<Number, mpsc::UnboundedSender<Bytes>> = BTreeMap::new();
+    let mut links: BTreeMap<MuxConnectionId, mpsc::UnboundedSender<Bytes>> = BTreeMap::new();
     loop {
         if closing.is_cancelled() && links.is_empty() {
             return;
@@ -223,19 +229,22 @@ async fn route(
         match frames.as_slice() {
             // A data message: the proxy's identity, the connection id and the payload.
             [_, id_frame, body] => {
-                if let Some(link) = number(id_frame).and_then(|id| links.get(&id)) {
+                if let Some(link) = parse_connection_id(id_frame).and_then(|id| links.get(&id)) {
                     // If the link's receiver was dropped, the link is about to close, and the
                     // message is discarded.
-                    let _ = link.send(own(body));
+                    let _ = link.send(detach_from_buffer(body));
                 }
             }
             // A control message has an empty frame and a control code instead of the payload.
             [proxy, id_frame, _, code] => {
-                let Some(id) = number(id_frame) else { continue };
+                let Some(id) = parse_connection_id(id_frame) else { continue };
                 if **code == [OPENED] {
-                    let Some(flow) = session_proxy.arriving.lock().remove(&id) else { continue };
+                    let Some(flow) = session_proxy.pending_links.lock().remove(&id) else {
+                        continue;
+                    };
                     let (messages, queue) = mpsc::unbounded_channel();
-                    let routing_id = RoutingId { proxy: proxy.clone(), number: id_frame.clone() };
+                    let routing_id =
+                        RoutingId { proxy: proxy.clone(), connection_id: id_frame.clone() };
                     let link = routed_link(flow, routing_id, sender.clone(), queue);
                     if accepted.try_send(link).is_ok() {
                         links.insert(id, messages);
@@ -255,39 +264,39 @@ async fn route(
 /// Builds the master's end of a session link, which sends through `router` and receives from
 /// `queue`.
 fn routed_link(
-    flow: Arc<Flow>,
+    flow: Arc<LinkState>,
     routing_id: RoutingId,
     router: RouterSendHalf,
     queue: mpsc::UnboundedReceiver<Bytes>,
 ) -> Link {
     let guard = Arc::new(LinkGuard(flow.clone()));
     Link {
-        sender: Box::new(RoutedSender {
+        sender: Box::new(RouterLinkSender {
             flow: flow.clone(),
             routing_id,
             router,
             _guard: guard.clone(),
         }),
-        receiver: Box::new(Inbox { flow: flow.clone(), queue, _guard: guard }),
+        receiver: Box::new(ZmqLinkReceiver { flow: flow.clone(), queue, _guard: guard }),
         peer: flow.peer.clone(),
     }
 }
 
 /// The sending half of a master's session link, which sends through the shared ROUTER socket.
-struct RoutedSender {
-    flow: Arc<Flow>,
+struct RouterLinkSender {
+    flow: Arc<LinkState>,
     routing_id: RoutingId,
     router: RouterSendHalf,
     _guard: Arc<LinkGuard>,
 }
 
 #[async_trait::async_trait]
-impl LinkSender for RoutedSender {
+impl LinkSender for RouterLinkSender {
     async fn send(&mut self, message: Bytes) -> Result<(), TransportError> {
-        self.flow.reserve(message.len()).await?;
+        self.flow.reserve_outbound(message.len()).await?;
         let mut addressed = ZmqMessage::from(self.routing_id.proxy.clone());
-        addressed.push_back(self.routing_id.number.clone());
+        addressed.push_back(self.routing_id.connection_id.clone());
         addressed.push_back(message);
-        self.router.send(addressed).await.map_err(|_| self.flow.closed())
+        self.router.send(addressed).await.map_err(|_| self.flow.closed_error())
     }
 }

@@ -10,9 +10,9 @@
 //! connection gets a new socket. Each connection's flow-control window bounds the data queued for
 //! it.
 
-use super::frame::{READY_BYTES_MAX, control};
+use super::frame::{READY_BYTES_MAX, control_message};
 use super::inner::{self, PrivateDirectory};
-use super::mux::{Mux, Number, own};
+use super::mux::{Mux, MuxConnectionId, detach_from_buffer};
 use super::relay::{CLOSED, OPENED};
 use super::stream::{FrameReader, write_all};
 use bytes::Bytes;
@@ -29,24 +29,25 @@ use zeromq::{DealerSendHalf, DealerSocket, Socket, SocketRecv, SocketSend, SubSo
 
 /// The queues of incoming messages for all connections of one socket, by connection id.
 #[derive(Default)]
-struct Inboxes(Mutex<HashMap<Number, mpsc::UnboundedSender<Bytes>>>);
+struct Inboxes(Mutex<HashMap<MuxConnectionId, mpsc::UnboundedSender<Bytes>>>);
 
 impl Inboxes {
-    fn lock(&self) -> MutexGuard<'_, HashMap<Number, mpsc::UnboundedSender<Bytes>>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<MuxConnectionId, mpsc::UnboundedSender<Bytes>>> {
         self.0.lock()
     }
 
     /// Dispatches one message from the ZMTP proxy. `frames` is a connection id followed by either a
     /// payload for that connection, or a control message that closes the connection.
     fn deliver(&self, frames: &[Bytes]) {
-        let parse_id = |frame: &Bytes| frame.as_ref().try_into().ok().map(Number::from_be_bytes);
+        let parse_id =
+            |frame: &Bytes| frame.as_ref().try_into().ok().map(MuxConnectionId::from_be_bytes);
         match frames {
             [id_frame, message] => {
                 let Some(id) = parse_id(id_frame) else { return };
                 let inbox = self.lock().get(&id).cloned();
                 if let Some(inbox) = inbox {
                     // Messages for a dropped link are discarded.
-                    let _ = inbox.send(own(message));
+                    let _ = inbox.send(detach_from_buffer(message));
                 }
             }
             [id_frame, _, code] if **code == [CLOSED] => {
@@ -61,34 +62,43 @@ impl Inboxes {
 
 /// A DEALER or SUB socket that all outgoing connections of a transport share. `S` is the socket's
 /// sending half, or `()` for SUB.
-pub(super) struct Shared<S> {
+pub(super) struct SharedSocket<S> {
     /// The multiplexed stream from the ZMTP proxy to this socket.
     pub(super) mux: Mux,
     sender: S,
-    numbers: AtomicU64,
+    next_connection_id: AtomicU64,
     inboxes: Arc<Inboxes>,
-    _end: DropGuard,
+    _stop_on_drop: DropGuard,
 }
 
-impl<S> Shared<S> {
+impl<S> SharedSocket<S> {
     /// Wraps the halves of a socket to which `mux` is connected. Spawns a task that dispatches the
     /// messages from `receiver` until the returned value is dropped or the mux closes.
     fn new(mux: Mux, sender: S, receiver: impl SocketRecv + Send + 'static) -> Arc<Self> {
         let stop = CancellationToken::new();
         let inboxes = Arc::new(Inboxes::default());
-        let close_guard = Served { inboxes: inboxes.clone(), over: mux.over().clone() };
-        tokio::spawn(serve(receiver, close_guard, stop.clone()));
-        Arc::new(Self { mux, sender, numbers: AtomicU64::new(0), inboxes, _end: stop.drop_guard() })
+        let close_guard = CloseConnectionsOnDrop {
+            inboxes: inboxes.clone(),
+            mux_closed: mux.closed_token().clone(),
+        };
+        tokio::spawn(receive_loop(receiver, close_guard, stop.clone()));
+        Arc::new(Self {
+            mux,
+            sender,
+            next_connection_id: AtomicU64::new(0),
+            inboxes,
+            _stop_on_drop: stop.drop_guard(),
+        })
     }
 
     /// Registers a new connection. Returns its id and the queue of its incoming messages.
-    pub(super) fn connection(&self) -> (Number, mpsc::UnboundedReceiver<Bytes>) {
-        let connection_id = self.numbers.fetch_add(1, Relaxed);
+    pub(super) fn register_connection(&self) -> (MuxConnectionId, mpsc::UnboundedReceiver<Bytes>) {
+        let connection_id = self.next_connection_id.fetch_add(1, Relaxed);
         let (inbox, queue) = mpsc::unbounded_channel();
         let mut inboxes = self.inboxes.lock();
 
         // If the mux has already closed, the sender is dropped, which closes the new queue.
-        if !self.mux.over().is_cancelled() {
+        if !self.mux.closed_token().is_cancelled() {
             inboxes.insert(connection_id, inbox);
         }
 
@@ -99,27 +109,31 @@ impl<S> Shared<S> {
 
 /// A guard that closes all connections of a socket when the socket's receive task ends, even if the
 /// task panics or is aborted.
-struct Served {
+struct CloseConnectionsOnDrop {
     inboxes: Arc<Inboxes>,
-    over: CancellationToken,
+    mux_closed: CancellationToken,
 }
 
-impl Drop for Served {
+impl Drop for CloseConnectionsOnDrop {
     fn drop(&mut self) {
         // Later connections find the mux closed.
-        self.over.cancel();
+        self.mux_closed.cancel();
         self.inboxes.lock().clear();
     }
 }
 
 /// Passes each message from the socket to its connection's queue, until `stop` is cancelled, the
 /// mux closes or the socket fails.
-async fn serve(mut receiver: impl SocketRecv, close_guard: Served, stop: CancellationToken) {
+async fn receive_loop(
+    mut receiver: impl SocketRecv,
+    close_guard: CloseConnectionsOnDrop,
+    stop: CancellationToken,
+) {
     loop {
         let message = tokio::select! {
             message = receiver.recv() => message,
             () = stop.cancelled() => return,
-            () = close_guard.over.cancelled() => return,
+            () = close_guard.mux_closed.cancelled() => return,
         };
         match message {
             Ok(message) => close_guard.inboxes.deliver(&message.into_vec()),
@@ -136,9 +150,9 @@ async fn serve(mut receiver: impl SocketRecv, close_guard: Served, stop: Cancell
 ///
 /// An async lock would not work here. It passes to the next waiter, and if that is a frozen minion
 /// of a simulated swarm, the lock is never released.
-pub(super) struct Dealer(mpsc::UnboundedSender<ZmqMessage>);
+pub(super) struct DealerSendQueue(mpsc::UnboundedSender<ZmqMessage>);
 
-impl Dealer {
+impl DealerSendQueue {
     /// Spawns the task that sends queued messages on `socket`. The task cancels `mux_closed` when
     /// it ends.
     fn new(mut socket: DealerSendHalf, mux_closed: CancellationToken) -> Self {
@@ -156,9 +170,9 @@ impl Dealer {
     }
 }
 
-impl Shared<Dealer> {
+impl SharedSocket<DealerSendQueue> {
     /// Queues `message` for the given connection. Returns `false` if the socket has closed.
-    pub(super) fn send(&self, connection_id: Number, message: Bytes) -> bool {
+    pub(super) fn send(&self, connection_id: MuxConnectionId, message: Bytes) -> bool {
         let mut addressed = ZmqMessage::from(Bytes::copy_from_slice(&connection_id.to_be_bytes()));
         addressed.push_back(message);
         self.sender.0.send(addressed).is_ok()
@@ -167,20 +181,20 @@ impl Shared<Dealer> {
 
 /// A cloneable future that yields an open socket or an error message. A separate task opens the
 /// socket, because the caller may be frozen or may stop waiting.
-type Opening<S> = Awaited<BoxFuture<'static, Result<Arc<Shared<S>>, String>>>;
+type SocketFuture<S> = Awaited<BoxFuture<'static, Result<Arc<SharedSocket<S>>, String>>>;
 
 /// A socket that is opened when it is needed.
-type LazySocket<S> = Mutex<Option<Opening<S>>>;
+type LazySocket<S> = Mutex<Option<SocketFuture<S>>>;
 
 /// The DEALER and SUB sockets for one transport's outgoing connections. Each is opened on first
 /// use.
-pub(super) struct Sockets {
+pub(super) struct ClientSockets {
     dir: Arc<PrivateDirectory>,
-    dealer: LazySocket<Dealer>,
+    dealer: LazySocket<DealerSendQueue>,
     subscriber: LazySocket<()>,
 }
 
-impl Sockets {
+impl ClientSockets {
     /// Creates the holder without opening a socket. The sockets will be bound in `dir`.
     pub(super) fn new(dir: Arc<PrivateDirectory>) -> Self {
         Self { dir, dealer: LazySocket::default(), subscriber: LazySocket::default() }
@@ -188,27 +202,27 @@ impl Sockets {
 
     /// Returns the DEALER socket for sessions, and opens it if necessary. Fails if it cannot be
     /// opened.
-    pub(super) async fn dealer(&self) -> Result<Arc<Shared<Dealer>>, String> {
+    pub(super) async fn dealer(&self) -> Result<Arc<SharedSocket<DealerSendQueue>>, String> {
         get_or_open(&self.dealer, || open_dealer(self.dir.clone())).await
     }
 
     /// Returns the SUB socket for subscriptions, and opens it if necessary. Fails if it cannot be
     /// opened.
-    pub(super) async fn subscriber(&self) -> Result<Arc<Shared<()>>, String> {
+    pub(super) async fn subscriber(&self) -> Result<Arc<SharedSocket<()>>, String> {
         get_or_open(&self.subscriber, || open_subscriber(self.dir.clone())).await
     }
 }
 
 /// Returns a future for the socket in `slot`. Calls `open` for a new socket if the slot is empty,
 /// or if its socket failed to open or has closed.
-fn get_or_open<S, F>(slot: &LazySocket<S>, open: impl FnOnce() -> F) -> Opening<S>
+fn get_or_open<S, F>(slot: &LazySocket<S>, open: impl FnOnce() -> F) -> SocketFuture<S>
 where
     S: Send + Sync + 'static,
-    F: Future<Output = std::io::Result<Arc<Shared<S>>>> + Send + 'static,
+    F: Future<Output = std::io::Result<Arc<SharedSocket<S>>>> + Send + 'static,
 {
     let mut slot = slot.lock();
-    let is_unusable = |opened: &Result<Arc<Shared<S>>, _>| {
-        opened.as_ref().map_or(true, |socket| socket.mux.over().is_cancelled())
+    let is_unusable = |opened: &Result<Arc<SharedSocket<S>>, _>| {
+        opened.as_ref().map_or(true, |socket| socket.mux.closed_token().is_cancelled())
     };
     match &*slot {
         Some(opening) if !opening.peek().is_some_and(is_unusable) => opening.clone(),
@@ -223,32 +237,34 @@ where
 }
 
 /// Binds a DEALER socket in `dir` and connects the ZMTP proxy to it.
-async fn open_dealer(dir: Arc<PrivateDirectory>) -> std::io::Result<Arc<Shared<Dealer>>> {
+async fn open_dealer(
+    dir: Arc<PrivateDirectory>,
+) -> std::io::Result<Arc<SharedSocket<DealerSendQueue>>> {
     let (private_listener, path) = dir.listen()?;
     let mut socket = DealerSocket::new();
     socket.bind_listener(private_listener).await.map_err(Error::other)?;
     let (stream, read_ahead) =
-        inner::enter(&path, "ROUTER", &[], "DEALER").await.map_err(Error::other)?;
+        inner::connect(&path, "ROUTER", &[], "DEALER").await.map_err(Error::other)?;
 
     // Pass one message through, to be sure that the socket has accepted the connection before it
     // stops listening.
-    write_all(&stream, &mut control(OPENED)).await.map_err(Error::other)?;
+    write_all(&stream, &mut control_message(OPENED)).await.map_err(Error::other)?;
     socket.recv().await.map_err(Error::other)?;
     socket.unbind_all().await;
     let mux = Mux::new(stream, read_ahead);
     let (sender, receiver) = socket.split();
-    let dealer = Dealer::new(sender, mux.over().clone());
-    Ok(Shared::new(mux, dealer, receiver))
+    let dealer = DealerSendQueue::new(sender, mux.closed_token().clone());
+    Ok(SharedSocket::new(mux, dealer, receiver))
 }
 
 /// Binds a SUB socket in `dir` and connects the ZMTP proxy to it.
-async fn open_subscriber(dir: Arc<PrivateDirectory>) -> std::io::Result<Arc<Shared<()>>> {
+async fn open_subscriber(dir: Arc<PrivateDirectory>) -> std::io::Result<Arc<SharedSocket<()>>> {
     let (private_listener, path) = dir.listen()?;
     let mut socket = SubSocket::new();
     socket.subscribe("").await.map_err(Error::other)?;
     socket.bind_listener(private_listener).await.map_err(Error::other)?;
     let (stream, read_ahead) =
-        inner::enter(&path, "PUB", &[], "SUB").await.map_err(Error::other)?;
+        inner::connect(&path, "PUB", &[], "SUB").await.map_err(Error::other)?;
 
     // The SUB's subscription message shows that it has accepted the connection. That message is not
     // forwarded.
@@ -257,12 +273,12 @@ async fn open_subscriber(dir: Arc<PrivateDirectory>) -> std::io::Result<Arc<Shar
     let read_ahead = reader.into_buffer();
     socket.unbind_all().await;
     let mux = Mux::new(stream, read_ahead);
-    Ok(Shared::new(mux, (), socket))
+    Ok(SharedSocket::new(mux, (), socket))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::frame::message;
+    use super::super::frame::encode_message;
     use super::*;
     use std::time::Duration;
 
@@ -274,18 +290,23 @@ mod tests {
 
     #[tokio::test]
     async fn each_connection_gets_its_own_messages_until_its_end() {
-        let sockets = Sockets::new(Arc::new(PrivateDirectory::make().expect("a directory")));
+        let sockets =
+            ClientSockets::new(Arc::new(PrivateDirectory::create().expect("a directory")));
         let socket = sockets.subscriber().await.expect("a socket");
         assert!(Arc::ptr_eq(&socket, &sockets.subscriber().await.expect("the same")));
 
-        let (one, mut first) = socket.connection();
-        let (other, mut second) = socket.connection();
+        let (one, mut first) = socket.register_connection();
+        let (other, mut second) = socket.register_connection();
         for (connection_id, body) in [(one, "a"), (other, "b"), (one, "c")] {
-            socket.mux.sender(connection_id).send(message(body.as_bytes())).expect("it is carried");
+            socket
+                .mux
+                .sender(connection_id)
+                .send(encode_message(body.as_bytes()))
+                .expect("it is carried");
         }
 
-        socket.mux.sender(one).send(control(CLOSED)).expect("it is carried");
-        socket.mux.sender(one).send(message(b"late")).expect("it is carried");
+        socket.mux.sender(one).send(control_message(CLOSED)).expect("it is carried");
+        socket.mux.sender(one).send(encode_message(b"late")).expect("it is carried");
         assert_eq!(next(&mut first).await.as_deref(), Some(b"a".as_slice()));
         assert_eq!(next(&mut first).await.as_deref(), Some(b"c".as_slice()));
         assert_eq!(next(&mut first).await, None, "nothing comes after its end");
@@ -297,16 +318,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_that_is_over_ends_its_connections_and_gives_way_to_a_new_one() {
-        let sockets = Sockets::new(Arc::new(PrivateDirectory::make().expect("a directory")));
+    async fn a_closed_socket_ends_its_connections_and_is_replaced() {
+        let sockets =
+            ClientSockets::new(Arc::new(PrivateDirectory::create().expect("a directory")));
         let socket = sockets.dealer().await.expect("a socket");
-        let (_, mut queue) = socket.connection();
-        socket.mux.over().cancel();
+        let (_, mut queue) = socket.register_connection();
+        socket.mux.closed_token().cancel();
         assert_eq!(next(&mut queue).await, None);
 
-        let (_, mut late) = socket.connection();
+        let (_, mut late) = socket.register_connection();
         assert_eq!(next(&mut late).await, None, "one that comes after the end is over at once");
         let new = sockets.dealer().await.expect("a new one");
-        assert!(!Arc::ptr_eq(&socket, &new) && !new.mux.over().is_cancelled());
+        assert!(!Arc::ptr_eq(&socket, &new) && !new.mux.closed_token().is_cancelled());
     }
 }

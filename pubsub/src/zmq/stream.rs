@@ -2,8 +2,8 @@
 //! the stream, so one task can read and write concurrently.
 
 use super::frame::{
-    Frame, FrameError, GREETING_BYTES, check_greeting, check_ready, greeting, missing, ready,
-    take_frame,
+    Frame, FrameError, GREETING_BYTES, check_greeting, check_ready, encode_ready, greeting,
+    missing_bytes, take_frame,
 };
 use bytes::{Buf, Bytes, BytesMut};
 use std::collections::VecDeque;
@@ -116,12 +116,12 @@ impl<'a, S: Stream> FrameReader<'a, S> {
 
     /// Makes every read use the largest buffer size. This suits a stream that many connections
     /// share.
-    pub(super) fn greedy(self) -> Self {
+    pub(super) fn with_large_reads(self) -> Self {
         Self { read_bytes_min: READ_BYTES.end, ..self }
     }
 
     /// Sets the maximum size of a frame's body, starting with the next frame that is parsed.
-    pub(super) fn widen(&mut self, body_bytes_max: usize) {
+    pub(super) fn set_body_bytes_max(&mut self, body_bytes_max: usize) {
         self.body_bytes_max = body_bytes_max;
     }
 
@@ -142,13 +142,13 @@ impl<'a, S: Stream> FrameReader<'a, S> {
                 return Ok(frame);
             }
             progress(self.buffer.len());
-            let needed = missing(&self.buffer, self.body_bytes_max);
+            let needed = missing_bytes(&self.buffer, self.body_bytes_max);
             self.read(needed).await?;
         }
     }
 
     /// Reads and checks the peer's ZMTP greeting. Cancel safe.
-    async fn greeting(&mut self) -> Result<(), StreamError> {
+    async fn read_greeting(&mut self) -> Result<(), StreamError> {
         loop {
             if let Some(bytes) = self.buffer.first_chunk::<GREETING_BYTES>() {
                 check_greeting(bytes)?;
@@ -235,15 +235,15 @@ pub(super) async fn write_some<S: Stream>(
 /// socket type `our_type` and `identity`.
 ///
 /// Fails unless the peer announces the socket type `their_type` and no identity.
-pub(super) async fn shake_hands<S: Stream>(
+pub(super) async fn zmtp_handshake<S: Stream>(
     reader: &mut FrameReader<'_, S>,
     our_type: &'static str,
     identity: &[u8],
     their_type: &'static str,
 ) -> Result<(), StreamError> {
     write_all(reader.stream, &mut Bytes::copy_from_slice(&greeting())).await?;
-    reader.greeting().await?;
-    write_all(reader.stream, &mut ready(our_type, identity).into()).await?;
+    reader.read_greeting().await?;
+    write_all(reader.stream, &mut encode_ready(our_type, identity).into()).await?;
     let peer_ready = reader.next().await?;
     check_ready(&peer_ready, their_type)?;
     Ok(())

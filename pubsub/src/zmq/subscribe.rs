@@ -5,14 +5,14 @@
 //! the master the minion's capability, a single-use secret, as the topic. The master's proxy
 //! confirms the subscription with an empty frame, the welcome.
 
-use super::frame::{FrameError, READY_BYTES_MAX, control, message};
+use super::frame::{FrameError, READY_BYTES_MAX, control_message, encode_message};
 use super::limits::ConnectionLimits;
-use super::mux::{MuxSender, Number};
-use super::proxy::{self, Called};
-use super::relay::{CLOSED, Flow, Inbox, LinkGuard};
-use super::shared::{Shared, Sockets};
-use super::stream::{FrameReader, StreamError, shake_hands, write_all};
-use super::violation::{CutReason, ViolationLog};
+use super::mux::{MuxConnectionId, MuxSender};
+use super::proxy::{self, ReachedAddress};
+use super::relay::{CLOSED, LinkGuard, LinkState, ZmqLinkReceiver};
+use super::shared::{ClientSockets, SharedSocket};
+use super::stream::{FrameReader, StreamError, write_all, zmtp_handshake};
+use super::violation::{DisconnectReason, ViolationLog};
 use bytes::BytesMut;
 use saltern_wire::io::{Address, Capability, LinkReceiver, TransportError};
 use saltern_wire::limits::FANOUT_FRAME_BYTES_MAX;
@@ -32,12 +32,18 @@ pub(super) async fn subscribe(
     capability: Capability,
     limits: &ConnectionLimits,
     violation_log: ViolationLog,
-    sockets: &Sockets,
+    sockets: &ClientSockets,
 ) -> Result<Box<dyn LinkReceiver>, TransportError> {
-    let reached_address = Called::default();
+    let reached_address = ReachedAddress::default();
     let opening = open(address, capability, &violation_log, sockets, &reached_address, limits);
-    proxy::in_time(address, limits.handshake_timeout, &violation_log, &reached_address, opening)
-        .await
+    proxy::dial_with_timeout(
+        address,
+        limits.handshake_timeout,
+        &violation_log,
+        &reached_address,
+        opening,
+    )
+    .await
 }
 
 /// Connects to a master's fan-out, presents `capability`, waits for the confirmation and starts the
@@ -46,8 +52,8 @@ async fn open(
     address: &Address,
     capability: Capability,
     violation_log: &ViolationLog,
-    sockets: &Sockets,
-    reached_address: &Called,
+    sockets: &ClientSockets,
+    reached_address: &ReachedAddress,
     limits: &ConnectionLimits,
 ) -> Result<Box<dyn LinkReceiver>, TransportError> {
     let peer = address.to_string();
@@ -58,12 +64,12 @@ async fn open(
 
     // Connect, and check that the peer is a PUB socket.
     let tcp = proxy::connect(address, limits).await?;
-    let master = reached_address.reached(&tcp)?;
+    let master = reached_address.record(&tcp)?;
     let record_violation = |error: StreamError| {
-        violation_log.ended(master.ip(), master.port(), &error.into());
+        violation_log.record_disconnect(master.ip(), master.port(), &error.into());
     };
     let mut reader = FrameReader::new(&tcp, READY_BYTES_MAX);
-    if let Err(error) = shake_hands(&mut reader, "SUB", &[], "PUB").await {
+    if let Err(error) = zmtp_handshake(&mut reader, "SUB", &[], "PUB").await {
         let failure = closed(&error);
         record_violation(error);
         return Err(failure);
@@ -72,7 +78,7 @@ async fn open(
     // Send the capability as the subscription's topic.
     let mut subscription = vec![SUBSCRIBE];
     subscription.extend_from_slice(&capability.0);
-    write_all(&tcp, &mut message(&subscription)).await.map_err(|error| closed(&error))?;
+    write_all(&tcp, &mut encode_message(&subscription)).await.map_err(|error| closed(&error))?;
 
     // The master confirms with an empty frame, or rejects by closing the connection.
     let welcome = match reader.next().await {
@@ -90,7 +96,7 @@ async fn open(
         }
     };
 
-    if welcome.command || welcome.more || !welcome.body().is_empty() {
+    if welcome.is_command || welcome.has_more || !welcome.body().is_empty() {
         let cause = "its first frame is no welcome".into();
         record_violation(FrameError::Command.into());
         return Err(TransportError::Protocol { peer, cause });
@@ -100,8 +106,8 @@ async fn open(
     // background.
     let read_ahead = reader.into_buffer();
     let socket = sockets.subscriber().await.map_err(|error| closed(&error))?;
-    let (connection_id, queue) = socket.connection();
-    let flow = Flow::new(peer.clone());
+    let (connection_id, queue) = socket.register_connection();
+    let flow = LinkState::new(peer.clone());
     tokio::spawn(relay(
         tcp,
         read_ahead,
@@ -113,7 +119,7 @@ async fn open(
     ));
 
     let guard = Arc::new(LinkGuard(flow.clone()));
-    Ok(Box::new(Inbox { flow, queue, _guard: guard }))
+    Ok(Box::new(ZmqLinkReceiver { flow, queue, _guard: guard }))
 }
 
 /// Forwards broadcast frames from the master's TCP connection to the SUB socket, until the
@@ -124,28 +130,28 @@ async fn open(
 async fn relay(
     tcp: TcpStream,
     read_ahead: BytesMut,
-    socket: Arc<Shared<()>>,
-    connection_id: Number,
-    flow: Arc<Flow>,
+    socket: Arc<SharedSocket<()>>,
+    connection_id: MuxConnectionId,
+    flow: Arc<LinkState>,
     violation_log: ViolationLog,
     master: SocketAddr,
 ) {
     let to_socket = socket.mux.sender(connection_id);
     let reason = tokio::select! {
-        reason = carry(
+        reason = forward_frames(
             FrameReader::resume(&tcp, read_ahead, FANOUT_FRAME_BYTES_MAX),
             to_socket,
             &flow,
         ) => reason,
-        () = flow.dropped() => CutReason::Dropped,
+        () = flow.dropped() => DisconnectReason::Dropped,
     };
 
     drop(tcp);
-    violation_log.ended(master.ip(), master.port(), &reason);
+    violation_log.record_disconnect(master.ip(), master.port(), &reason);
     flow.end(&reason);
 
     // This fails only if the SUB socket is gone, and then it needs no notification.
-    let _ = to_socket.send(control(CLOSED));
+    let _ = to_socket.send(control_message(CLOSED));
 
     // The last frames may still be passing through the socket, so keep it open until the
     // subscription is dropped.
@@ -154,11 +160,11 @@ async fn relay(
 
 /// Validates each frame from the master and forwards it to the SUB socket, within the inbound
 /// window. Returns the reason why the connection ended.
-async fn carry(
+async fn forward_frames(
     mut frames: FrameReader<'_, TcpStream>,
     to_socket: MuxSender<'_>,
-    flow: &Flow,
-) -> CutReason {
+    flow: &LinkState,
+) -> DisconnectReason {
     loop {
         let frame = match frames.next_with_progress(|bytes| flow.set_partial_bytes(bytes)).await {
             Ok(frame) => frame,
@@ -166,7 +172,7 @@ async fn carry(
         };
 
         // Only the welcome may be empty, so a second empty frame violates the protocol.
-        let frame = match frame.whole_message() {
+        let frame = match frame.require_single_frame_message() {
             Ok(frame) if frame.body().is_empty() => {
                 return StreamError::from(FrameError::Command).into();
             }
@@ -174,11 +180,11 @@ async fn carry(
             Err(error) => return StreamError::from(error).into(),
         };
 
-        if let Err(reason) = flow.admit(frame.body().len()).await {
+        if let Err(reason) = flow.reserve_inbound(frame.body().len()).await {
             return reason;
         }
         if let Err(error) = to_socket.send(frame.raw) {
-            return CutReason::Failed(error);
+            return DisconnectReason::Failed(error);
         }
     }
 }

@@ -4,11 +4,11 @@
 use super::frame::{FrameError, READY_BYTES_MAX};
 use super::limiter::Permit;
 use super::proxy;
-use super::pub_reader::{QueueEnd, Registration, Subscribers};
-use super::publish::Hub;
-use super::stream::{FrameReader, StreamError, shake_hands};
+use super::pub_reader::{QueueCloseReason, Registration, Subscribers};
+use super::publish::FanoutHub;
+use super::stream::{FrameReader, StreamError, zmtp_handshake};
 use super::subscribe::SUBSCRIBE;
-use super::violation::CutReason;
+use super::violation::DisconnectReason;
 use saltern_wire::io::Capability;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -17,42 +17,47 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 /// Serves one accepted connection to the fan-out until it ends, and records why it ended.
-pub(super) async fn serve(hub: Arc<Hub>, tcp: TcpStream, peer: SocketAddr, mut permit: Permit) {
+pub(super) async fn serve(
+    hub: Arc<FanoutHub>,
+    tcp: TcpStream,
+    peer: SocketAddr,
+    mut permit: Permit,
+) {
     let timeout = hub.limits.handshake_timeout;
-    let eviction = permit.cut();
+    let eviction = permit.eviction_token();
     let admitted = tokio::select! {
         admitted = tokio::time::timeout(timeout, admit(&hub, &tcp)) => {
-            admitted.unwrap_or(Err(CutReason::TimedOut(timeout.as_millis())))
+            admitted.unwrap_or(Err(DisconnectReason::TimedOut(timeout.as_millis())))
         }
-        () = eviction.cancelled() => Err(CutReason::Crowded),
+        () = eviction.cancelled() => Err(DisconnectReason::TooManyUnauthenticated),
     };
 
     let reason = match admitted {
         Ok(admitted) => {
-            permit.prove();
-            attend(&hub, &tcp, admitted).await
+            permit.mark_authenticated();
+            send_frames(&hub, &tcp, admitted).await
         }
         Err(reason) => reason,
     };
 
-    hub.violation_log.ended(peer.ip(), hub.port, &reason);
+    hub.violation_log.record_disconnect(peer.ip(), hub.port, &reason);
     tracing::debug!(%peer, %reason, "a subscriber's connection ended");
 }
 
 /// A subscriber that has presented a valid capability.
-struct Admitted {
-    _ticket: Ticket,
+struct AdmittedSubscriber {
+    _capability_guard: CapabilityGuard,
     revoked: CancellationToken,
     registration: Registration,
 }
 
 /// A guard that removes a used capability from the fan-out when its connection ends.
-struct Ticket {
-    hub: Arc<Hub>,
+struct CapabilityGuard {
+    hub: Arc<FanoutHub>,
     capability: Capability,
 }
 
-impl Drop for Ticket {
+impl Drop for CapabilityGuard {
     fn drop(&mut self) {
         self.hub.forget(self.capability);
     }
@@ -60,35 +65,47 @@ impl Drop for Ticket {
 
 /// Performs the ZMTP handshake with a subscriber and redeems its capability. Registers a queue for
 /// it once the PUB reader is connected.
-async fn admit(hub: &Arc<Hub>, tcp: &TcpStream) -> Result<Admitted, CutReason> {
-    proxy::tune(tcp, &hub.limits.congestion).map_err(|error| CutReason::Failed(error.into()))?;
+async fn admit(
+    hub: &Arc<FanoutHub>,
+    tcp: &TcpStream,
+) -> Result<AdmittedSubscriber, DisconnectReason> {
+    proxy::set_socket_options(tcp, &hub.limits.congestion)
+        .map_err(|error| DisconnectReason::Failed(error.into()))?;
     let mut reader = FrameReader::new(tcp, READY_BYTES_MAX);
-    shake_hands(&mut reader, "PUB", &[], "SUB").await?;
+    zmtp_handshake(&mut reader, "PUB", &[], "SUB").await?;
 
     // The first message must be a subscription with the capability as its topic, and nothing may
     // follow it.
-    let first = reader.next().await?.whole_message().map_err(StreamError::from)?;
+    let first = reader.next().await?.require_single_frame_message().map_err(StreamError::from)?;
     let key = first.body().strip_prefix(&[SUBSCRIBE]).and_then(|key| key.try_into().ok());
     let capability = Capability(key.ok_or(StreamError::Frame(FrameError::Subscription))?);
     let revoked = hub.redeem(capability)?;
-    let capability_guard = Ticket { hub: hub.clone(), capability };
+    let capability_guard = CapabilityGuard { hub: hub.clone(), capability };
     if !reader.into_buffer().is_empty() {
         return Err(StreamError::Frame(FrameError::Subscription).into());
     }
 
     // The queue only gets every frame once the PUB reader's own subscription is in effect.
-    let mut reader_subscribed = hub.in_force.subscribe();
+    let mut reader_subscribed = hub.reader_subscribed.subscribe();
     if reader_subscribed.wait_for(|subscribed| *subscribed).await.is_err() {
-        return Err(CutReason::Dropped);
+        return Err(DisconnectReason::Dropped);
     }
 
-    Ok(Admitted { _ticket: capability_guard, revoked, registration: Subscribers::join(hub) })
+    Ok(AdmittedSubscriber {
+        _capability_guard: capability_guard,
+        revoked,
+        registration: Subscribers::register(hub),
+    })
 }
 
 /// Writes queued frames to an admitted subscriber until its connection ends, and returns the
 /// reason.
-async fn attend(hub: &Hub, tcp: &TcpStream, admitted: Admitted) -> CutReason {
-    let Admitted { _ticket, revoked, registration } = admitted;
+async fn send_frames(
+    hub: &FanoutHub,
+    tcp: &TcpStream,
+    admitted: AdmittedSubscriber,
+) -> DisconnectReason {
+    let AdmittedSubscriber { _capability_guard: _ticket, revoked, registration } = admitted;
 
     // A subscriber that accepts no bytes between two ticks is disconnected, however short its queue
     // is. This takes one to two stall timeouts.
@@ -103,39 +120,39 @@ async fn attend(hub: &Hub, tcp: &TcpStream, admitted: Admitted) -> CutReason {
             Ok(status) => status,
             Err(error) => return error.into(),
         };
-        match status.end {
-            Some(QueueEnd::Evicted) => return CutReason::Evicted,
-            Some(QueueEnd::Gapped) => return CutReason::Gapped,
+        match status.close_reason {
+            Some(QueueCloseReason::Evicted) => return DisconnectReason::Evicted,
+            Some(QueueCloseReason::FrameLost) => return DisconnectReason::FrameLost,
             None => {}
         }
 
         tokio::select! {
             biased;
-            () = revoked.cancelled() => return CutReason::Revoked,
+            () = revoked.cancelled() => return DisconnectReason::Revoked,
             // The queue may be closed while the connection accepts no bytes.
-            () = registration.queue().rung() => {}
-            writable = tcp.writable(), if status.waits => {
+            () = registration.queue().changed() => {}
+            writable = tcp.writable(), if status.has_pending => {
                 if let Err(error) = writable {
                     return StreamError::from(error).into();
                 }
             }
             _ = stall_timer.tick() => {
                 let status = registration.queue().status();
-                let written = status.waits.then_some(status.written);
+                let written = status.has_pending.then_some(status.written);
                 if written.is_some() && written == written_at_last_tick {
-                    return CutReason::Evicted;
+                    return DisconnectReason::Evicted;
                 }
                 written_at_last_tick = written;
             }
             // A subscriber must not send anything more. Reading also detects that it has left.
-            error = silence(tcp) => return error.into(),
+            error = wait_for_close_or_data(tcp) => return error.into(),
         }
     }
 }
 
 /// Waits until the subscriber closes the connection or sends data, which violates the protocol.
 /// Returns the corresponding error.
-async fn silence(tcp: &TcpStream) -> StreamError {
+async fn wait_for_close_or_data(tcp: &TcpStream) -> StreamError {
     loop {
         if let Err(error) = tcp.readable().await {
             return error.into();

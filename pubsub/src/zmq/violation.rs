@@ -87,21 +87,21 @@ counters! {
 }
 
 /// Increments `counter` by one.
-pub(super) fn count(counter: &AtomicU64) {
+pub(super) fn increment(counter: &AtomicU64) {
     counter.fetch_add(1, Relaxed);
 }
 
 /// The reason why a connection through the ZMTP proxy ended.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum CutReason {
+pub(super) enum DisconnectReason {
     #[error("{0}")]
     Stream(StreamError),
     #[error("it did not finish its handshake within {0} ms")]
     TimedOut(u128),
     #[error("too many connections are unauthenticated, and it is one of the oldest")]
-    Crowded,
+    TooManyUnauthenticated,
     #[error("its capability is unknown or used")]
-    Capability,
+    BadCapability,
     #[error("its capability is for another master, or was withdrawn")]
     Misrouted,
     #[error("its capability was revoked")]
@@ -109,23 +109,23 @@ pub(super) enum CutReason {
     #[error("it did not drain its queue")]
     Evicted,
     #[error("it missed a frame")]
-    Gapped,
+    FrameLost,
     #[error("this side failed: {0}")]
     Failed(StreamError),
     #[error("this side closed it")]
     Dropped,
 }
 
-impl From<StreamError> for CutReason {
+impl From<StreamError> for DisconnectReason {
     fn from(error: StreamError) -> Self {
         Self::Stream(error)
     }
 }
 
-impl CutReason {
+impl DisconnectReason {
     /// Returns the counter for this reason and, if the peer is at fault, the name under which to
     /// record the violation. Returns `None` if this side closed the connection normally.
-    fn entry<'a>(
+    fn counter_and_violation<'a>(
         &self,
         counters: &'a ProxyCounters,
     ) -> Option<(&'a AtomicU64, Option<&'static str>)> {
@@ -143,12 +143,12 @@ impl CutReason {
                 | FrameError::Multipart => (&counters.bad_frame, Some("bad_frame")),
             },
             Self::TimedOut(_) => (&counters.timed_out, Some("timed_out")),
-            Self::Crowded => (&counters.refused_unproven, Some("refused_unproven")),
-            Self::Capability => (&counters.bad_capability, Some("bad_capability")),
+            Self::TooManyUnauthenticated => (&counters.refused_unproven, Some("refused_unproven")),
+            Self::BadCapability => (&counters.bad_capability, Some("bad_capability")),
             Self::Misrouted => (&counters.misrouted, None),
             Self::Revoked => (&counters.revoked, None),
             Self::Evicted => (&counters.evicted, Some("evicted")),
-            Self::Gapped => (&counters.gapped, None),
+            Self::FrameLost => (&counters.gapped, None),
             Self::Failed(_) => (&counters.failed, None),
             Self::Dropped => return None,
         };
@@ -167,24 +167,26 @@ pub(super) struct ViolationLog {
 impl ViolationLog {
     /// Counts a connection with `peer` that ended for `reason`, and records a violation if the peer
     /// is at fault. `port` is the port on the master's side.
-    pub(super) fn ended(&self, peer: IpAddr, port: u16, reason: &CutReason) {
-        let Some((counter, violation_name)) = reason.entry(&self.counters) else { return };
-        count(counter);
+    pub(super) fn record_disconnect(&self, peer: IpAddr, port: u16, reason: &DisconnectReason) {
+        let Some((counter, violation_name)) = reason.counter_and_violation(&self.counters) else {
+            return;
+        };
+        increment(counter);
         if let Some(violation_name) = violation_name {
-            self.violations.note(peer, port, violation_name);
+            self.violations.record(peer, port, violation_name);
         }
     }
 
     /// Counts a connection that the limiter refused, and records it as a violation by `peer`.
-    pub(super) fn refused(
+    pub(super) fn record_refusal(
         &self,
         peer: IpAddr,
         port: u16,
         counter: &AtomicU64,
         reason: &'static str,
     ) {
-        count(counter);
-        self.violations.note(peer, port, reason);
+        increment(counter);
+        self.violations.record(peer, port, reason);
     }
 }
 
@@ -196,15 +198,15 @@ pub struct Violation {
     /// The port on the master's side of the connection.
     pub port: u16,
     /// The name of a counter in [`ProxyCounters`], or the reason that was passed to
-    /// [`Violations::note`].
+    /// [`Violations::record`].
     pub reason: &'static str,
     /// The number of occurrences.
     pub count: u64,
 }
 
-/// The violations that occurred since the last call of [`Violations::take`].
+/// The violations that occurred since the last call of [`Violations::take_new`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct News {
+pub struct NewViolations {
     /// The new violations, grouped by address, port and reason, with the most frequent first. There
     /// are at most [`OFFENDERS_MAX`].
     pub violations: Vec<Violation>,
@@ -214,32 +216,32 @@ pub struct News {
 
 /// One row of the table of offenders.
 #[derive(Debug)]
-struct Row {
+struct OffenderRow {
     violation: Violation,
-    /// The part of the violation's count that [`Violations::take`] has already returned.
-    told: u64,
+    /// The part of the violation's count that [`Violations::take_new`] has already returned.
+    reported: u64,
 }
 
 /// The rows of the table of offenders, and the state that limits the rate of log lines.
 #[derive(Debug, Default)]
-struct Table {
-    rows: Vec<Row>,
+struct OffenderTable {
+    rows: Vec<OffenderRow>,
     /// The number of violations that had not been reported when their row was replaced.
     others: u64,
-    others_told: u64,
+    others_reported: u64,
     /// The second, on the monotonic clock, in which the most recent line was logged.
-    second: u64,
+    log_second: u64,
     /// The number of lines logged in that second.
-    lines: u32,
+    lines_logged: u32,
     /// The number of violations that were not logged since the last log line.
-    unsaid: u64,
+    suppressed: u64,
 }
 
 /// A bounded table of the peers that were refused or disconnected most often.
 #[derive(Debug, Default)]
 pub struct Violations {
     clock: SystemClock,
-    table: Mutex<Table>,
+    table: Mutex<OffenderTable>,
 }
 
 impl Violations {
@@ -247,23 +249,23 @@ impl Violations {
     /// in this second.
     ///
     /// `reason` must come from a small fixed set, because it becomes a metric label.
-    pub fn note(&self, address: IpAddr, port: u16, reason: &'static str) {
+    pub fn record(&self, address: IpAddr, port: u16, reason: &'static str) {
         let second = self.clock.monotonic().as_secs();
         let mut table = self.table.lock();
         let total = table.add(address, port, reason);
 
         // Limit the rate of log lines, and count the suppressed ones for the next line.
-        if table.second != second {
-            table.second = second;
-            table.lines = 0;
+        if table.log_second != second {
+            table.log_second = second;
+            table.lines_logged = 0;
         }
-        if table.lines == LINES_PER_SECOND {
-            table.unsaid += 1;
+        if table.lines_logged == LINES_PER_SECOND {
+            table.suppressed += 1;
             return;
         }
 
-        table.lines += 1;
-        let more = std::mem::take(&mut table.unsaid);
+        table.lines_logged += 1;
+        let more = std::mem::take(&mut table.suppressed);
         drop(table);
         tracing::warn!(
             %address,
@@ -285,16 +287,17 @@ impl Violations {
 
     /// Returns the violations since the previous call. Each is returned only once, so there should
     /// be a single caller, which turns them into events.
-    pub fn take(&self) -> News {
+    pub fn take_new(&self) -> NewViolations {
         let mut table = self.table.lock();
         let mut unreported =
-            News { violations: Vec::new(), others: table.others - table.others_told };
-        table.others_told = table.others;
-        for row in table.rows.iter_mut().filter(|row| row.violation.count > row.told) {
-            unreported
-                .violations
-                .push(Violation { count: row.violation.count - row.told, ..row.violation.clone() });
-            row.told = row.violation.count;
+            NewViolations { violations: Vec::new(), others: table.others - table.others_reported };
+        table.others_reported = table.others;
+        for row in table.rows.iter_mut().filter(|row| row.violation.count > row.reported) {
+            unreported.violations.push(Violation {
+                count: row.violation.count - row.reported,
+                ..row.violation.clone()
+            });
+            row.reported = row.violation.count;
         }
 
         unreported.violations.sort_by_key(|violation| std::cmp::Reverse(violation.count));
@@ -302,11 +305,11 @@ impl Violations {
     }
 }
 
-impl Table {
+impl OffenderTable {
     /// Counts one violation, and returns the new count of its row. If a new row is needed and the
     /// table is full, replaces the row with the lowest count.
     fn add(&mut self, address: IpAddr, port: u16, reason: &'static str) -> u64 {
-        let is_same_row = |row: &&mut Row| {
+        let is_same_row = |row: &&mut OffenderRow| {
             (row.violation.address, row.violation.port, row.violation.reason)
                 == (address, port, reason)
         };
@@ -320,10 +323,13 @@ impl Table {
                 (0..self.rows.len()).min_by_key(|at| self.rows[*at].violation.count)
         {
             let row = self.rows.swap_remove(least);
-            self.others += row.violation.count - row.told;
+            self.others += row.violation.count - row.reported;
         }
 
-        self.rows.push(Row { violation: Violation { address, port, reason, count: 1 }, told: 0 });
+        self.rows.push(OffenderRow {
+            violation: Violation { address, port, reason, count: 1 },
+            reported: 0,
+        });
         1
     }
 }
@@ -337,11 +343,11 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_stay_however_many_come() {
+    fn the_worst_offender_stays_in_a_full_table() {
         let violations = Violations::default();
         for number in 0..10_000 {
-            violations.note(address(number), 4506, "bad_greeting");
-            violations.note(address(7), 4505, "oversized");
+            violations.record(address(number), 4506, "bad_greeting");
+            violations.record(address(7), 4505, "oversized");
         }
 
         let top = violations.top();
@@ -350,34 +356,34 @@ mod tests {
             Violation { address: address(7), port: 4505, reason: "oversized", count: 10_000 };
         assert_eq!(top[0], worst);
 
-        let news = violations.take();
+        let news = violations.take_new();
         let named: u64 = news.violations.iter().map(|violation| violation.count).sum();
         assert_eq!(named + news.others, 20_000, "none is forgotten");
     }
 
     #[test]
-    fn news_are_told_once() {
+    fn each_violation_is_reported_once() {
         let violations = Violations::default();
-        violations.note(address(1), 4506, "oversized");
-        violations.note(address(1), 4506, "oversized");
-        assert_eq!(violations.take().violations[0].count, 2);
-        assert_eq!(violations.take(), News::default());
-        violations.note(address(1), 4506, "oversized");
-        assert_eq!((violations.take().violations[0].count, violations.top()[0].count), (1, 3));
+        violations.record(address(1), 4506, "oversized");
+        violations.record(address(1), 4506, "oversized");
+        assert_eq!(violations.take_new().violations[0].count, 2);
+        assert_eq!(violations.take_new(), NewViolations::default());
+        violations.record(address(1), 4506, "oversized");
+        assert_eq!((violations.take_new().violations[0].count, violations.top()[0].count), (1, 3));
     }
 
     #[test]
-    fn a_flood_makes_a_few_lines_a_second() {
+    fn logging_of_violations_is_rate_limited() {
         let violations = Violations::default();
         for _ in 0..1000 {
-            violations.note(address(1), 4506, "bad_frame");
+            violations.record(address(1), 4506, "bad_frame");
         }
 
         let table = violations.table.lock();
         assert!(
-            table.unsaid >= 1000 - 2 * u64::from(LINES_PER_SECOND),
+            table.suppressed >= 1000 - 2 * u64::from(LINES_PER_SECOND),
             "{} were not said",
-            table.unsaid
+            table.suppressed
         );
     }
 }

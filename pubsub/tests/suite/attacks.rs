@@ -1,7 +1,9 @@
 //! Tests that the ZMTP proxy disconnects peers that send hostile bytes, without affecting other
 //! peers.
 
-use crate::support::{anywhere, connected, pattern, quick, soon, until, zmq};
+use crate::support::{
+    any_port, connect_pair, lenient_limits, test_bytes, wait_until, within_timeout, zmq_transport,
+};
 use bytes::Bytes;
 use saltern_pubsub::zmq::{ConnectionLimits, ProxyCounters, ZmqTransport};
 use saltern_wire::io::{Address, Capability, Fanout, Link, LinkReceiver, Listener, Transport};
@@ -13,7 +15,7 @@ use tokio::net::TcpStream;
 
 /// A master's two ports, with one well-behaved minion connected to both. Attacks must not affect
 /// that minion.
-pub struct Master {
+pub struct TestMaster {
     pub transport: ZmqTransport,
     pub listener: Box<dyn Listener>,
     pub fanout: Arc<dyn Fanout>,
@@ -23,17 +25,17 @@ pub struct Master {
     pub counters: Arc<ProxyCounters>,
 }
 
-impl Master {
+impl TestMaster {
     /// Opens both ports with `limits`, and connects the well-behaved minion to them.
     pub async fn start(limits: ConnectionLimits) -> Self {
-        let transport = zmq(limits);
-        let mut listener = transport.listen(&anywhere()).await.expect("listen");
-        let fanout = transport.fanout(&anywhere()).await.expect("fanout");
-        let session = connected(&transport, &mut *listener).await;
+        let transport = zmq_transport(limits);
+        let mut listener = transport.listen(&any_port()).await.expect("listen");
+        let fanout = transport.fanout(&any_port()).await.expect("fanout");
+        let session = connect_pair(&transport, &mut *listener).await;
         let capability = Capability([200; 16]);
         fanout.admit(capability);
         let subscription =
-            soon("subscribe", transport.subscribe(&fanout.address(), capability)).await;
+            within_timeout("subscribe", transport.subscribe(&fanout.address(), capability)).await;
         let subscription = subscription.expect("subscribe");
         let counters = transport.counters();
         Self { transport, listener, fanout, session, subscription, counters }
@@ -46,20 +48,32 @@ impl Master {
 
     /// Asserts that the existing minion's session and subscription still work, and that a new
     /// minion can connect.
-    pub async fn still_serves(&mut self) {
+    pub async fn assert_still_serves(&mut self) {
         let (minion, master) = &mut self.session;
-        minion.sender.send(pattern(1, 1000)).await.expect("send");
-        assert_eq!(soon("up", master.receiver.recv()).await.expect("recv"), pattern(1, 1000));
+        minion.sender.send(test_bytes(1, 1000)).await.expect("send");
+        assert_eq!(
+            within_timeout("up", master.receiver.recv()).await.expect("recv"),
+            test_bytes(1, 1000)
+        );
 
-        master.sender.send(pattern(2, 1000)).await.expect("send");
-        assert_eq!(soon("down", minion.receiver.recv()).await.expect("recv"), pattern(2, 1000));
+        master.sender.send(test_bytes(2, 1000)).await.expect("send");
+        assert_eq!(
+            within_timeout("down", minion.receiver.recv()).await.expect("recv"),
+            test_bytes(2, 1000)
+        );
 
-        let (mut minion, mut master) = connected(&self.transport, &mut *self.listener).await;
-        minion.sender.send(pattern(3, 1000)).await.expect("send");
-        assert_eq!(soon("new", master.receiver.recv()).await.expect("recv"), pattern(3, 1000));
+        let (mut minion, mut master) = connect_pair(&self.transport, &mut *self.listener).await;
+        minion.sender.send(test_bytes(3, 1000)).await.expect("send");
+        assert_eq!(
+            within_timeout("new", master.receiver.recv()).await.expect("recv"),
+            test_bytes(3, 1000)
+        );
 
         self.fanout.publish(Bytes::from_static(b"still here"));
-        assert_eq!(soon("fan-out", self.subscription.recv()).await.expect("recv"), "still here");
+        assert_eq!(
+            within_timeout("fan-out", self.subscription.recv()).await.expect("recv"),
+            "still here"
+        );
     }
 }
 
@@ -87,18 +101,18 @@ pub fn ready(properties: &[(&str, &[u8])]) -> Vec<u8> {
 }
 
 /// Returns the header of a long ZMTP frame that announces a body of `len` bytes.
-pub fn announce(len: u64) -> Vec<u8> {
+pub fn long_frame_header(len: u64) -> Vec<u8> {
     let mut bytes = vec![2];
     bytes.extend_from_slice(&len.to_be_bytes());
     bytes
 }
 
 /// Connects to `address`, sends `bytes`, and waits until the ZMTP proxy closes the connection.
-pub async fn attack(address: &Address, bytes: &[u8]) {
+pub async fn send_and_await_close(address: &Address, bytes: &[u8]) {
     let mut stream = TcpStream::connect((address.host(), address.port())).await.expect("connect");
     // The proxy may close the connection before the last byte is written.
     let _ = stream.write_all(bytes).await;
-    soon("the ZMTP proxy closes it", async {
+    within_timeout("the ZMTP proxy closes it", async {
         let mut discarded = [0; 4096];
         while let Ok(1..) = stream.read(&mut discarded).await {}
     })
@@ -110,68 +124,68 @@ pub fn count(counter: &AtomicU64) -> u64 {
 }
 
 #[tokio::test]
-async fn seventy_three_bytes_do_no_harm() {
-    let mut master = Master::start(quick()).await;
+async fn a_huge_announced_frame_length_does_no_harm() {
+    let mut master = TestMaster::start(lenient_limits()).await;
     for address in master.ports() {
         for shift in [20, 35, 40, 62, 63] {
             let mut bytes = greeting();
-            bytes.extend_from_slice(&announce(1 << shift));
+            bytes.extend_from_slice(&long_frame_header(1 << shift));
             assert_eq!(bytes.len(), 73);
-            attack(&address, &bytes).await;
+            send_and_await_close(&address, &bytes).await;
         }
     }
 
     assert_eq!(count(&master.counters.oversized), 10);
-    master.still_serves().await;
+    master.assert_still_serves().await;
 }
 
 #[tokio::test]
-async fn what_is_too_large_or_does_not_belong_after_the_handshake_is_cut() {
-    let mut master = Master::start(quick()).await;
+async fn an_oversized_or_invalid_frame_after_the_handshake_closes_the_connection() {
+    let mut master = TestMaster::start(lenient_limits()).await;
     let [session, fanout] = master.ports();
     let dealer = [greeting(), ready(&[("Socket-Type", b"DEALER"), ("Identity", b"")])].concat();
     let subscriber = [greeting(), ready(&[("Socket-Type", b"SUB")])].concat();
-    for frame in [announce(65_536), announce(1 << 40)] {
-        attack(&session, &[dealer.clone(), frame.clone()].concat()).await;
-        attack(&fanout, &[subscriber.clone(), frame].concat()).await;
+    for frame in [long_frame_header(65_536), long_frame_header(1 << 40)] {
+        send_and_await_close(&session, &[dealer.clone(), frame.clone()].concat()).await;
+        send_and_await_close(&fanout, &[subscriber.clone(), frame].concat()).await;
     }
 
-    until("oversized", || count(&master.counters.oversized) == 4).await;
+    wait_until("oversized", || count(&master.counters.oversized) == 4).await;
 
     // Send a truncated heartbeat, a multi-frame message, reserved flags and an unknown command.
     for frame in
         [b"\x04\x05\x04PING".as_slice(), b"\x01\x00\x00\x00", b"\x80\x00", b"\x04\x06\x05ERROR"]
     {
-        attack(&session, &[dealer.as_slice(), frame].concat()).await;
+        send_and_await_close(&session, &[dealer.as_slice(), frame].concat()).await;
     }
 
-    until("bad frames", || count(&master.counters.bad_frame) == 4).await;
-    master.still_serves().await;
+    wait_until("bad frames", || count(&master.counters.bad_frame) == 4).await;
+    master.assert_still_serves().await;
 }
 
 #[tokio::test]
-async fn a_peer_identity_and_a_wrong_socket_are_refused() {
-    let mut master = Master::start(quick()).await;
+async fn a_peer_identity_and_a_wrong_socket_type_are_refused() {
+    let mut master = TestMaster::start(lenient_limits()).await;
     let [session, fanout] = master.ports();
     let with_identity = |kind: &[u8]| {
         [greeting(), ready(&[("Identity", b"\x01\0\0\0\0\0\0\0\0"), ("Socket-Type", kind)])]
             .concat()
     };
-    attack(&session, &with_identity(b"DEALER")).await;
-    attack(&fanout, &with_identity(b"SUB")).await;
-    until("identities", || count(&master.counters.bad_identity) == 2).await;
+    send_and_await_close(&session, &with_identity(b"DEALER")).await;
+    send_and_await_close(&fanout, &with_identity(b"SUB")).await;
+    wait_until("identities", || count(&master.counters.bad_identity) == 2).await;
 
-    attack(&session, &[greeting(), ready(&[("Socket-Type", b"SUB")])].concat()).await;
-    attack(&fanout, &[greeting(), ready(&[("Socket-Type", b"XSUB")])].concat()).await;
-    attack(&session, &[greeting(), ready(&[])].concat()).await;
-    attack(&fanout, &[greeting(), b"\x04\x05\x04PING".to_vec()].concat()).await;
-    until("sockets", || count(&master.counters.bad_frame) == 4).await;
-    master.still_serves().await;
+    send_and_await_close(&session, &[greeting(), ready(&[("Socket-Type", b"SUB")])].concat()).await;
+    send_and_await_close(&fanout, &[greeting(), ready(&[("Socket-Type", b"XSUB")])].concat()).await;
+    send_and_await_close(&session, &[greeting(), ready(&[])].concat()).await;
+    send_and_await_close(&fanout, &[greeting(), b"\x04\x05\x04PING".to_vec()].concat()).await;
+    wait_until("sockets", || count(&master.counters.bad_frame) == 4).await;
+    master.assert_still_serves().await;
 }
 
 #[tokio::test]
-async fn rubbish_before_and_after_the_greeting_is_cut() {
-    let mut master = Master::start(quick()).await;
+async fn garbage_before_or_after_the_greeting_closes_the_connection() {
+    let mut master = TestMaster::start(lenient_limits()).await;
 
     // Generate reproducible random bytes with xorshift.
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
@@ -192,14 +206,14 @@ async fn rubbish_before_and_after_the_greeting_is_cut() {
             // starts with 255, and valid frame flags never have the high bit set.
             let mut instead_of_greeting = garbage(200 + round);
             instead_of_greeting[0] = 1;
-            attack(&address, &instead_of_greeting).await;
+            send_and_await_close(&address, &instead_of_greeting).await;
             let mut after_greeting = garbage(200 + round);
             after_greeting[0] |= 0x80;
-            attack(&address, &[greeting(), after_greeting].concat()).await;
+            send_and_await_close(&address, &[greeting(), after_greeting].concat()).await;
             attacks += 1;
         }
 
-        attack(
+        send_and_await_close(
             &address,
             b"GET / HTTP/1.1\r\nHost: x\r\n\r\n                                                 ",
         )
@@ -208,18 +222,20 @@ async fn rubbish_before_and_after_the_greeting_is_cut() {
 
     // Every attempt is counted. The two HTTP requests count as bad greetings.
     let counters = &master.counters;
-    until("greetings", || count(&counters.bad_greeting) == attacks + 2).await;
-    until("frames", || count(&counters.bad_frame) == attacks).await;
-    master.still_serves().await;
+    wait_until("greetings", || count(&counters.bad_greeting) == attacks + 2).await;
+    wait_until("frames", || count(&counters.bad_frame) == attacks).await;
+    master.assert_still_serves().await;
 }
 
 #[tokio::test]
-async fn the_silent_and_the_slow_are_cut_in_time() {
+async fn an_unfinished_handshake_times_out() {
     // This test takes real seconds, because the fan-out has its own runtime, whose clock a test
     // cannot pause.
-    let mut master =
-        Master::start(ConnectionLimits { handshake_timeout: Duration::from_secs(6), ..quick() })
-            .await;
+    let mut master = TestMaster::start(ConnectionLimits {
+        handshake_timeout: Duration::from_secs(6),
+        ..lenient_limits()
+    })
+    .await;
     let [session, fanout] = master.ports();
 
     // Open six connections that stop at different points of the handshake.
@@ -241,17 +257,18 @@ async fn the_silent_and_the_slow_are_cut_in_time() {
     }
 
     // All six time out and are closed.
-    until("time-outs", || count(&master.counters.timed_out) == 6).await;
+    wait_until("time-outs", || count(&master.counters.timed_out) == 6).await;
     for mut stream in held {
-        let _ = soon("the ZMTP proxy closes it", stream.read_to_end(&mut Vec::new())).await;
+        let _ =
+            within_timeout("the ZMTP proxy closes it", stream.read_to_end(&mut Vec::new())).await;
     }
 
-    master.still_serves().await;
+    master.assert_still_serves().await;
 }
 
 #[tokio::test]
-async fn a_subscription_without_a_capability_is_cut() {
-    let mut master = Master::start(quick()).await;
+async fn a_subscriber_without_a_valid_capability_is_disconnected() {
+    let mut master = TestMaster::start(lenient_limits()).await;
     let [_, fanout] = master.ports();
     let subscriber = [greeting(), ready(&[("Socket-Type", b"SUB")])].concat();
     for subscription in [
@@ -260,30 +277,33 @@ async fn a_subscription_without_a_capability_is_cut() {
         b"\x00\x11\x00abcdefghijklmnop",
         b"\x00\x12\x01abcdefghijklmnopq",
     ] {
-        attack(&fanout, &[subscriber.as_slice(), subscription].concat()).await;
+        send_and_await_close(&fanout, &[subscriber.as_slice(), subscription].concat()).await;
     }
 
-    until("capabilities", || count(&master.counters.bad_capability) == 4).await;
-    master.still_serves().await;
+    wait_until("capabilities", || count(&master.counters.bad_capability) == 4).await;
+    master.assert_still_serves().await;
 }
 
 #[tokio::test]
 async fn a_capability_of_another_master_is_refused_and_its_sender_is_not_named_as_an_offender() {
-    let mut master = Master::start(quick()).await;
+    let mut master = TestMaster::start(lenient_limits()).await;
     let capability = Capability::issue(&saltern_pubsub::clock::SystemEntropy);
 
-    let subscribed =
-        soon("the refusal", master.transport.subscribe(&master.fanout.address(), capability)).await;
+    let subscribed = within_timeout(
+        "the refusal",
+        master.transport.subscribe(&master.fanout.address(), capability),
+    )
+    .await;
 
     assert!(subscribed.is_err());
-    until("the count", || count(&master.counters.misrouted) == 1).await;
+    wait_until("the count", || count(&master.counters.misrouted) == 1).await;
     assert_eq!(master.transport.violations().top(), []);
-    master.still_serves().await;
+    master.assert_still_serves().await;
 }
 
 #[tokio::test]
-async fn a_subscriber_that_speaks_after_its_welcome_is_cut() {
-    let mut master = Master::start(quick()).await;
+async fn a_subscriber_that_sends_data_after_admission_is_disconnected() {
+    let mut master = TestMaster::start(lenient_limits()).await;
     let [_, fanout] = master.ports();
     let capability = Capability([7; 16]);
     master.fanout.admit(capability);
@@ -292,29 +312,29 @@ async fn a_subscriber_that_speaks_after_its_welcome_is_cut() {
     hello.extend_from_slice(&capability.0);
     let mut stream = TcpStream::connect((fanout.host(), fanout.port())).await.expect("connect");
     stream.write_all(&hello).await.expect("write");
-    until("it is in", || master.fanout.subscribers() == 2).await;
+    wait_until("it is in", || master.fanout.subscribers() == 2).await;
 
     stream.write_all(b"\x00\x01\x01").await.expect("write");
-    until("it is out", || master.fanout.subscribers() == 1).await;
+    wait_until("it is out", || master.fanout.subscribers() == 1).await;
     assert_eq!(count(&master.counters.bad_frame), 1);
-    master.still_serves().await;
+    master.assert_still_serves().await;
 }
 
 #[tokio::test]
-async fn too_many_are_refused_by_the_limiter_and_the_rest_are_served() {
-    let limits = ConnectionLimits { unproven_max: 8, ..quick() };
-    let mut master = Master::start(limits).await;
+async fn excess_unauthenticated_connections_are_refused_and_the_rest_are_served() {
+    let limits = ConnectionLimits { unauthenticated_max: 8, ..lenient_limits() };
+    let mut master = TestMaster::start(limits).await;
     let [session, _] = master.ports();
 
     // Send the existing minion two messages, after which the proxy treats it as authenticated.
     let (_, served) = &mut master.session;
     for number in 0..2 {
-        served.sender.send(pattern(number, 10)).await.expect("send");
+        served.sender.send(test_bytes(number, 10)).await.expect("send");
     }
 
     for number in 0..2 {
-        let received = soon("proof", master.session.0.receiver.recv()).await;
-        assert_eq!(received.expect("recv"), pattern(number, 10));
+        let received = within_timeout("proof", master.session.0.receiver.recv()).await;
+        assert_eq!(received.expect("recv"), test_bytes(number, 10));
     }
 
     // Of 20 silent connections, 8 fit the limit and 12 are refused.
@@ -323,8 +343,8 @@ async fn too_many_are_refused_by_the_limiter_and_the_rest_are_served() {
         flood.push(TcpStream::connect((session.host(), session.port())).await.expect("connect"));
     }
 
-    until("the flood is refused", || count(&master.counters.refused_unproven) == 12).await;
+    wait_until("the flood is refused", || count(&master.counters.refused_unproven) == 12).await;
     drop(flood);
-    until("the flood is gone", || count(&master.counters.closed) >= 8).await;
-    master.still_serves().await;
+    wait_until("the flood is gone", || count(&master.counters.closed) >= 8).await;
+    master.assert_still_serves().await;
 }

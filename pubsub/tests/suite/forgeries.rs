@@ -1,6 +1,6 @@
 //! Tests that replayed, reordered, modified or forged messages are rejected and counted by reason.
 
-use crate::support::{anywhere, connected, soon, transports};
+use crate::support::{any_port, connect_pair, transports, within_timeout};
 use bytes::Bytes;
 use roaring::RoaringBitmap;
 use saltern_pubsub::call::{MinionCredentials, Session};
@@ -13,11 +13,11 @@ use saltern_pubsub::subscriber::{RefusedFrames, Subscriber};
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fanout::frame::FrameSealer;
 use saltern_wire::fanout::{Broadcast, FanoutKey, Keepalive, Offer};
-use saltern_wire::handshake::Expectation;
+use saltern_wire::handshake::MasterRequirements;
 use saltern_wire::io::{Capability, Clock, Fanout, Link, Transport};
 use saltern_wire::job::Job;
 use saltern_wire::master::Certificate;
-use saltern_wire::session::{Grant, ToMaster, ToMinion};
+use saltern_wire::session::{FanoutGrant, ToMaster, ToMinion};
 use saltern_wire::target::Target;
 use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Value};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ fn identity(seed: u8) -> Identity {
 }
 
 /// Returns a fan-out key of `master` whose bytes are derived from `epoch`.
-fn key(master: u64, epoch: u32) -> FanoutKey {
+fn fanout_key(master: u64, epoch: u32) -> FanoutKey {
     FanoutKey {
         master: MasterId(master),
         epoch,
@@ -56,9 +56,9 @@ fn keepalive(sequence: u64) -> Broadcast {
 
 /// A clock whose time, in seconds, the test sets.
 #[derive(Default)]
-struct Hand(AtomicU64);
+struct SettableClock(AtomicU64);
 
-impl Clock for Hand {
+impl Clock for SettableClock {
     fn monotonic(&self) -> Duration {
         Duration::from_secs(self.0.load(Relaxed))
     }
@@ -69,14 +69,14 @@ impl Clock for Hand {
 
 /// Subscribes a minion to a new fan-out of master 1. Returns the raw fan-out, on which the test can
 /// publish any bytes, and the minion's subscriber.
-async fn listening(
+async fn subscribed_minion(
     transport: &dyn Transport,
     clock: Arc<dyn Clock>,
 ) -> (Arc<dyn Fanout>, Subscriber) {
-    let fanout = transport.fanout(&anywhere()).await.expect("fanout");
+    let fanout = transport.fanout(&any_port()).await.expect("fanout");
     let capability = Capability([1; 16]);
     fanout.admit(capability);
-    let grant = Grant { address: fanout.address(), capability, key: key(1, 1) };
+    let grant = FanoutGrant { address: fanout.address(), capability, key: fanout_key(1, 1) };
     let subscriber = Subscriber::open(transport, &grant, identity(2).public_key(), clock)
         .await
         .expect("subscribe");
@@ -84,43 +84,45 @@ async fn listening(
 }
 
 /// Returns the next broadcast that `subscriber` accepts as genuine.
-async fn heard(subscriber: &mut Subscriber) -> Broadcast {
-    soon("a genuine frame", subscriber.recv()).await.expect("recv")
+async fn next_broadcast(subscriber: &mut Subscriber) -> Broadcast {
+    within_timeout("a genuine frame", subscriber.recv()).await.expect("recv")
 }
 
 #[tokio::test]
-async fn frames_that_are_replayed_moved_or_made_up_are_counted_and_nothing_else_suffers() {
+async fn replayed_reordered_and_forged_frames_are_counted_and_skipped() {
     for (name, transport) in transports() {
-        let (fanout, mut minion) = listening(&*transport, Arc::new(SystemClock::new())).await;
-        let mut master = FrameSealer::new(key(1, 1), identity(2));
+        let (fanout, mut minion) =
+            subscribed_minion(&*transport, Arc::new(SystemClock::new())).await;
+        let mut master = FrameSealer::new(fanout_key(1, 1), identity(2));
         let [first, second, third, fourth] =
             [1, 2, 3, 4].map(|number| master.seal(&keepalive(number)).expect("short"));
         fanout.publish(first.clone());
-        assert_eq!(heard(&mut minion).await, keepalive(1), "{name}");
+        assert_eq!(next_broadcast(&mut minion).await, keepalive(1), "{name}");
 
         // Replay the first frame, then deliver the third before the second.
         fanout.publish(first);
         fanout.publish(third);
         fanout.publish(second);
-        assert_eq!(heard(&mut minion).await, keepalive(3), "{name}");
+        assert_eq!(next_broadcast(&mut minion).await, keepalive(3), "{name}");
 
         // Publish as three impostors: another master of this cluster that has the key, a master of
         // another cluster, and a removed master under its own id.
         for (seed, claimed_master) in [(3, 1), (66, 1), (4, 9)] {
-            let mut impostor = FrameSealer::new(key(claimed_master, 1), identity(seed));
+            let mut impostor = FrameSealer::new(fanout_key(claimed_master, 1), identity(seed));
             fanout.publish(impostor.seal(&keepalive(666)).expect("short"));
         }
 
         // Publish a frame under the key of another boot, which the minion never received, a frame
         // with one bit flipped, and garbage. Only the genuine fourth frame gets through.
-        let mut earlier = FrameSealer::new(FanoutKey { stream: 8, ..key(1, 1) }, identity(2));
+        let mut earlier =
+            FrameSealer::new(FanoutKey { stream: 8, ..fanout_key(1, 1) }, identity(2));
         fanout.publish(earlier.seal(&keepalive(667)).expect("short"));
         let mut tampered = fourth.to_vec();
         tampered[60] ^= 1;
         fanout.publish(tampered.into());
         fanout.publish(Bytes::from_static(b"rubbish"));
         fanout.publish(fourth);
-        assert_eq!(heard(&mut minion).await, keepalive(4), "{name}");
+        assert_eq!(next_broadcast(&mut minion).await, keepalive(4), "{name}");
 
         let expected = RefusedFrames {
             malformed: 1,
@@ -137,35 +139,35 @@ async fn frames_that_are_replayed_moved_or_made_up_are_counted_and_nothing_else_
 #[tokio::test]
 async fn an_old_epoch_is_good_for_thirty_seconds_and_then_refused() {
     let transport = MemoryNetwork::new().host("127.0.0.1");
-    let clock = Arc::new(Hand::default());
-    let (fanout, mut minion) = listening(&transport, clock.clone()).await;
-    let mut old = FrameSealer::new(key(1, 1), identity(2));
-    let mut new = FrameSealer::new(key(1, 2), identity(2));
-    minion.rekey(key(1, 2));
+    let clock = Arc::new(SettableClock::default());
+    let (fanout, mut minion) = subscribed_minion(&transport, clock.clone()).await;
+    let mut old = FrameSealer::new(fanout_key(1, 1), identity(2));
+    let mut new = FrameSealer::new(fanout_key(1, 2), identity(2));
+    minion.rekey(fanout_key(1, 2));
 
     // The previous key is still accepted 29 seconds after the rekey, but not after 30.
     clock.0.store(29, Relaxed);
     fanout.publish(old.seal(&keepalive(1)).expect("short"));
-    assert_eq!(heard(&mut minion).await, keepalive(1));
+    assert_eq!(next_broadcast(&mut minion).await, keepalive(1));
 
     clock.0.store(30, Relaxed);
     fanout.publish(old.seal(&keepalive(2)).expect("short"));
     fanout.publish(new.seal(&keepalive(3)).expect("short"));
-    assert_eq!(heard(&mut minion).await, keepalive(3));
+    assert_eq!(next_broadcast(&mut minion).await, keepalive(3));
     assert_eq!(minion.refused(), RefusedFrames { unknown_epoch: 1, ..RefusedFrames::default() });
 
     // Offering the previous key again does not make it valid again.
-    minion.rekey(key(1, 1));
+    minion.rekey(fanout_key(1, 1));
     fanout.publish(old.seal(&keepalive(4)).expect("short"));
     fanout.publish(new.seal(&keepalive(5)).expect("short"));
-    assert_eq!(heard(&mut minion).await, keepalive(5));
+    assert_eq!(next_broadcast(&mut minion).await, keepalive(5));
     assert_eq!(minion.refused().unknown_epoch, 2);
 }
 
 #[tokio::test]
 async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher() {
     let transport = MemoryNetwork::new().host("127.0.0.1");
-    let (fanout, mut minion) = listening(&transport, Arc::new(SystemClock::new())).await;
+    let (fanout, mut minion) = subscribed_minion(&transport, Arc::new(SystemClock::new())).await;
 
     let job = Job {
         cluster: ClusterId::from_bytes([5; 16]),
@@ -197,11 +199,14 @@ async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher()
     assert_ne!(tampered, json);
 
     let tampered: Signed<Job> = serde_json::from_str(&tampered).expect("json");
-    assert_eq!(tampered.peek().expect("it decodes").arguments, [Value::String("kill".into())]);
+    assert_eq!(
+        tampered.decode_unverified().expect("it decodes").arguments,
+        [Value::String("kill".into())]
+    );
 
     // A master that publishes a job from another master can neither change it nor sign it in that
     // master's name. Only the last of these three offers is genuine.
-    let mut publisher = FrameSealer::new(key(1, 1), identity(2));
+    let mut publisher = FrameSealer::new(fanout_key(1, 1), identity(2));
     for offered in [tampered, Signed::new(&job, &identity(3)), genuine] {
         fanout.publish(
             publisher
@@ -212,7 +217,9 @@ async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher()
 
     let mut verified = Vec::new();
     for _ in 0..3 {
-        let Broadcast::Job(offer) = heard(&mut minion).await else { panic!("a job was published") };
+        let Broadcast::Job(offer) = next_broadcast(&mut minion).await else {
+            panic!("a job was published")
+        };
         verified.push(offer.job.verify(&identity(2).public_key()).is_ok());
     }
 
@@ -239,7 +246,7 @@ fn master_credentials(ca: u8, cluster: u8, generation: u64) -> MasterCredentials
 fn minion_credentials(name: &str, seed: u8) -> MinionCredentials {
     let ca = identity(1).public_key().fingerprint();
     let expectation =
-        Expectation { ca, cluster: Some(ClusterId::from_bytes([5; 16])), generation_min: 3 };
+        MasterRequirements { ca, cluster: Some(ClusterId::from_bytes([5; 16])), generation_min: 3 };
     MinionCredentials {
         identity: identity(seed),
         minion: MinionId::new(name).expect("valid"),
@@ -255,7 +262,7 @@ type Tampering = fn(&mut Vec<Bytes>);
 /// The minion's first two messages, which are the handshake, pass unchanged. Its later messages are
 /// collected in groups of three, which go through `tamper` before they are forwarded. The master's
 /// messages are never changed.
-fn tapped(minion: Link, master: Link, tamper: Tampering) {
+fn spawn_man_in_the_middle(minion: Link, master: Link, tamper: Tampering) {
     let mut from_minion = minion.receiver;
     let mut to_minion = minion.sender;
     let mut from_master = master.receiver;
@@ -294,7 +301,7 @@ fn tapped(minion: Link, master: Link, tamper: Tampering) {
 }
 
 #[tokio::test]
-async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are_counted() {
+async fn replayed_reordered_or_modified_messages_end_a_session_and_are_counted() {
     let refusals = Refusals::default();
 
     // Each case has a name, a way to tamper with three pings, and the number of pings that the
@@ -317,15 +324,15 @@ async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are
     for (case, tamper, accepted_pings) in cases {
         // Open a session through the man in the middle.
         let transport = MemoryNetwork::new().host("127.0.0.1");
-        let mut near = transport.listen(&anywhere()).await.expect("listen");
-        let mut far = transport.listen(&anywhere()).await.expect("listen");
-        let (minion, tap_near) = connected(&transport, &mut *near).await;
-        let (tap_far, master) = connected(&transport, &mut *far).await;
-        tapped(tap_near, tap_far, tamper);
+        let mut near = transport.listen(&any_port()).await.expect("listen");
+        let mut far = transport.listen(&any_port()).await.expect("listen");
+        let (minion, tap_near) = connect_pair(&transport, &mut *near).await;
+        let (tap_far, master) = connect_pair(&transport, &mut *far).await;
+        spawn_man_in_the_middle(tap_near, tap_far, tamper);
 
         let minion_side = minion_credentials("web-1", 3);
         let master_side = master_credentials(1, 5, 3);
-        let (session, served) = soon(case, async {
+        let (session, served) = within_timeout(case, async {
             tokio::join!(
                 Session::open(minion, &minion_side, &SystemEntropy, TIMEOUT),
                 ServedSession::accept(master, &master_side, &SystemEntropy, TIMEOUT)
@@ -345,26 +352,26 @@ async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are
         }
 
         for sequence in 0..accepted_pings {
-            let message = soon(case, served.receiver.recv()).await.expect(case);
+            let message = within_timeout(case, served.receiver.recv()).await.expect(case);
             assert_eq!(message, ToMaster::Ping { sequence, round_trip_us: None }, "{case}");
         }
 
         if accepted_pings < 3 {
-            let error = soon(case, served.receiver.recv()).await.expect_err(case);
+            let error = within_timeout(case, served.receiver.recv()).await.expect_err(case);
             assert!(matches!(error, SessionError::Cipher { .. }), "{case}: {error}");
-            refusals.note(&error);
+            refusals.record(&error);
         }
 
         // Messages from the master to the minion were not touched, so they still arrive.
         served.sender.send(&ToMinion::Pong { sequence: 7, quorum: true }).await.expect(case);
-        assert!(soon(case, session.receiver.recv()).await.is_ok(), "{case}");
+        assert!(within_timeout(case, session.receiver.recv()).await.is_ok(), "{case}");
     }
 
     assert_eq!(refusals.snapshot(), [("message_tampered", 3)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn masters_that_are_none_are_refused_by_their_reason() {
+async fn impostor_masters_are_refused_and_counted_by_reason() {
     let refusals = Refusals::default();
     let thief = MasterCredentials { identity: identity(66), ..master_credentials(1, 5, 3) };
     let wrongly_signed =
@@ -379,17 +386,17 @@ async fn masters_that_are_none_are_refused_by_their_reason() {
         ("a stolen certificate", thief),
     ] {
         let transport = MemoryNetwork::new().host("127.0.0.1");
-        let mut listener = transport.listen(&anywhere()).await.expect("listen");
-        let (ours, theirs) = connected(&transport, &mut *listener).await;
+        let mut listener = transport.listen(&any_port()).await.expect("listen");
+        let (ours, theirs) = connect_pair(&transport, &mut *listener).await;
         let minion = minion_credentials("web-1", 3);
-        let (session, served) = soon(case, async {
+        let (session, served) = within_timeout(case, async {
             tokio::join!(
                 Session::open(ours, &minion, &SystemEntropy, TIMEOUT),
                 ServedSession::accept(theirs, &master, &SystemEntropy, Duration::from_millis(200))
             )
         })
         .await;
-        refusals.note(&session.err().expect(case));
+        refusals.record(&session.err().expect(case));
         assert!(served.is_err(), "{case}: it learnt the minion's name");
     }
 
@@ -400,10 +407,10 @@ async fn masters_that_are_none_are_refused_by_their_reason() {
 }
 
 #[tokio::test]
-async fn a_session_under_anothers_name_shows_the_key_that_it_proved() {
+async fn a_session_under_another_minions_name_reports_the_key_that_was_proved() {
     let transport = MemoryNetwork::new().host("127.0.0.1");
-    let mut listener = transport.listen(&anywhere()).await.expect("listen");
-    let (ours, theirs) = connected(&transport, &mut *listener).await;
+    let mut listener = transport.listen(&any_port()).await.expect("listen");
+    let (ours, theirs) = connect_pair(&transport, &mut *listener).await;
     let mallory = minion_credentials("web-1", 66);
     let master = master_credentials(1, 5, 3);
     let (session, served) = tokio::join!(

@@ -2,8 +2,8 @@
 //! connections, send garbage, flood a link, or never read. The violation log must list the
 //! offenders' addresses.
 
-use crate::attacks::{Master, count, greeting, ready};
-use crate::support::{connected, quick, soon, until};
+use crate::attacks::{TestMaster, count, greeting, ready};
+use crate::support::{connect_pair, lenient_limits, wait_until, within_timeout};
 use saltern_pubsub::zmq::ConnectionLimits;
 use saltern_wire::io::{Address, Link, Transport};
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,7 +13,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
 /// The number of requests that the well-behaved peer sends.
-const ASKED: usize = 400;
+const REQUESTS: usize = 400;
 
 /// Connects to `to` from the address 127.0.0.`last_octet`. Returns `None` if that fails or takes
 /// more than five seconds.
@@ -34,29 +34,31 @@ async fn echo(mut link: Link) {
 }
 
 /// Sends a series of requests on `link`, and asserts that each gets a reply.
-async fn is_answered(link: &mut Link) {
-    for _ in 0..ASKED {
-        soon("send", link.sender.send("are you there".into())).await.expect("the link stands");
-        soon("answer", link.receiver.recv()).await.expect("the link stands");
+async fn assert_gets_replies(link: &mut Link) {
+    for _ in 0..REQUESTS {
+        within_timeout("send", link.sender.send("are you there".into()))
+            .await
+            .expect("the link stands");
+        within_timeout("answer", link.receiver.recv()).await.expect("the link stands");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_behaves_is_answered_while_others_do_their_worst() {
+async fn a_well_behaved_peer_is_served_during_attacks() {
     let limits = ConnectionLimits {
         connections_max: 3000,
         connections_per_address_max: 300,
         arrivals_per_address_burst: 500,
         arrivals_per_address_per_second: 50,
         stall_timeout: Duration::from_secs(2),
-        ..quick()
+        ..lenient_limits()
     };
 
     // Start a master that echoes the messages of one well-behaved peer.
-    let mut master = Master::start(limits).await;
+    let mut master = TestMaster::start(limits).await;
     let [session, _] = master.ports();
-    let (mut good_peer, served) = connected(&master.transport, &mut *master.listener).await;
+    let (mut good_peer, served) = connect_pair(&master.transport, &mut *master.listener).await;
     let mut serving = JoinSet::new();
     serving.spawn(echo(served));
 
@@ -64,7 +66,7 @@ async fn who_behaves_is_answered_while_others_do_their_worst() {
     let mut non_reader = connect_from(71, &session).await.expect("a place");
     let hello = [greeting(), ready(&[("Socket-Type", b"DEALER")])].concat();
     non_reader.write_all(&hello).await.expect("write");
-    let served = soon("accept", master.listener.accept()).await.expect("the deaf one");
+    let served = within_timeout("accept", master.listener.accept()).await.expect("the deaf one");
     let mut to_non_reader = served.sender;
     serving.spawn(async move {
         let _held = served.receiver;
@@ -73,7 +75,7 @@ async fn who_behaves_is_answered_while_others_do_their_worst() {
 
     // Add a peer that sends without end.
     let mut flooding = JoinSet::new();
-    let (mut flood, served) = connected(&master.transport, &mut *master.listener).await;
+    let (mut flood, served) = connect_pair(&master.transport, &mut *master.listener).await;
     serving.spawn(echo(served));
     flooding.spawn(async move { while flood.sender.send(vec![7; 1000].into()).await.is_ok() {} });
 
@@ -100,12 +102,12 @@ async fn who_behaves_is_answered_while_others_do_their_worst() {
 
     // Once the attacks are under way, the well-behaved peer still gets every reply.
     let counters = master.counters.clone();
-    until("violations began", || {
+    wait_until("violations began", || {
         count(&counters.refused_rate) > 0 && count(&counters.bad_greeting) > 20
     })
     .await;
-    is_answered(&mut good_peer).await;
-    until("the deaf one is cut", || count(&counters.evicted) > 0).await;
+    assert_gets_replies(&mut good_peer).await;
+    wait_until("the deaf one is cut", || count(&counters.evicted) > 0).await;
 
     // The offenders are listed with their addresses and reasons.
     let violations = master.transport.violations().top();
@@ -125,12 +127,12 @@ async fn who_behaves_is_answered_while_others_do_their_worst() {
 /// Hundreds of minions connect at once, and the master turns each away immediately. Every one of
 /// them must receive that reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn thousands_at_once_each_hear_a_word() {
+async fn every_minion_of_a_connection_storm_gets_a_reply() {
     const FLEET: usize = 600;
-    let mut master = Master::start(ConnectionLimits {
+    let mut master = TestMaster::start(ConnectionLimits {
         connections_max: 3000,
         connections_per_address_max: 3000,
-        ..quick()
+        ..lenient_limits()
     })
     .await;
 
@@ -170,6 +172,6 @@ async fn thousands_at_once_each_hear_a_word() {
     };
 
     let ((), replies) =
-        soon("all of them", async { tokio::join!(turning_away, count_replies) }).await;
+        within_timeout("all of them", async { tokio::join!(turning_away, count_replies) }).await;
     assert_eq!(replies, FLEET);
 }

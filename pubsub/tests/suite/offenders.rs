@@ -1,8 +1,8 @@
 //! Tests that the ZMTP proxy records violations by address, on both ports of a master and on a
 //! minion.
 
-use crate::attacks::{Master, announce, attack, count, greeting, ready};
-use crate::support::{quick, soon, until, zmq};
+use crate::attacks::{TestMaster, count, greeting, long_frame_header, ready, send_and_await_close};
+use crate::support::{lenient_limits, wait_until, within_timeout, zmq_transport};
 use saltern_pubsub::zmq::{ConnectionLimits, Violation};
 use saltern_wire::io::{Address, Capability, Transport, TransportError};
 use std::net::{IpAddr, Ipv4Addr};
@@ -15,25 +15,25 @@ async fn connect_from(last_octet: u8, to: &Address) -> TcpStream {
     let socket = TcpSocket::new_v4().expect("socket");
     socket.bind((Ipv4Addr::new(127, 0, 0, last_octet), 0).into()).expect("127/8 is all ours");
     let to = format!("{}:{}", to.host(), to.port()).parse().expect("an address");
-    soon("connect", socket.connect(to)).await.expect("connect")
+    within_timeout("connect", socket.connect(to)).await.expect("connect")
 }
 
 #[tokio::test]
 async fn offenders_are_named_with_address_port_and_reason() {
-    let mut master = Master::start(quick()).await;
+    let mut master = TestMaster::start(lenient_limits()).await;
     let [session, fanout] = master.ports();
 
     // From 127.0.0.1, announce an oversized frame three times on one port and once on the other.
     for (address, times) in [(&session, 3), (&fanout, 1)] {
         for _ in 0..times {
-            attack(address, &[greeting(), announce(1 << 40)].concat()).await;
+            send_and_await_close(address, &[greeting(), long_frame_header(1 << 40)].concat()).await;
         }
     }
 
     // From 127.0.0.77, send an invalid greeting.
     let mut other_peer = connect_from(77, &session).await;
     other_peer.write_all(&[0; 64]).await.expect("write");
-    until("all are counted", || {
+    wait_until("all are counted", || {
         count(&master.counters.bad_greeting) == 1 && count(&master.counters.oversized) == 4
     })
     .await;
@@ -51,9 +51,9 @@ async fn offenders_are_named_with_address_port_and_reason() {
     assert_eq!(top[0], violation(1, session.port(), "oversized", 3));
     assert!(top.contains(&violation(1, fanout.port(), "oversized", 1)), "{top:?}");
     assert!(top.contains(&violation(77, session.port(), "bad_greeting", 1)), "{top:?}");
-    assert_eq!(violations.take().violations, top, "all of them are news");
-    assert_eq!(violations.take().violations, [], "once");
-    master.still_serves().await;
+    assert_eq!(violations.take_new().violations, top, "all of them are news");
+    assert_eq!(violations.take_new().violations, [], "once");
+    master.assert_still_serves().await;
 }
 
 #[tokio::test]
@@ -62,10 +62,10 @@ async fn one_address_does_not_take_what_others_need() {
         connections_per_address_max: 30,
         arrivals_per_address_burst: 60,
         arrivals_per_address_per_second: 1,
-        ..quick()
+        ..lenient_limits()
     };
 
-    let mut master = Master::start(limits).await;
+    let mut master = TestMaster::start(limits).await;
 
     // Flood both ports from one address.
     for address in master.ports() {
@@ -77,7 +77,7 @@ async fn one_address_does_not_take_what_others_need() {
 
     // The flood hits both per-address limits, and other addresses are still served.
     let counters = master.counters.clone();
-    until("what is too many is refused", || {
+    wait_until("what is too many is refused", || {
         count(&counters.refused_address) > 0 && count(&counters.refused_rate) > 0
     })
     .await;
@@ -88,13 +88,13 @@ async fn one_address_does_not_take_what_others_need() {
         })
     };
     assert!(is_listed("refused_address") && is_listed("refused_rate"), "{violations:?}");
-    master.still_serves().await;
+    master.assert_still_serves().await;
 }
 
 #[tokio::test]
-async fn a_flood_that_proves_nothing_gives_way() {
-    let limits = ConnectionLimits { unproven_max: 8, ..quick() };
-    let mut master = Master::start(limits).await;
+async fn an_unauthenticated_flood_is_evicted_for_real_minions() {
+    let limits = ConnectionLimits { unauthenticated_max: 8, ..lenient_limits() };
+    let mut master = TestMaster::start(limits).await;
     let [session, fanout] = master.ports();
     let mut flood = Vec::new();
     for address in [&session, &fanout] {
@@ -103,20 +103,22 @@ async fn a_flood_that_proves_nothing_gives_way() {
         }
     }
 
-    until("the flood is inside", || count(&master.counters.accepted) >= 60).await;
+    wait_until("the flood is inside", || count(&master.counters.accepted) >= 60).await;
 
     // Real minions get in long before the flood's handshakes time out.
-    master.still_serves().await;
+    master.assert_still_serves().await;
     let capability = Capability([9; 16]);
     master.fanout.admit(capability);
-    soon("subscribe", master.transport.subscribe(&fanout, capability)).await.expect("a place");
+    within_timeout("subscribe", master.transport.subscribe(&fanout, capability))
+        .await
+        .expect("a place");
     assert_eq!(count(&master.counters.timed_out), 0);
     drop(flood);
 }
 
 /// Starts a fake master and returns its address. It sends every client the chunks of `script`, with
 /// `pause` after each, and then reads until the client disconnects.
-async fn impostor(script: Vec<Vec<u8>>, pause: Duration) -> Address {
+async fn start_fake_master(script: Vec<Vec<u8>>, pause: Duration) -> Address {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
     let address = Address::new("127.0.0.1", listener.local_addr().expect("address").port());
 
@@ -141,12 +143,12 @@ async fn impostor(script: Vec<Vec<u8>>, pause: Duration) -> Address {
 }
 
 #[tokio::test]
-async fn a_minion_is_not_hurt_by_what_is_no_master() {
+async fn a_minion_rejects_and_records_a_peer_that_is_not_a_master() {
     let router = [greeting(), ready(&[("Socket-Type", b"ROUTER")])].concat();
     let publisher = [greeting(), ready(&[("Socket-Type", b"PUB")])].concat();
     let with_identity =
         [greeting(), ready(&[("Socket-Type", b"ROUTER"), ("Identity", b"x")])].concat();
-    let with_huge_frame = |hello: &[u8]| [hello, &announce(1 << 40)].concat();
+    let with_huge_frame = |hello: &[u8]| [hello, &long_frame_header(1 << 40)].concat();
 
     let long_ready = [greeting(), vec![6], (1_u64 << 35).to_be_bytes().to_vec()].concat();
     let slow: Vec<_> = greeting().iter().map(|byte| vec![*byte]).collect();
@@ -170,14 +172,17 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
     ];
 
     // Both dialling and subscribing fail, so each violation is counted twice.
-    let short_timeout_transport =
-        zmq(ConnectionLimits { handshake_timeout: Duration::from_millis(400), ..quick() });
-    let transport = zmq(quick());
+    let short_timeout_transport = zmq_transport(ConnectionLimits {
+        handshake_timeout: Duration::from_millis(400),
+        ..lenient_limits()
+    });
+    let transport = zmq_transport(lenient_limits());
     for (what, script, reason) in cases {
         let transport = if reason == "timed_out" { &short_timeout_transport } else { &transport };
-        let address = impostor(script, Duration::from_millis(100)).await;
-        let dialled = soon(what, transport.dial(&address)).await;
-        let subscribed = soon(what, transport.subscribe(&address, Capability([1; 16]))).await;
+        let address = start_fake_master(script, Duration::from_millis(100)).await;
+        let dialled = within_timeout(what, transport.dial(&address)).await;
+        let subscribed =
+            within_timeout(what, transport.subscribe(&address, Capability([1; 16]))).await;
         assert!(dialled.is_err() && subscribed.is_err(), "{what}");
 
         let recorded = transport
@@ -196,10 +201,10 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
         ("a message of two frames", [&router[..], b"\x01\x00\x00\x00"].concat()),
         ("flags that mean nothing", [&router[..], b"\x80\x00"].concat()),
     ] {
-        let address = impostor(vec![bytes_sent], Duration::ZERO).await;
-        match soon(what, transport.dial(&address)).await {
+        let address = start_fake_master(vec![bytes_sent], Duration::ZERO).await;
+        match within_timeout(what, transport.dial(&address)).await {
             Ok(mut link) => {
-                let ended = soon(what, link.receiver.recv()).await;
+                let ended = within_timeout(what, link.receiver.recv()).await;
                 assert!(matches!(ended, Err(TransportError::Closed { .. })), "{what}: {ended:?}");
             }
             Err(error) => {
@@ -207,7 +212,7 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
             }
         }
 
-        until(what, || {
+        wait_until(what, || {
             transport.violations().top().iter().any(|violation| violation.port == address.port())
         })
         .await;
@@ -219,9 +224,9 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
         ("no welcome", [&publisher[..], b"\x00\x01x"].concat()),
         ("rubbish for a welcome", [&publisher[..], b"\xff\xff\xff"].concat()),
     ] {
-        let address = impostor(vec![bytes_sent], Duration::ZERO).await;
+        let address = start_fake_master(vec![bytes_sent], Duration::ZERO).await;
         assert!(
-            soon(what, transport.subscribe(&address, Capability([1; 16]))).await.is_err(),
+            within_timeout(what, transport.subscribe(&address, Capability([1; 16]))).await.is_err(),
             "{what}"
         );
         assert!(

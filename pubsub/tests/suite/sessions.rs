@@ -1,21 +1,21 @@
 //! Tests of encrypted sessions and sealed broadcasts, run over every transport.
 
-use crate::support::{anywhere, connected, ending, soon, transports};
+use crate::support::{any_port, connect_pair, drain_until_error, transports, within_timeout};
 use bytes::Bytes;
 use saltern_pubsub::call::{MinionCredentials, Session};
 use saltern_pubsub::channel::SessionError;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::publisher::Publisher;
-use saltern_pubsub::serve::{Caller, MasterCredentials, ServedSession};
+use saltern_pubsub::serve::{MasterCredentials, ServedSession, UnauthenticatedPeer};
 use saltern_pubsub::subscriber::Subscriber;
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fanout::{Broadcast, Keepalive};
 use saltern_wire::handshake::slot::{Slot, Ticket};
-use saltern_wire::handshake::{Expectation, HandshakeError};
+use saltern_wire::handshake::{HandshakeError, MasterRequirements};
 use saltern_wire::io::{Listener, Transport, TransportError};
 use saltern_wire::limits::SESSION_MESSAGE_BYTES_MAX;
 use saltern_wire::master::Certificate;
-use saltern_wire::session::{Call, Grant, ToMaster, ToMinion};
+use saltern_wire::session::{Call, FanoutGrant, ToMaster, ToMinion};
 use saltern_wire::{ClusterId, LogicalTime, Map, MasterId, MinionId, Value};
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +45,7 @@ fn minion_credentials(ca: &Identity) -> MinionCredentials {
     MinionCredentials {
         identity: identity(3),
         minion: MinionId::new("web-1").expect("valid"),
-        expectation: Expectation {
+        expectation: MasterRequirements {
             ca: ca.public_key().fingerprint(),
             cluster: Some(cluster()),
             generation_min: 1,
@@ -54,14 +54,14 @@ fn minion_credentials(ca: &Identity) -> MinionCredentials {
 }
 
 /// Runs the session handshake over a new link, and returns the minion's and the master's results.
-async fn meet(
+async fn run_handshake(
     transport: &dyn Transport,
     listener: &mut dyn Listener,
     minion: &MinionCredentials,
     master: &MasterCredentials,
 ) -> (Result<Session, SessionError>, Result<ServedSession, SessionError>) {
-    let (ours, theirs) = connected(transport, listener).await;
-    soon("the handshake", async {
+    let (ours, theirs) = connect_pair(transport, listener).await;
+    within_timeout("the handshake", async {
         tokio::join!(
             Session::open(ours, minion, &SystemEntropy, TIMEOUT),
             ServedSession::accept(theirs, master, &SystemEntropy, TIMEOUT)
@@ -71,7 +71,7 @@ async fn meet(
 }
 
 /// Returns a message from a minion with a payload of `bytes` bytes.
-fn facts(bytes: usize) -> ToMaster {
+fn message_of_size(bytes: usize) -> ToMaster {
     let mut facts = Map::new();
     facts.insert("text".into(), Value::String("x".repeat(bytes)));
     ToMaster::Call { sequence: 7, deadline_ms: 1000, call: Call::Facts(facts) }
@@ -81,10 +81,10 @@ fn facts(bytes: usize) -> ToMaster {
 async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
     let ca = identity(1);
     for (name, transport) in transports() {
-        let mut listener = transport.listen(&anywhere()).await.expect(name);
+        let mut listener = transport.listen(&any_port()).await.expect(name);
         let master = master_credentials(&ca, identity(2));
         let (minion, served) =
-            meet(&*transport, &mut *listener, &minion_credentials(&ca), &master).await;
+            run_handshake(&*transport, &mut *listener, &minion_credentials(&ca), &master).await;
         let minion = minion.expect(name);
         let served = served.expect(name);
         assert_eq!(
@@ -101,7 +101,7 @@ async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
         let sizes = [0, 10, 65_500, 65_600, 200_000, SESSION_MESSAGE_BYTES_MAX - 200];
         let minion_sends = async {
             for len in sizes {
-                to_master.send(&facts(len)).await.expect(name);
+                to_master.send(&message_of_size(len)).await.expect(name);
             }
         };
         let master_sends = async {
@@ -111,7 +111,10 @@ async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
         };
         let master_receives = async {
             for len in sizes {
-                assert!(from_minion.recv().await.expect(name) == facts(len), "{name}: {len} bytes");
+                assert!(
+                    from_minion.recv().await.expect(name) == message_of_size(len),
+                    "{name}: {len} bytes"
+                );
             }
         };
 
@@ -122,13 +125,13 @@ async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
             }
         };
 
-        soon(name, async {
+        within_timeout(name, async {
             tokio::join!(minion_sends, master_sends, master_receives, minion_receives)
         })
         .await;
 
         // An oversized message is rejected, but the session stays usable.
-        let large = to_master.send(&facts(SESSION_MESSAGE_BYTES_MAX)).await;
+        let large = to_master.send(&message_of_size(SESSION_MESSAGE_BYTES_MAX)).await;
         assert!(matches!(large, Err(SessionError::Large { .. })), "{name}: {large:?}");
 
         to_master
@@ -136,7 +139,7 @@ async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
             .await
             .expect("the session goes on");
         assert_eq!(
-            soon(name, from_minion.recv()).await.expect(name),
+            within_timeout(name, from_minion.recv()).await.expect(name),
             ToMaster::Ping { sequence: 1, round_trip_us: None }
         );
 
@@ -144,9 +147,9 @@ async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
         let bye = ToMinion::Bye { reason: "drain".into(), retry_after_ms: 5 };
         to_minion.send(&bye).await.expect(name);
         drop((to_minion, from_minion));
-        assert_eq!(soon(name, from_master.recv()).await.expect(name), bye);
+        assert_eq!(within_timeout(name, from_master.recv()).await.expect(name), bye);
 
-        let end = soon(name, from_master.recv()).await;
+        let end = within_timeout(name, from_master.recv()).await;
         assert!(
             matches!(end, Err(SessionError::Transport(TransportError::Closed { .. }))),
             "{name}: {end:?}"
@@ -155,16 +158,16 @@ async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
 }
 
 #[tokio::test]
-async fn a_master_that_does_not_prove_itself_gets_no_session_and_no_name() {
+async fn an_unauthenticated_master_gets_no_session_and_never_learns_the_minion_id() {
     let ca = identity(1);
     let other = identity(9);
     for (name, transport) in transports() {
-        let mut listener = transport.listen(&anywhere()).await.expect(name);
+        let mut listener = transport.listen(&any_port()).await.expect(name);
         let minion = minion_credentials(&ca);
 
         // The master's certificate is from another CA.
         let foreign = master_credentials(&other, identity(2));
-        let (refused, served) = meet(&*transport, &mut *listener, &minion, &foreign).await;
+        let (refused, served) = run_handshake(&*transport, &mut *listener, &minion, &foreign).await;
         let refused = refused.err().expect(name);
         assert!(
             matches!(
@@ -183,7 +186,7 @@ async fn a_master_that_does_not_prove_itself_gets_no_session_and_no_name() {
         // The master has a valid certificate, but not the matching private key.
         let thief =
             MasterCredentials { identity: identity(66), ..master_credentials(&ca, identity(2)) };
-        let (refused, served) = meet(&*transport, &mut *listener, &minion, &thief).await;
+        let (refused, served) = run_handshake(&*transport, &mut *listener, &minion, &thief).await;
         let refused = refused.err().expect(name);
         assert!(
             matches!(
@@ -201,22 +204,25 @@ async fn a_master_that_does_not_prove_itself_gets_no_session_and_no_name() {
 }
 
 #[tokio::test]
-async fn rubbish_silence_and_changed_bytes_end_a_session() {
+async fn garbage_or_silence_fails_the_handshake() {
     let ca = identity(1);
     for (name, transport) in transports() {
-        let mut listener = transport.listen(&anywhere()).await.expect(name);
+        let mut listener = transport.listen(&any_port()).await.expect(name);
         let master = master_credentials(&ca, identity(2));
-        let (mut stranger, link) = connected(&*transport, &mut *listener).await;
+        let (mut stranger, link) = connect_pair(&*transport, &mut *listener).await;
         stranger.sender.send(Bytes::from(vec![7; 96])).await.expect(name);
         let refused =
-            soon(name, ServedSession::accept(link, &master, &SystemEntropy, TIMEOUT)).await;
+            within_timeout(name, ServedSession::accept(link, &master, &SystemEntropy, TIMEOUT))
+                .await;
         assert!(matches!(refused, Err(SessionError::Handshake { .. })), "{name}");
-        ending(&mut *stranger.receiver).await;
+        drain_until_error(&mut *stranger.receiver).await;
 
-        let (_silent, link) = connected(&*transport, &mut *listener).await;
+        let (_silent, link) = connect_pair(&*transport, &mut *listener).await;
         let brief = Duration::from_millis(50);
         let refused =
-            soon(name, ServedSession::accept(link, &master, &SystemEntropy, brief)).await.err();
+            within_timeout(name, ServedSession::accept(link, &master, &SystemEntropy, brief))
+                .await
+                .err();
         let timed_out = matches!(
             &refused,
             Some(SessionError::Transport(TransportError::TimedOut { after_ms: 50, .. }))
@@ -242,11 +248,11 @@ fn keepalive(sequence: u64) -> Broadcast {
 #[tokio::test]
 async fn broadcasts_are_sealed_rekeyed_and_refused_when_forged() {
     for (name, transport) in transports() {
-        let fanout = transport.fanout(&anywhere()).await.expect(name);
+        let fanout = transport.fanout(&any_port()).await.expect(name);
         let master = identity(2);
         let mut publisher =
             Publisher::new(fanout.clone(), MasterId(1), master.clone(), Arc::new(SystemEntropy));
-        let grant = Grant {
+        let grant = FanoutGrant {
             address: publisher.address(),
             capability: publisher.admit(),
             key: publisher.key(),
@@ -256,7 +262,7 @@ async fn broadcasts_are_sealed_rekeyed_and_refused_when_forged() {
             Subscriber::open(&*transport, &grant, master.public_key(), clock.clone()).await;
         let mut subscriber = opened.expect(name);
         publisher.publish(&keepalive(1)).expect(name);
-        assert_eq!(soon(name, subscriber.recv()).await.expect(name), keepalive(1));
+        assert_eq!(within_timeout(name, subscriber.recv()).await.expect(name), keepalive(1));
 
         // Garbage and a frame signed with the wrong identity are skipped and counted.
         fanout.publish(Bytes::from_static(b"rubbish"));
@@ -264,7 +270,7 @@ async fn broadcasts_are_sealed_rekeyed_and_refused_when_forged() {
             Publisher::new(fanout.clone(), MasterId(1), identity(66), Arc::new(SystemEntropy));
         impostor.publish(&keepalive(666)).expect(name);
         publisher.publish(&keepalive(2)).expect(name);
-        assert_eq!(soon(name, subscriber.recv()).await.expect(name), keepalive(2));
+        assert_eq!(within_timeout(name, subscriber.recv()).await.expect(name), keepalive(2));
 
         let refused = subscriber.refused();
         assert_eq!((refused.malformed, refused.forged, refused.total()), (1, 1, 2), "{name}");
@@ -277,13 +283,13 @@ async fn broadcasts_are_sealed_rekeyed_and_refused_when_forged() {
         assert!(early.is_err(), "{name}: {early:?} opened without its key");
 
         subscriber.rekey(key);
-        assert_eq!(soon(name, subscriber.recv()).await.expect(name), keepalive(3));
-        assert_eq!(soon(name, subscriber.recv()).await.expect(name), keepalive(4));
+        assert_eq!(within_timeout(name, subscriber.recv()).await.expect(name), keepalive(3));
+        assert_eq!(within_timeout(name, subscriber.recv()).await.expect(name), keepalive(4));
         assert_eq!(subscriber.refused().total(), 2, "{name}: frames that waited are not refused");
 
         // Revoking the capability ends the subscription.
         publisher.revoke(grant.capability);
-        let end = soon(name, subscriber.recv()).await;
+        let end = within_timeout(name, subscriber.recv()).await;
         assert!(matches!(end, Err(TransportError::Closed { .. })), "{name}: {end:?}");
     }
 }
@@ -293,20 +299,21 @@ async fn a_minion_that_is_sent_away_with_a_slot_comes_back_with_its_ticket() {
     let ca = identity(1);
     let ticket = Ticket { number: 9, secret: [4; 16] };
     for (name, transport) in transports() {
-        let mut listener = transport.listen(&anywhere()).await.expect(name);
+        let mut listener = transport.listen(&any_port()).await.expect(name);
         let master = master_credentials(&ca, identity(2));
         let minion = minion_credentials(&ca);
 
         // On the first attempt, the master turns the minion away with a slot and a ticket.
-        let (link, served) = connected(&*transport, &mut *listener).await;
+        let (link, served) = connect_pair(&*transport, &mut *listener).await;
         let slot = Slot { wait_ms: 120, ticket: Some(ticket) };
         let turning_away = async {
-            let caller = Caller::listen(served, TIMEOUT).await.expect(name);
+            let caller = UnauthenticatedPeer::listen(served, TIMEOUT).await.expect(name);
             assert_eq!(caller.ticket(), None, "{name}");
             caller.turn_away(slot, TIMEOUT).await.expect(name);
         };
         let opening = Session::open(link, &minion, &SystemEntropy, TIMEOUT);
-        let (opened, ()) = soon(name, async { tokio::join!(opening, turning_away) }).await;
+        let (opened, ()) =
+            within_timeout(name, async { tokio::join!(opening, turning_away) }).await;
         let Some(SessionError::Slot { slot: assigned, .. }) = opened.err() else {
             panic!("{name}: no slot")
         };
@@ -314,15 +321,16 @@ async fn a_minion_that_is_sent_away_with_a_slot_comes_back_with_its_ticket() {
         assert_eq!(assigned, slot, "{name}");
 
         // On the second attempt, the minion presents the ticket and gets a working session.
-        let (link, served) = connected(&*transport, &mut *listener).await;
+        let (link, served) = connect_pair(&*transport, &mut *listener).await;
         let serving = async {
-            let caller = Caller::listen(served, TIMEOUT).await.expect(name);
+            let caller = UnauthenticatedPeer::listen(served, TIMEOUT).await.expect(name);
             assert_eq!(caller.ticket(), Some(ticket), "{name}");
             caller.serve(&master, &SystemEntropy, &SystemClock::new(), TIMEOUT).await.expect(name)
         };
         let opening =
             Session::open_at_slot(link, &minion, assigned.ticket, &SystemEntropy, TIMEOUT);
-        let (mut session, served) = soon(name, async { tokio::join!(opening, serving) }).await;
+        let (mut session, served) =
+            within_timeout(name, async { tokio::join!(opening, serving) }).await;
         let session = session.as_mut().expect(name);
         assert_eq!(served.minion, minion.minion, "{name}");
 
@@ -333,7 +341,7 @@ async fn a_minion_that_is_sent_away_with_a_slot_comes_back_with_its_ticket() {
             .expect(name);
         let mut receiver = served.receiver;
         assert_eq!(
-            soon(name, receiver.recv()).await.expect(name),
+            within_timeout(name, receiver.recv()).await.expect(name),
             ToMaster::Ping { sequence: 1, round_trip_us: None }
         );
     }

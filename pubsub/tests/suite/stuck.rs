@@ -1,8 +1,10 @@
 //! Tests with peers that stop reading, send large frames too early, or end abruptly. Each offender
 //! is disconnected in time, and no other peer is affected.
 
-use crate::attacks::{Master, announce, count, greeting, ready};
-use crate::support::{connected, fast_forward, pattern, quick, soon, until};
+use crate::attacks::{TestMaster, count, greeting, long_frame_header, ready};
+use crate::support::{
+    connect_pair, fast_forward, lenient_limits, test_bytes, wait_until, within_timeout,
+};
 use bytes::Bytes;
 use saltern_pubsub::zmq::ConnectionLimits;
 use saltern_wire::io::{Address, Capability, TransportError};
@@ -12,23 +14,23 @@ use tokio::net::{TcpSocket, TcpStream};
 
 /// Connects to `to` with the smallest possible receive buffer, so that the connection stalls
 /// quickly when the test does not read from it.
-async fn hard_of_hearing(to: &Address) -> TcpStream {
+async fn connect_with_tiny_buffer(to: &Address) -> TcpStream {
     let socket = TcpSocket::new_v4().expect("socket");
     socket.set_recv_buffer_size(1).expect("the smallest there is");
     let to = format!("{}:{}", to.host(), to.port()).parse().expect("an address");
-    soon("connect", socket.connect(to)).await.expect("connect")
+    within_timeout("connect", socket.connect(to)).await.expect("connect")
 }
 
 #[tokio::test]
-async fn a_subscriber_that_takes_nothing_is_cut_however_little_waits_for_it() {
-    let limits = ConnectionLimits { stall_timeout: Duration::from_millis(300), ..quick() };
-    let mut master = Master::start(limits).await;
+async fn a_stalled_subscriber_is_disconnected_even_if_its_queue_is_short() {
+    let limits = ConnectionLimits { stall_timeout: Duration::from_millis(300), ..lenient_limits() };
+    let mut master = TestMaster::start(limits).await;
     let [_, fanout] = master.ports();
 
     // Add a subscriber that never reads.
     let capability = Capability([7; 16]);
     master.fanout.admit(capability);
-    let mut stream = hard_of_hearing(&fanout).await;
+    let mut stream = connect_with_tiny_buffer(&fanout).await;
 
     let hello = [
         greeting(),
@@ -38,38 +40,38 @@ async fn a_subscriber_that_takes_nothing_is_cut_however_little_waits_for_it() {
     ];
 
     stream.write_all(&hello.concat()).await.expect("write");
-    until("it is in", || master.fanout.subscribers() == 2).await;
+    wait_until("it is in", || master.fanout.subscribers() == 2).await;
 
     // Publish more than the two TCP sockets can buffer, but far less than the queue's limit.
     let mut published = 0;
     while count(&master.counters.evicted) == 0 && published < 100 {
-        master.fanout.publish(pattern(published, 16 * 1024));
-        assert!(soon("frame", master.subscription.recv()).await.is_ok());
+        master.fanout.publish(test_bytes(published, 16 * 1024));
+        assert!(within_timeout("frame", master.subscription.recv()).await.is_ok());
         published += 1;
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 
-    until("it is cut", || count(&master.counters.evicted) == 1).await;
+    wait_until("it is cut", || count(&master.counters.evicted) == 1).await;
     assert_eq!(master.fanout.subscribers(), 1);
-    master.still_serves().await;
+    master.assert_still_serves().await;
 }
 
 #[tokio::test]
-async fn a_minion_that_stops_reading_its_session_is_cut_and_what_waits_is_bounded() {
-    let limits = ConnectionLimits { stall_timeout: Duration::from_millis(500), ..quick() };
-    let mut master = Master::start(limits).await;
+async fn a_minion_that_stops_reading_is_disconnected_and_its_backlog_is_bounded() {
+    let limits = ConnectionLimits { stall_timeout: Duration::from_millis(500), ..lenient_limits() };
+    let mut master = TestMaster::start(limits).await;
     let [session, _] = master.ports();
-    let mut stream = hard_of_hearing(&session).await;
+    let mut stream = connect_with_tiny_buffer(&session).await;
     let hello = [greeting(), ready(&[("Socket-Type", b"DEALER")]), b"\x00\x02hi".to_vec()].concat();
     stream.write_all(&hello).await.expect("write");
-    let mut link = soon("accept", master.listener.accept()).await.expect("accept");
-    assert_eq!(soon("hello", link.receiver.recv()).await.expect("recv"), "hi");
+    let mut link = within_timeout("accept", master.listener.accept()).await.expect("accept");
+    assert_eq!(within_timeout("hello", link.receiver.recv()).await.expect("recv"), "hi");
 
     // Keep sending to the minion, which never reads, until the link fails.
     let mut sent = 0;
-    let ended = soon("it is cut", async {
+    let ended = within_timeout("it is cut", async {
         loop {
-            if let Err(error) = link.sender.send(pattern(sent, 60_000)).await {
+            if let Err(error) = link.sender.send(test_bytes(sent, 60_000)).await {
                 return error;
             }
             sent += 1;
@@ -79,66 +81,75 @@ async fn a_minion_that_stops_reading_its_session_is_cut_and_what_waits_is_bounde
     assert!(matches!(ended, TransportError::Closed { .. }), "{ended}");
     assert!(sent < 100, "{sent} messages of 60 kB were taken for a peer that reads none");
     assert_eq!(count(&master.counters.evicted), 1);
-    master.still_serves().await;
+    master.assert_still_serves().await;
 }
 
 #[tokio::test]
-async fn a_stranger_is_not_believed_a_large_frame_before_it_has_proved_itself() {
-    let mut master =
-        Master::start(ConnectionLimits { unproven_frame_bytes_max: 4096, ..quick() }).await;
+async fn a_large_frame_from_an_unauthenticated_peer_is_refused() {
+    let mut master = TestMaster::start(ConnectionLimits {
+        unauthenticated_frame_bytes_max: 4096,
+        ..lenient_limits()
+    })
+    .await;
     let [session, _] = master.ports();
     let dealer = [greeting(), ready(&[("Socket-Type", b"DEALER")])].concat();
     let mut stream = TcpStream::connect((session.host(), session.port())).await.expect("connect");
-    stream.write_all(&[dealer, announce(5000), vec![0; 5000]].concat()).await.expect("write");
-    let _link = soon("accept", master.listener.accept()).await.expect("accept");
+    stream
+        .write_all(&[dealer, long_frame_header(5000), vec![0; 5000]].concat())
+        .await
+        .expect("write");
+    let _link = within_timeout("accept", master.listener.accept()).await.expect("accept");
     fast_forward("it is cut", || count(&master.counters.oversized) == 1).await;
 
     // Once the master has sent a peer two messages, the peer counts as authenticated and may send
     // frames of full size.
-    let (mut minion, mut served) = connected(&master.transport, &mut *master.listener).await;
+    let (mut minion, mut served) = connect_pair(&master.transport, &mut *master.listener).await;
     for number in 0..2 {
-        served.sender.send(pattern(number, 100)).await.expect("send");
-        soon("down", minion.receiver.recv()).await.expect("recv");
+        served.sender.send(test_bytes(number, 100)).await.expect("send");
+        within_timeout("down", minion.receiver.recv()).await.expect("recv");
     }
 
-    minion.sender.send(pattern(5, 65_000)).await.expect("send");
-    assert_eq!(soon("up", served.receiver.recv()).await.expect("recv"), pattern(5, 65_000));
-    master.still_serves().await;
+    minion.sender.send(test_bytes(5, 65_000)).await.expect("send");
+    assert_eq!(
+        within_timeout("up", served.receiver.recv()).await.expect("recv"),
+        test_bytes(5, 65_000)
+    );
+    master.assert_still_serves().await;
 }
 
 /// A minion with a large return in its outbox sends it as soon as its own part of the handshake is
 /// done. That is before the master's proxy treats it as authenticated.
 #[tokio::test]
-async fn a_large_frame_that_comes_before_the_proof_waits_for_it() {
-    let limits = ConnectionLimits { unproven_frame_bytes_max: 4096, ..quick() };
-    let mut master = Master::start(limits).await;
-    let (mut minion, mut served) = connected(&master.transport, &mut *master.listener).await;
+async fn a_large_frame_sent_before_authentication_is_delivered_after_it() {
+    let limits = ConnectionLimits { unauthenticated_frame_bytes_max: 4096, ..lenient_limits() };
+    let mut master = TestMaster::start(limits).await;
+    let (mut minion, mut served) = connect_pair(&master.transport, &mut *master.listener).await;
     for number in 0..4 {
-        minion.sender.send(pattern(number, 60_000)).await.expect("send");
+        minion.sender.send(test_bytes(number, 60_000)).await.expect("send");
     }
 
     // Let the frames reach the proxy while the minion is still unauthenticated. The master's second
     // message then marks it as authenticated.
     tokio::time::sleep(Duration::from_millis(100)).await;
     for number in 0..2 {
-        served.sender.send(pattern(number, 100)).await.expect("send");
-        soon("down", minion.receiver.recv()).await.expect("recv");
+        served.sender.send(test_bytes(number, 100)).await.expect("send");
+        within_timeout("down", minion.receiver.recv()).await.expect("recv");
     }
 
     for number in 0..4 {
         assert_eq!(
-            soon("up", served.receiver.recv()).await.expect("recv"),
-            pattern(number, 60_000)
+            within_timeout("up", served.receiver.recv()).await.expect("recv"),
+            test_bytes(number, 60_000)
         );
     }
 
     assert_eq!(count(&master.counters.oversized), 0);
-    master.still_serves().await;
+    master.assert_still_serves().await;
 }
 
 #[tokio::test]
 async fn heartbeats_are_answered_and_a_flood_of_them_hurts_no_other_peer() {
-    let mut master = Master::start(quick()).await;
+    let mut master = TestMaster::start(lenient_limits()).await;
     let [session, _] = master.ports();
 
     // Send one heartbeat after the handshake, and expect its context back.
@@ -151,13 +162,13 @@ async fn heartbeats_are_answered_and_a_flood_of_them_hurts_no_other_peer() {
 
     let mut received = Vec::new();
     let pong = b"\x04\x09\x04PONGabcd";
-    soon("pong", async {
+    within_timeout("pong", async {
         while !received.windows(pong.len()).any(|window| window == pong) {
             assert_ne!(stream.read_buf(&mut received).await.expect("read"), 0, "it was cut");
         }
     })
     .await;
-    let _link = soon("accept", master.listener.accept()).await.expect("accept");
+    let _link = within_timeout("accept", master.listener.accept()).await.expect("accept");
 
     // Flood the master with heartbeats without reading the replies.
     let flood = b"\x04\x0b\x04PING\x00\x64abcd".repeat(1000);
@@ -168,35 +179,39 @@ async fn heartbeats_are_answered_and_a_flood_of_them_hurts_no_other_peer() {
         }
     }
 
-    master.still_serves().await;
+    master.assert_still_serves().await;
     assert!(count(&master.counters.heartbeats) >= 1);
     drop(stream);
 }
 
 #[tokio::test]
-async fn a_dead_connections_reset_does_not_reach_the_one_after_it() {
-    let mut master = Master::start(quick()).await;
+async fn resetting_an_old_connection_does_not_affect_a_newer_one() {
+    let mut master = TestMaster::start(lenient_limits()).await;
     let [session, _] = master.ports();
     for round in 0..10 {
         let mut old = TcpStream::connect((session.host(), session.port())).await.expect("connect");
         let dealer =
             [greeting(), ready(&[("Socket-Type", b"DEALER")]), b"\x00\x03old".to_vec()].concat();
         old.write_all(&dealer).await.expect("write");
-        let mut stale = soon("accept", master.listener.accept()).await.expect("accept");
-        assert_eq!(soon("old", stale.receiver.recv()).await.expect("recv"), "old");
+        let mut stale = within_timeout("accept", master.listener.accept()).await.expect("accept");
+        assert_eq!(within_timeout("old", stale.receiver.recv()).await.expect("recv"), "old");
 
         // Open a second link, then reset the first connection.
-        let (mut minion, mut served) = connected(&master.transport, &mut *master.listener).await;
+        let (mut minion, mut served) = connect_pair(&master.transport, &mut *master.listener).await;
         old.set_zero_linger().expect("linger");
         drop(old);
-        let ended = soon("the old one ends", stale.receiver.recv()).await;
+        let ended = within_timeout("the old one ends", stale.receiver.recv()).await;
         assert!(matches!(ended, Err(TransportError::Closed { .. })), "{ended:?}");
 
         minion.sender.send(Bytes::from_static(b"new")).await.expect("send");
-        assert_eq!(soon("up", served.receiver.recv()).await.expect("recv"), "new", "round {round}");
+        assert_eq!(
+            within_timeout("up", served.receiver.recv()).await.expect("recv"),
+            "new",
+            "round {round}"
+        );
         served.sender.send(Bytes::from_static(b"down")).await.expect("send");
-        assert_eq!(soon("down", minion.receiver.recv()).await.expect("recv"), "down");
+        assert_eq!(within_timeout("down", minion.receiver.recv()).await.expect("recv"), "down");
     }
 
-    master.still_serves().await;
+    master.assert_still_serves().await;
 }

@@ -11,46 +11,49 @@ use std::time::Duration;
 
 /// The time after which a waiting test fails. Nothing on loopback takes this long, even on a busy
 /// machine.
-pub const PATIENCE: Duration = Duration::from_secs(90);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns the in-memory transport and the ZeroMQ transport, each with its name.
 pub fn transports() -> [(&'static str, Arc<dyn Transport>); 2] {
-    [("memory", Arc::new(MemoryNetwork::new().host("127.0.0.1"))), ("zmq", Arc::new(zmq(quick())))]
+    [
+        ("memory", Arc::new(MemoryNetwork::new().host("127.0.0.1"))),
+        ("zmq", Arc::new(zmq_transport(lenient_limits()))),
+    ]
 }
 
 /// Returns limits for tests. Even a busy machine does not reach their timeouts, and links accept
 /// full-size messages without a session handshake.
-pub fn quick() -> ConnectionLimits {
+pub fn lenient_limits() -> ConnectionLimits {
     ConnectionLimits {
         connections_max: 1000,
-        unproven_frame_bytes_max: NOISE_MESSAGE_BYTES_MAX,
-        handshake_timeout: PATIENCE / 2,
-        stall_timeout: PATIENCE / 2,
+        unauthenticated_frame_bytes_max: NOISE_MESSAGE_BYTES_MAX,
+        handshake_timeout: TEST_TIMEOUT / 2,
+        stall_timeout: TEST_TIMEOUT / 2,
         ..ConnectionLimits::default()
     }
 }
 
-pub fn zmq(limits: ConnectionLimits) -> ZmqTransport {
+pub fn zmq_transport(limits: ConnectionLimits) -> ZmqTransport {
     ZmqTransport::new(limits).expect("a private directory")
 }
 
 /// Returns a loopback address that binds to any free port.
-pub fn anywhere() -> Address {
+pub fn any_port() -> Address {
     Address::new("127.0.0.1", 0)
 }
 
 /// Awaits `future` and returns its output. Panics with `what` in the message if that takes longer
 /// than the test timeout.
-pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(PATIENCE, future).await {
+pub async fn within_timeout<T>(what: &str, future: impl Future<Output = T>) -> T {
+    match tokio::time::timeout(TEST_TIMEOUT, future).await {
         Ok(value) => value,
-        Err(_) => panic!("{what}: nothing came within {PATIENCE:?}"),
+        Err(_) => panic!("{what}: nothing came within {TEST_TIMEOUT:?}"),
     }
 }
 
 /// Polls `condition` until it is true. Panics with `what` in the message after the test timeout.
-pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    soon(what, async {
+pub async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    within_timeout(what, async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -62,21 +65,23 @@ pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
 /// real wait.
 pub async fn fast_forward(what: &str, condition: impl FnMut() -> bool) {
     tokio::time::pause();
-    until(what, condition).await;
+    wait_until(what, condition).await;
     tokio::time::resume();
 }
 
 /// Opens a new link to `listener`, and returns the dialling end and the accepting end.
-pub async fn connected(transport: &dyn Transport, listener: &mut dyn Listener) -> (Link, Link) {
+pub async fn connect_pair(transport: &dyn Transport, listener: &mut dyn Listener) -> (Link, Link) {
     let address = listener.address();
-    let (ours, theirs) =
-        soon("connect", async { tokio::join!(transport.dial(&address), listener.accept()) }).await;
+    let (ours, theirs) = within_timeout("connect", async {
+        tokio::join!(transport.dial(&address), listener.accept())
+    })
+    .await;
     (ours.expect("dial"), theirs.expect("accept"))
 }
 
 /// Discards the remaining messages of `receiver`, and returns the error with which it ends.
-pub async fn ending(receiver: &mut dyn LinkReceiver) -> TransportError {
-    soon("the end of a link", async {
+pub async fn drain_until_error(receiver: &mut dyn LinkReceiver) -> TransportError {
+    within_timeout("the end of a link", async {
         loop {
             if let Err(error) = receiver.recv().await {
                 return error;
@@ -87,6 +92,6 @@ pub async fn ending(receiver: &mut dyn LinkReceiver) -> TransportError {
 }
 
 /// Returns `len` bytes of test data, whose content depends on `number`.
-pub fn pattern(number: usize, len: usize) -> Bytes {
+pub fn test_bytes(number: usize, len: usize) -> Bytes {
     (0..len).map(|at| u8::try_from((at * 31 + number * 7) % 251).expect("below 251")).collect()
 }

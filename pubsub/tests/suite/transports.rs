@@ -1,6 +1,9 @@
 //! Tests of the guarantees that links and fan-outs give, run over every transport.
 
-use crate::support::{anywhere, connected, ending, pattern, quick, soon, transports, until, zmq};
+use crate::support::{
+    any_port, connect_pair, drain_until_error, lenient_limits, test_bytes, transports, wait_until,
+    within_timeout, zmq_transport,
+};
 use bytes::Bytes;
 use saltern_pubsub::memory::MemoryNetwork;
 use saltern_pubsub::zmq::ConnectionLimits;
@@ -11,8 +14,8 @@ use std::time::Duration;
 #[tokio::test]
 async fn messages_arrive_in_order_both_ways_whatever_their_size() {
     for (name, transport) in transports() {
-        let mut listener = transport.listen(&anywhere()).await.expect(name);
-        let (mut minion, mut master) = connected(&*transport, &mut *listener).await;
+        let mut listener = transport.listen(&any_port()).await.expect(name);
+        let (mut minion, mut master) = connect_pair(&*transport, &mut *listener).await;
         let sizes = [0, 1, 255, 256, 4096, NOISE_MESSAGE_BYTES_MAX, 7, NOISE_MESSAGE_BYTES_MAX, 0];
 
         // The minion sends messages of many sizes, the master echoes them, and the minion checks
@@ -20,7 +23,7 @@ async fn messages_arrive_in_order_both_ways_whatever_their_size() {
         let send_all = async {
             for round in 0..20 {
                 for (index, len) in sizes.into_iter().enumerate() {
-                    minion.sender.send(pattern(round + index, len)).await.expect(name);
+                    minion.sender.send(test_bytes(round + index, len)).await.expect(name);
                 }
             }
         };
@@ -37,14 +40,14 @@ async fn messages_arrive_in_order_both_ways_whatever_their_size() {
                 for (index, len) in sizes.into_iter().enumerate() {
                     let message = minion.receiver.recv().await.expect(name);
                     assert!(
-                        message == pattern(round + index, len),
+                        message == test_bytes(round + index, len),
                         "{name}: round {round}, {len} bytes"
                     );
                 }
             }
         };
 
-        soon(name, async { tokio::join!(send_all, echo_all, check_all) }).await;
+        within_timeout(name, async { tokio::join!(send_all, echo_all, check_all) }).await;
 
         // A message above the size limit is rejected.
         let large = minion.sender.send(Bytes::from(vec![0; NOISE_MESSAGE_BYTES_MAX + 1])).await;
@@ -53,34 +56,37 @@ async fn messages_arrive_in_order_both_ways_whatever_their_size() {
 }
 
 #[tokio::test]
-async fn the_master_may_speak_first() {
+async fn the_master_may_send_first() {
     for (name, transport) in transports() {
-        let mut listener = transport.listen(&anywhere()).await.expect(name);
+        let mut listener = transport.listen(&any_port()).await.expect(name);
         for round in 0..50 {
-            let (mut minion, mut master) = connected(&*transport, &mut *listener).await;
-            master.sender.send(pattern(round, 10)).await.expect(name);
-            assert_eq!(soon(name, minion.receiver.recv()).await.expect(name), pattern(round, 10));
+            let (mut minion, mut master) = connect_pair(&*transport, &mut *listener).await;
+            master.sender.send(test_bytes(round, 10)).await.expect(name);
+            assert_eq!(
+                within_timeout(name, minion.receiver.recv()).await.expect(name),
+                test_bytes(round, 10)
+            );
         }
     }
 }
 
 #[tokio::test]
-async fn what_was_sent_before_closing_arrives_and_then_the_end() {
+async fn messages_sent_before_closing_arrive_before_the_error() {
     for (name, transport) in transports() {
-        let mut listener = transport.listen(&anywhere()).await.expect(name);
-        let (mut minion, mut master) = connected(&*transport, &mut *listener).await;
+        let mut listener = transport.listen(&any_port()).await.expect(name);
+        let (mut minion, mut master) = connect_pair(&*transport, &mut *listener).await;
 
         // The master sends a message and closes. The minion gets the message, then an error.
         master.sender.send(Bytes::from_static(b"bye")).await.expect(name);
         drop(master);
-        assert_eq!(soon(name, minion.receiver.recv()).await.expect(name), "bye");
+        assert_eq!(within_timeout(name, minion.receiver.recv()).await.expect(name), "bye");
 
-        let end = ending(&mut *minion.receiver).await;
+        let end = drain_until_error(&mut *minion.receiver).await;
         assert!(matches!(end, TransportError::Closed { .. }), "{name}: {end}");
         assert!(minion.receiver.recv().await.is_err(), "{name}: the end is final");
 
         // Sending on the closed link eventually fails too.
-        let refused = soon(name, async {
+        let refused = within_timeout(name, async {
             loop {
                 if let Err(error) = minion.sender.send(Bytes::from_static(b"anyone?")).await {
                     return error;
@@ -92,12 +98,12 @@ async fn what_was_sent_before_closing_arrives_and_then_the_end() {
         assert!(matches!(refused.await, TransportError::Closed { .. }), "{name}");
 
         // The same holds when the minion closes first.
-        let (mut minion, mut master) = connected(&*transport, &mut *listener).await;
+        let (mut minion, mut master) = connect_pair(&*transport, &mut *listener).await;
         minion.sender.send(Bytes::from_static(b"bye")).await.expect(name);
         drop(minion);
-        assert_eq!(soon(name, master.receiver.recv()).await.expect(name), "bye");
+        assert_eq!(within_timeout(name, master.receiver.recv()).await.expect(name), "bye");
         assert!(
-            matches!(ending(&mut *master.receiver).await, TransportError::Closed { .. }),
+            matches!(drain_until_error(&mut *master.receiver).await, TransportError::Closed { .. }),
             "{name}"
         );
     }
@@ -106,20 +112,20 @@ async fn what_was_sent_before_closing_arrives_and_then_the_end() {
 #[tokio::test]
 async fn one_half_keeps_a_link_open() {
     for (name, transport) in transports() {
-        let mut listener = transport.listen(&anywhere()).await.expect(name);
-        let (minion, mut master) = connected(&*transport, &mut *listener).await;
+        let mut listener = transport.listen(&any_port()).await.expect(name);
+        let (minion, mut master) = connect_pair(&*transport, &mut *listener).await;
         let mut receiver = minion.receiver;
         drop(minion.sender);
         master.sender.send(Bytes::from_static(b"still there")).await.expect(name);
-        assert_eq!(soon(name, receiver.recv()).await.expect(name), "still there");
+        assert_eq!(within_timeout(name, receiver.recv()).await.expect(name), "still there");
     }
 }
 
 #[tokio::test]
-async fn a_sender_waits_for_a_receiver_that_does_not_take() {
+async fn a_sender_blocks_while_the_receiver_does_not_read() {
     for (name, transport) in transports() {
-        let mut listener = transport.listen(&anywhere()).await.expect(name);
-        let (mut minion, mut master) = connected(&*transport, &mut *listener).await;
+        let mut listener = transport.listen(&any_port()).await.expect(name);
+        let (mut minion, mut master) = connect_pair(&*transport, &mut *listener).await;
 
         // Try to send far more than both flow-control windows and the kernel's buffers can hold.
         let count = 1000;
@@ -127,7 +133,7 @@ async fn a_sender_waits_for_a_receiver_that_does_not_take() {
         let mut sent = 0;
         let stuck = tokio::time::timeout(Duration::from_millis(500), async {
             while sent < count {
-                minion.sender.send(pattern(sent, len)).await.expect(name);
+                minion.sender.send(test_bytes(sent, len)).await.expect(name);
                 sent += 1;
             }
         });
@@ -135,8 +141,8 @@ async fn a_sender_waits_for_a_receiver_that_does_not_take() {
         assert!(stuck.await.is_err(), "{name}: {sent} messages were taken but not read");
         for number in 0..sent {
             assert_eq!(
-                soon(name, master.receiver.recv()).await.expect(name),
-                pattern(number, len),
+                within_timeout(name, master.receiver.recv()).await.expect(name),
+                test_bytes(number, len),
                 "{name}"
             );
         }
@@ -146,7 +152,7 @@ async fn a_sender_waits_for_a_receiver_that_does_not_take() {
 #[tokio::test]
 async fn two_hundred_sessions_at_once_do_not_mix() {
     for (name, transport) in transports() {
-        let mut listener = transport.listen(&anywhere()).await.expect(name);
+        let mut listener = transport.listen(&any_port()).await.expect(name);
         let address = listener.address();
 
         // The server echoes every message on every link.
@@ -170,14 +176,14 @@ async fn two_hundred_sessions_at_once_do_not_mix() {
             sessions.spawn(async move {
                 let mut link = transport.dial(&address).await.expect("dial");
                 for round in 0..10 {
-                    let message = pattern(number * 10 + round, 100 + number);
+                    let message = test_bytes(number * 10 + round, 100 + number);
                     link.sender.send(message.clone()).await.expect("send");
                     assert_eq!(link.receiver.recv().await.expect("recv"), message);
                 }
             });
         }
 
-        soon(name, async {
+        within_timeout(name, async {
             while let Some(session) = sessions.join_next().await {
                 session.expect(name);
             }
@@ -190,7 +196,7 @@ async fn two_hundred_sessions_at_once_do_not_mix() {
 #[tokio::test]
 async fn a_missing_listener_is_noticed_at_once_and_a_used_port_is_named() {
     for (name, transport) in transports() {
-        let listener = transport.listen(&anywhere()).await.expect(name);
+        let listener = transport.listen(&any_port()).await.expect(name);
         let address = listener.address();
         assert_ne!(address.port(), 0, "{name}");
 
@@ -216,7 +222,7 @@ async fn a_missing_listener_is_noticed_at_once_and_a_used_port_is_named() {
 #[tokio::test]
 async fn a_fan_out_reaches_every_subscriber_with_every_frame() {
     for (name, transport) in transports() {
-        let fanout = transport.fanout(&anywhere()).await.expect(name);
+        let fanout = transport.fanout(&any_port()).await.expect(name);
         let address = fanout.address();
         fanout.publish(Bytes::from_static(b"before anyone listens"));
 
@@ -225,11 +231,12 @@ async fn a_fan_out_reaches_every_subscriber_with_every_frame() {
         for number in 0..30 {
             let capability = Capability([number; 16]);
             fanout.admit(capability);
-            subscribers
-                .push(soon(name, transport.subscribe(&address, capability)).await.expect(name));
+            subscribers.push(
+                within_timeout(name, transport.subscribe(&address, capability)).await.expect(name),
+            );
             // This frame must reach every subscriber admitted so far, even while others are
             // joining.
-            fanout.publish(pattern(usize::from(number), 50));
+            fanout.publish(test_bytes(usize::from(number), 50));
         }
 
         assert_eq!(fanout.subscribers(), 30, "{name}");
@@ -237,40 +244,47 @@ async fn a_fan_out_reaches_every_subscriber_with_every_frame() {
         // Publish frames of various sizes to all of them.
         let sizes = [1, 300, 70_000, FANOUT_FRAME_BYTES_MAX, 5];
         for (index, len) in sizes.into_iter().enumerate() {
-            fanout.publish(pattern(index, len));
+            fanout.publish(test_bytes(index, len));
         }
 
         // Each subscriber gets every frame that was published after it joined, in order.
         for (number, subscriber) in subscribers.iter_mut().enumerate() {
-            let mut frame = soon(name, subscriber.recv()).await.expect(name);
+            let mut frame = within_timeout(name, subscriber.recv()).await.expect(name);
 
             // Skip frames that were published just before it joined and were still in flight.
             for before in 0..number {
-                if frame == pattern(before, 50) {
-                    frame = soon(name, subscriber.recv()).await.expect(name);
+                if frame == test_bytes(before, 50) {
+                    frame = within_timeout(name, subscriber.recv()).await.expect(name);
                 }
             }
 
-            assert_eq!(frame, pattern(number, 50), "{name}: subscriber {number}");
+            assert_eq!(frame, test_bytes(number, 50), "{name}: subscriber {number}");
             for later in number + 1..30 {
-                let frame = soon(name, subscriber.recv()).await.expect(name);
-                assert_eq!(frame, pattern(later, 50), "{name}: subscriber {number}");
+                let frame = within_timeout(name, subscriber.recv()).await.expect(name);
+                assert_eq!(frame, test_bytes(later, 50), "{name}: subscriber {number}");
             }
 
             for (index, len) in sizes.into_iter().enumerate() {
-                let frame = soon(name, subscriber.recv()).await.expect(name);
-                assert!(frame == pattern(index, len), "{name}: subscriber {number}, {len} bytes");
+                let frame = within_timeout(name, subscriber.recv()).await.expect(name);
+                assert!(
+                    frame == test_bytes(index, len),
+                    "{name}: subscriber {number}, {len} bytes"
+                );
             }
         }
 
         // Dropping the fan-out ends the remaining subscription and frees the port.
         drop(subscribers);
-        until(name, || fanout.subscribers() == 0).await;
+        wait_until(name, || fanout.subscribers() == 0).await;
         let capability = Capability([77; 16]);
         fanout.admit(capability);
-        let mut last = soon(name, transport.subscribe(&address, capability)).await.expect(name);
+        let mut last =
+            within_timeout(name, transport.subscribe(&address, capability)).await.expect(name);
         drop(fanout);
-        assert!(matches!(ending(&mut *last).await, TransportError::Closed { .. }), "{name}");
+        assert!(
+            matches!(drain_until_error(&mut *last).await, TransportError::Closed { .. }),
+            "{name}"
+        );
 
         let again = transport.fanout(&address).await;
         assert!(again.is_ok(), "{name}: the port is free again: {:?}", again.err());
@@ -278,57 +292,64 @@ async fn a_fan_out_reaches_every_subscriber_with_every_frame() {
 }
 
 #[tokio::test]
-async fn a_capability_opens_once_and_until_it_is_revoked() {
+async fn a_capability_is_valid_once_and_until_it_is_revoked() {
     for (name, transport) in transports() {
-        let fanout = transport.fanout(&anywhere()).await.expect(name);
+        let fanout = transport.fanout(&any_port()).await.expect(name);
         let address = fanout.address();
         let invited = Capability([1; 16]);
         let other = Capability([2; 16]);
 
         // A capability that was never admitted is rejected.
         let not_admitted =
-            soon(name, transport.subscribe(&address, invited)).await.err().expect(name);
+            within_timeout(name, transport.subscribe(&address, invited)).await.err().expect(name);
         assert!(matches!(not_admitted, TransportError::Closed { .. }), "{name}: {not_admitted}");
 
         // An admitted capability works only once.
         fanout.admit(invited);
         fanout.admit(other);
-        let mut first = soon(name, transport.subscribe(&address, invited)).await.expect(name);
-        let mut second = soon(name, transport.subscribe(&address, other)).await.expect(name);
-        let twice = soon(name, transport.subscribe(&address, invited)).await.err().expect(name);
+        let mut first =
+            within_timeout(name, transport.subscribe(&address, invited)).await.expect(name);
+        let mut second =
+            within_timeout(name, transport.subscribe(&address, other)).await.expect(name);
+        let twice =
+            within_timeout(name, transport.subscribe(&address, invited)).await.err().expect(name);
         assert!(matches!(twice, TransportError::Closed { .. }), "{name}: {twice}");
 
         // Revoking a capability disconnects only the subscriber that used it.
         fanout.revoke(invited);
-        assert!(matches!(ending(&mut *first).await, TransportError::Closed { .. }), "{name}");
+        assert!(
+            matches!(drain_until_error(&mut *first).await, TransportError::Closed { .. }),
+            "{name}"
+        );
         fanout.publish(Bytes::from_static(b"for the other"));
-        assert_eq!(soon(name, second.recv()).await.expect(name), "for the other");
+        assert_eq!(within_timeout(name, second.recv()).await.expect(name), "for the other");
 
-        until(name, || fanout.subscribers() == 1).await;
+        wait_until(name, || fanout.subscribers() == 1).await;
 
         // A capability that is revoked before use is rejected.
         let unused = Capability([3; 16]);
         fanout.admit(unused);
         fanout.revoke(unused);
         assert!(
-            soon(name, transport.subscribe(&address, unused)).await.is_err(),
+            within_timeout(name, transport.subscribe(&address, unused)).await.is_err(),
             "{name}: revoked before use"
         );
     }
 }
 
 #[tokio::test]
-async fn a_subscriber_that_does_not_drain_is_cut_and_the_others_go_on() {
+async fn a_subscriber_that_does_not_read_is_disconnected_and_others_continue() {
     for (name, transport) in transports() {
-        let fanout = transport.fanout(&anywhere()).await.expect(name);
+        let fanout = transport.fanout(&any_port()).await.expect(name);
         let address = fanout.address();
         let slow = Capability([1; 16]);
         let quick = Capability([2; 16]);
         fanout.admit(slow);
         fanout.admit(quick);
-        let mut slow = soon(name, transport.subscribe(&address, slow)).await.expect(name);
+        let mut slow = within_timeout(name, transport.subscribe(&address, slow)).await.expect(name);
 
-        let mut quick = soon(name, transport.subscribe(&address, quick)).await.expect(name);
+        let mut quick =
+            within_timeout(name, transport.subscribe(&address, quick)).await.expect(name);
 
         // Publish until the subscriber that never reads is disconnected. The other reads every
         // frame.
@@ -336,25 +357,25 @@ async fn a_subscriber_that_does_not_drain_is_cut_and_the_others_go_on() {
         let mut published = 0;
         while fanout.subscribers() == 2 {
             assert!(published < 400, "{name}: 100 MB wait for a subscriber that takes nothing");
-            fanout.publish(pattern(published, len));
+            fanout.publish(test_bytes(published, len));
             assert!(
-                soon(name, quick.recv()).await.expect(name) == pattern(published, len),
+                within_timeout(name, quick.recv()).await.expect(name) == test_bytes(published, len),
                 "{name}"
             );
             published += 1;
         }
 
-        let end = ending(&mut *slow).await;
+        let end = drain_until_error(&mut *slow).await;
         assert!(matches!(end, TransportError::Closed { .. }), "{name}: {end}");
         fanout.publish(Bytes::from_static(b"go on"));
-        assert_eq!(soon(name, quick.recv()).await.expect(name), "go on");
+        assert_eq!(within_timeout(name, quick.recv()).await.expect(name), "go on");
     }
 }
 
 #[tokio::test]
-async fn a_burst_reaches_many_subscribers_without_a_hole() {
+async fn a_burst_reaches_many_subscribers_without_a_gap() {
     for (name, transport) in transports() {
-        let fanout = transport.fanout(&anywhere()).await.expect(name);
+        let fanout = transport.fanout(&any_port()).await.expect(name);
         let address = fanout.address();
 
         // Start 50 subscribers, each of which expects all 2000 frames in order.
@@ -363,22 +384,22 @@ async fn a_burst_reaches_many_subscribers_without_a_hole() {
             let capability = Capability([number; 16]);
             fanout.admit(capability);
             let mut subscriber =
-                soon(name, transport.subscribe(&address, capability)).await.expect(name);
+                within_timeout(name, transport.subscribe(&address, capability)).await.expect(name);
             readers.spawn(async move {
                 for index in 0..2000 {
-                    assert_eq!(subscriber.recv().await.expect("frame"), pattern(index, 200));
+                    assert_eq!(subscriber.recv().await.expect("frame"), test_bytes(index, 200));
                 }
             });
         }
 
         for index in 0..2000 {
-            fanout.publish(pattern(index, 200));
+            fanout.publish(test_bytes(index, 200));
             if index % 100 == 0 {
                 tokio::task::yield_now().await;
             }
         }
 
-        soon(name, async {
+        within_timeout(name, async {
             while let Some(reader) = readers.join_next().await {
                 reader.expect(name);
             }
@@ -396,7 +417,7 @@ async fn a_partition_stalls_and_heals_and_a_dial_into_it_times_out() {
     assert_eq!(listener.address(), Address::new("m1", 4506));
 
     // A partition holds messages back, and makes a new dial time out.
-    let (mut minion_end, mut master_end) = connected(&minion, &mut *listener).await;
+    let (mut minion_end, mut master_end) = connect_pair(&minion, &mut *listener).await;
     network.partition("minion", "m1");
     minion_end.sender.send(Bytes::from_static(b"held up")).await.expect("sent");
     let stalled = tokio::time::timeout(Duration::from_secs(60), master_end.receiver.recv()).await;
@@ -410,10 +431,16 @@ async fn a_partition_stalls_and_heals_and_a_dial_into_it_times_out() {
 
     // Healing delivers the held message. A one-way partition leaves the other direction open.
     network.heal("m1", "minion");
-    assert_eq!(soon("healed", master_end.receiver.recv()).await.expect("arrived"), "held up");
+    assert_eq!(
+        within_timeout("healed", master_end.receiver.recv()).await.expect("arrived"),
+        "held up"
+    );
     network.partition_one_way("m1", "minion");
     minion_end.sender.send(Bytes::from_static(b"one way")).await.expect("sent");
-    assert_eq!(soon("open way", master_end.receiver.recv()).await.expect("arrived"), "one way");
+    assert_eq!(
+        within_timeout("open way", master_end.receiver.recv()).await.expect("arrived"),
+        "one way"
+    );
 
     // The minion only learns that a frozen host closed the link after the host is thawed.
     network.heal_all();
@@ -423,26 +450,31 @@ async fn a_partition_stalls_and_heals_and_a_dial_into_it_times_out() {
     assert!(silent.is_err(), "a frozen host does not even close its links");
 
     network.thaw("m1");
-    assert!(matches!(ending(&mut *minion_end.receiver).await, TransportError::Closed { .. }));
+    assert!(matches!(
+        drain_until_error(&mut *minion_end.receiver).await,
+        TransportError::Closed { .. }
+    ));
 
     // Dropping links closes both ends, and a new link can be opened at once.
-    let (mut minion_end, mut master_end) = connected(&minion, &mut *listener).await;
+    let (mut minion_end, mut master_end) = connect_pair(&minion, &mut *listener).await;
     network.drop_links("m1", "minion");
-    ending(&mut *minion_end.receiver).await;
-    ending(&mut *master_end.receiver).await;
-    connected(&minion, &mut *listener).await;
+    drain_until_error(&mut *minion_end.receiver).await;
+    drain_until_error(&mut *master_end.receiver).await;
+    connect_pair(&minion, &mut *listener).await;
 }
 
 #[tokio::test]
-async fn a_peer_that_accepts_and_never_speaks_is_given_up_in_time() {
+async fn connecting_to_a_silent_peer_times_out() {
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bind");
     let address = Address::new("127.0.0.1", silent.local_addr().expect("address").port());
-    let transport =
-        zmq(ConnectionLimits { handshake_timeout: Duration::from_millis(1500), ..quick() });
+    let transport = zmq_transport(ConnectionLimits {
+        handshake_timeout: Duration::from_millis(1500),
+        ..lenient_limits()
+    });
     let both = async {
         tokio::join!(transport.dial(&address), transport.subscribe(&address, Capability([1; 16])))
     };
-    let (dialled, subscribed) = soon("both give up", both).await;
+    let (dialled, subscribed) = within_timeout("both give up", both).await;
     let dialled = dialled.err();
     let subscribed = subscribed.err();
     assert!(
@@ -456,12 +488,14 @@ async fn a_peer_that_accepts_and_never_speaks_is_given_up_in_time() {
 }
 
 #[tokio::test]
-async fn names_are_looked_up_and_unknown_ones_named() {
-    let transport = zmq(quick());
+async fn host_names_are_resolved_and_unknown_ones_fail() {
+    let transport = zmq_transport(lenient_limits());
     let listener = transport.listen(&Address::new("localhost", 0)).await.expect("listen");
-    soon("dial by name", transport.dial(&listener.address())).await.expect("localhost is known");
+    within_timeout("dial by name", transport.dial(&listener.address()))
+        .await
+        .expect("localhost is known");
     // A label of 64 characters is invalid, so the resolver fails without a network query.
     let nowhere = Address::new(format!("{}.invalid", "x".repeat(64)), 4506);
-    let unknown = soon("dial", transport.dial(&nowhere)).await.err();
+    let unknown = within_timeout("dial", transport.dial(&nowhere)).await.err();
     assert!(matches!(&unknown, Some(TransportError::Address { .. })), "{unknown:?}");
 }

@@ -19,7 +19,7 @@ const OTHERS_MAX: usize = 8;
 
 /// The maximum length of each text in an [`AgentReport`], in characters. It is small because every
 /// master holds the report of every minion.
-const TROUBLE_CHARS_MAX: usize = 400;
+const REPORT_TEXT_CHARS_MAX: usize = 400;
 
 /// The status that an agent (a running minion process) sends to a master when it attaches, and
 /// again after every change.
@@ -58,7 +58,7 @@ impl AgentReport {
     ///
     /// Ignores this agent's own number and numbers that are already recorded. Retains only the
     /// newest [`OTHERS_MAX`] numbers.
-    pub fn note_other(&mut self, number: u64) {
+    pub fn record_other_agent(&mut self, number: u64) {
         if number != self.number && !self.others.contains(&number) {
             self.others.insert(0, number);
             self.others.truncate(OTHERS_MAX);
@@ -73,7 +73,7 @@ impl AgentReport {
 
     /// Returns whether the two reports prove that two different agents ran at the same time. This
     /// is the case if each agent has recorded the other's random start-up number.
-    pub fn ran_beside(&self, other: &Self) -> bool {
+    pub fn ran_concurrently_with(&self, other: &Self) -> bool {
         self.number != other.number
             && self.others.contains(&other.number)
             && other.others.contains(&self.number)
@@ -85,7 +85,7 @@ impl AgentReport {
         let sanitize = |text: &str| {
             text.chars()
                 .filter(|character| !is_hidden(*character))
-                .take(TROUBLE_CHARS_MAX)
+                .take(REPORT_TEXT_CHARS_MAX)
                 .collect()
         };
         Self {
@@ -108,17 +108,17 @@ mod tests {
         let [mut first, mut second] =
             [1, 2].map(|number| AgentReport { number, ..AgentReport::default() });
         assert!(
-            !first.is_unaware_of(&first) && !first.ran_beside(&first),
+            !first.is_unaware_of(&first) && !first.ran_concurrently_with(&first),
             "its own standby session"
         );
 
-        second.note_other(1);
+        second.record_other_agent(1);
         assert!(
-            !first.ran_beside(&second) && !second.ran_beside(&first),
+            !first.ran_concurrently_with(&second) && !second.ran_concurrently_with(&first),
             "a restart: the first one never hears of it"
         );
 
-        first.note_other(2);
-        assert!(first.ran_beside(&second) && second.ran_beside(&first));
+        first.record_other_agent(2);
+        assert!(first.ran_concurrently_with(&second) && second.ran_concurrently_with(&first));
     }
 }

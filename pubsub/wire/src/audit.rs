@@ -19,7 +19,7 @@ use std::fmt;
 
 /// The maximum length of the action, target or outcome of an audit entry, in bytes. These texts are
 /// meant for people, so longer ones are truncated.
-pub const WORDS_BYTES_MAX: usize = 256;
+pub const AUDIT_TEXT_BYTES_MAX: usize = 256;
 
 /// The `outcome` of an audit entry whose change succeeded.
 pub const DONE: &str = "done";
@@ -27,27 +27,27 @@ pub const DONE: &str = "done";
 /// The hash of an audit log entry: 32 bytes, written as 64 hexadecimal digits in JSON.
 #[derive(Clone, Copy, Default, PartialEq, Eq, JsonSchema)]
 #[schemars(with = "String", extend("pattern" = "^[0-9a-f]{64}$"))]
-pub struct Link(pub [u8; 32]);
+pub struct AuditHash(pub [u8; 32]);
 
-impl fmt::Display for Link {
+impl fmt::Display for AuditHash {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.pad(&hex::encode(self.0))
     }
 }
 
-impl fmt::Debug for Link {
+impl fmt::Debug for AuditHash {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, out)
     }
 }
 
-impl Serialize for Link {
+impl Serialize for AuditHash {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
 }
 
-impl<'de> Deserialize<'de> for Link {
+impl<'de> Deserialize<'de> for AuditHash {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         let mut bytes = [0; 32];
@@ -84,7 +84,7 @@ pub struct AuditEntry {
     /// changes that came in through it.
     pub via: MasterId,
     /// The hash of the previous entry. All zeros in the first entry.
-    pub previous: Link,
+    pub previous: AuditHash,
 }
 
 impl Encoded for AuditEntry {
@@ -93,7 +93,7 @@ impl Encoded for AuditEntry {
 
 impl AuditEntry {
     /// Returns the hash of this entry, which the next entry stores in `previous`.
-    pub fn hash(&self) -> Link {
+    pub fn hash(&self) -> AuditHash {
         let mut hasher = blake3::Hasher::new_derive_key("saltern 2026 audit entry");
         for number in [self.number, self.revision.0, self.time.unix_micros(), self.via.0] {
             hasher.update(&number.to_be_bytes());
@@ -108,7 +108,7 @@ impl AuditEntry {
         }
 
         hasher.update(&self.previous.0);
-        Link(*hasher.finalize().as_bytes())
+        AuditHash(*hasher.finalize().as_bytes())
     }
 }
 
@@ -120,7 +120,7 @@ pub struct AuditHead {
     /// The number of the newest entry, or 0 if no entry has been written yet.
     pub last: u64,
     /// The hash of the newest entry.
-    pub hash: Link,
+    pub hash: AuditHash,
 }
 
 impl Encoded for AuditHead {
@@ -166,12 +166,12 @@ pub enum ChainError {
 /// A verifier for the hash chain of the audit log. Push the entries oldest first, then call
 /// [`Self::finish`].
 #[derive(Debug, Clone, Default)]
-pub struct Chain {
+pub struct ChainVerifier {
     /// The number and hash of the entry that was pushed last.
-    last: Option<(u64, Link)>,
+    last: Option<(u64, AuditHash)>,
 }
 
-impl Chain {
+impl ChainVerifier {
     /// Checks that `entry` directly follows the previously pushed audit entry. The first entry is
     /// accepted unchecked.
     ///
@@ -209,8 +209,8 @@ impl Chain {
 }
 
 /// Truncates `text` to at most [`AUDIT_TEXT_BYTES_MAX`] bytes, at a character boundary.
-pub fn words(text: &str) -> String {
-    let end = (0..=text.len().min(WORDS_BYTES_MAX))
+pub fn truncate_audit_text(text: &str) -> String {
+    let end = (0..=text.len().min(AUDIT_TEXT_BYTES_MAX))
         .rev()
         .find(|end| text.is_char_boundary(*end))
         .unwrap_or(0);
@@ -222,9 +222,9 @@ mod tests {
     use super::*;
 
     /// Builds a valid audit log of `length` entries, and returns the entries and the head.
-    fn chain(length: u64) -> (Vec<AuditEntry>, AuditHead) {
+    fn valid_chain(length: u64) -> (Vec<AuditEntry>, AuditHead) {
         let mut entries = Vec::new();
-        let mut previous = Link::default();
+        let mut previous = AuditHash::default();
         for number in 1..=length {
             let entry = AuditEntry {
                 number,
@@ -248,14 +248,14 @@ mod tests {
     }
 
     fn verify(entries: &[AuditEntry], head: &AuditHead) -> Result<(), ChainError> {
-        let mut chain = Chain::default();
+        let mut chain = ChainVerifier::default();
         entries.iter().try_for_each(|entry| chain.push(entry))?;
         chain.finish(head)
     }
 
     #[test]
-    fn what_was_changed_taken_out_or_cut_off_is_noticed() {
-        let (entries, head) = chain(5);
+    fn modified_removed_and_truncated_entries_are_detected() {
+        let (entries, head) = valid_chain(5);
         assert_eq!(verify(&entries, &head), Ok(()));
         assert_eq!(verify(&entries[2..], &head), Ok(()), "the oldest have ended");
 
@@ -289,13 +289,16 @@ mod tests {
         assert_eq!(verify(&last, &head), Err(ChainError::Head { found: 5, last: 5 }));
 
         // An empty audit log is valid.
-        assert_eq!(verify(&[], &AuditHead { first: 1, last: 0, hash: Link::default() }), Ok(()));
+        assert_eq!(
+            verify(&[], &AuditHead { first: 1, last: 0, hash: AuditHash::default() }),
+            Ok(())
+        );
     }
 
     #[test]
-    fn words_are_cut_between_characters() {
-        assert_eq!(words("short"), "short");
-        let long = format!("{}ä", "x".repeat(WORDS_BYTES_MAX - 1));
-        assert_eq!(words(&long), "x".repeat(WORDS_BYTES_MAX - 1));
+    fn text_is_truncated_at_a_character_boundary() {
+        assert_eq!(truncate_audit_text("short"), "short");
+        let long = format!("{}ä", "x".repeat(AUDIT_TEXT_BYTES_MAX - 1));
+        assert_eq!(truncate_audit_text(&long), "x".repeat(AUDIT_TEXT_BYTES_MAX - 1));
     }
 }

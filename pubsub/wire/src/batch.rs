@@ -30,17 +30,17 @@ pub const WAIT_MS_MAX: u64 = 24 * 3600 * 1000;
 ///
 /// This is one week, the longest that any job may wait for a minion. The job expires for minions
 /// that have not been offered it by then.
-pub const WHOLE_MS: u64 = 7 * 24 * 3600 * 1000;
+pub const BATCH_DURATION_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
 
 /// The margin at the end of a batch slot's timeout during which the job is no longer offered to the
 /// minion, in milliseconds.
 ///
 /// It gives a minion that got its offer in time the chance to claim its slot, even across an
 /// election. A later claim is denied, so the batch's size does not depend on this margin.
-pub const TURN_CLOSES_MS: u64 = 10_000;
+pub const OFFER_CUTOFF_MS: u64 = 10_000;
 
 /// 100 %, in hundredths of a percent.
-const WHOLE: u32 = 100 * 100;
+const HUNDRED_PERCENT: u32 = 100 * 100;
 
 /// The number of minions that may run a batch job at the same time, either as a count or as a
 /// percentage of the targeted minions.
@@ -50,18 +50,18 @@ pub enum BatchSize {
     /// A fixed number of minions, at least 1.
     Minions(u32),
     /// A share of the targeted minions, in hundredths of a percent (1 to 10,000).
-    Share(u32),
+    Percentage(u32),
 }
 
 impl BatchSize {
     /// Returns the number of slots for a batch job that targets `minion_count` minions.
     ///
     /// A percentage is rounded down so that it is not exceeded, but the result is at least 1.
-    pub fn of(self, minion_count: u64) -> u64 {
+    pub fn slot_count(self, minion_count: u64) -> u64 {
         match self {
             Self::Minions(number) => u64::from(number).max(1),
-            Self::Share(share) => {
-                (minion_count.saturating_mul(share.into()) / u64::from(WHOLE)).max(1)
+            Self::Percentage(share) => {
+                (minion_count.saturating_mul(share.into()) / u64::from(HUNDRED_PERCENT)).max(1)
             }
         }
     }
@@ -70,7 +70,7 @@ impl BatchSize {
     pub fn is_valid(self) -> bool {
         match self {
             Self::Minions(number) => number > 0,
-            Self::Share(share) => (1..=WHOLE).contains(&share),
+            Self::Percentage(share) => (1..=HUNDRED_PERCENT).contains(&share),
         }
     }
 }
@@ -103,7 +103,7 @@ impl FromStr for BatchSize {
 
                 let hundredths: u32 = format!("{fraction:0<2}").parse().map_err(|_| invalid())?;
                 let whole: u32 = whole.parse().map_err(|_| invalid())?;
-                Self::Share(
+                Self::Percentage(
                     whole
                         .checked_mul(100)
                         .and_then(|whole| whole.checked_add(hundredths))
@@ -120,8 +120,8 @@ impl fmt::Display for BatchSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Minions(number) => write!(f, "{number}"),
-            Self::Share(share) if share % 100 == 0 => write!(f, "{}%", share / 100),
-            Self::Share(share) => {
+            Self::Percentage(share) if share % 100 == 0 => write!(f, "{}%", share / 100),
+            Self::Percentage(share) => {
                 let text = format!("{}.{:02}", share / 100, share % 100);
                 write!(f, "{}%", text.trim_end_matches('0'))
             }
@@ -237,15 +237,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_written_as_salts() {
+    fn batch_sizes_use_salts_syntax() {
         // Valid sizes survive a round trip through text and through JSON.
         for (text, size) in [
             ("1", BatchSize::Minions(1)),
             ("250", BatchSize::Minions(250)),
-            ("10%", BatchSize::Share(1000)),
-            ("0.5%", BatchSize::Share(50)),
-            ("12.25%", BatchSize::Share(1225)),
-            ("100%", BatchSize::Share(10_000)),
+            ("10%", BatchSize::Percentage(1000)),
+            ("0.5%", BatchSize::Percentage(50)),
+            ("12.25%", BatchSize::Percentage(1225)),
+            ("100%", BatchSize::Percentage(10_000)),
         ] {
             assert_eq!(text.parse(), Ok(size));
             assert_eq!(size.to_string(), text);
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_is_never_more_than_it_says_and_never_zero() {
+    fn a_percentage_is_rounded_down_but_never_to_zero() {
         for (text, all, expected) in [
             ("10%", 300, 30),
             ("10%", 309, 30),
@@ -285,7 +285,7 @@ mod tests {
             ("25", 3, 25),
         ] {
             assert_eq!(
-                text.parse::<BatchSize>().expect("a size").of(all),
+                text.parse::<BatchSize>().expect("a size").slot_count(all),
                 expected,
                 "{text} of {all}"
             );

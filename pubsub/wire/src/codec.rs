@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn an_added_field_is_read_by_old_and_new() {
+    fn adding_a_field_is_compatible_in_both_directions() {
         let new = encode(&New { a: 7, b: Some("x".into()) });
         assert_eq!(decode::<Old>(&new), Ok(Old { a: 7 }));
         let old = encode(&Old { a: 7 });
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_headers_are_named() {
+    fn each_kind_of_invalid_input_has_its_own_error() {
         assert_eq!(decode::<Old>(&[1]), Err(CodecError::Short));
         assert_eq!(decode::<Old>(&[9, 250, 0]), Err(CodecError::Newer { found: 9, known: 1 }));
         assert_eq!(decode::<Old>(&[1, 3, 0]), Err(CodecError::Kind { found: 3, expected: 250 }));

@@ -30,11 +30,11 @@ const CONTEXT: &str = "saltern enrolment";
 /// A secret that gets a new minion's key accepted without an operator: an enrolment token, or the
 /// name and value of a grain. `Debug` does not print it.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret(String);
+pub struct EnrolmentSecret(String);
 
 /// A signature that proves that a minion knows an enrolment secret, without revealing the secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Proof {
+pub struct EnrolmentProof {
     /// The id of the secret.
     pub id: TokenId,
     signature: Signature,
@@ -87,10 +87,10 @@ pub enum EnrolmentCommand {
     /// Revokes the secret with this id immediately.
     Revoke(TokenId),
     /// Accepts the pending key of this minion, if the proof is valid for the minion's id and key.
-    Redeem(MinionId, Proof),
+    Redeem(MinionId, EnrolmentProof),
 }
 
-impl Secret {
+impl EnrolmentSecret {
     /// Creates an enrolment token from `random`, which must be unpredictable.
     pub fn from_random(random: [u8; 32]) -> Self {
         Self(format!("{TOKEN_PREFIX}{}", hex::encode(random)))
@@ -98,14 +98,14 @@ impl Secret {
 
     /// Parses an enrolment token. Returns `None` unless the trimmed text is `sle_` followed by 64
     /// hexadecimal digits.
-    pub fn of_token(text: &str) -> Option<Self> {
+    pub fn parse_token(text: &str) -> Option<Self> {
         let bytes = hex::decode(text.trim().strip_prefix(TOKEN_PREFIX)?).ok()?;
         bytes.try_into().ok().map(Self::from_random)
     }
 
     /// Creates the enrolment secret for the grain `name` with the given `value`. The value is
     /// trimmed.
-    pub fn of_grain(name: &str, value: &str) -> Self {
+    pub fn from_grain(name: &str, value: &str) -> Self {
         Self(format!("{name}\0{}", value.trim()))
     }
 
@@ -122,10 +122,10 @@ impl Secret {
 
     /// Creates a proof of knowing this secret. The proof is valid only for the minion with the id
     /// `minion` and the public key `key`.
-    pub fn prove(&self, minion: &MinionId, key: &PublicKey) -> Proof {
-        Proof {
-            id: id_of(&self.public_key()),
-            signature: self.identity().sign(CONTEXT, &claim(minion, key)),
+    pub fn prove(&self, minion: &MinionId, key: &PublicKey) -> EnrolmentProof {
+        EnrolmentProof {
+            id: secret_id_of(&self.public_key()),
+            signature: self.identity().sign(CONTEXT, &message_to_sign(minion, key)),
         }
     }
 
@@ -135,7 +135,7 @@ impl Secret {
     }
 }
 
-impl fmt::Debug for Secret {
+impl fmt::Debug for EnrolmentSecret {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.pad("Secret(…)")
     }
@@ -150,22 +150,22 @@ impl Enrolment {
         &self,
         minion: &MinionId,
         key: &PublicKey,
-        proof: &Proof,
+        proof: &EnrolmentProof,
         time: LogicalTime,
     ) -> bool {
         self.expires.is_none_or(|expires| time < expires)
             && crate::target::Glob::new(&self.minions).matches(minion.as_str())
-            && self.key.verify(CONTEXT, &claim(minion, key), &proof.signature).is_ok()
+            && self.key.verify(CONTEXT, &message_to_sign(minion, key), &proof.signature).is_ok()
     }
 }
 
 /// Returns the id of the enrolment secret with this public key, which is the first 8 bytes of the
 /// key.
-pub fn id_of(key: &PublicKey) -> TokenId {
+pub fn secret_id_of(key: &PublicKey) -> TokenId {
     TokenId(std::array::from_fn(|at| key.0[at]))
 }
 
 /// Returns the bytes that an enrolment proof signs: the minion's public key followed by its id.
-fn claim(minion: &MinionId, key: &PublicKey) -> Vec<u8> {
+fn message_to_sign(minion: &MinionId, key: &PublicKey) -> Vec<u8> {
     [&key.0, minion.as_str().as_bytes()].concat()
 }

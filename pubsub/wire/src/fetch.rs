@@ -28,7 +28,7 @@ pub struct Revisions {
 
 impl Revisions {
     /// Returns the revision of each environment of `tree`.
-    pub fn of(&self, tree: TreeKind) -> &BTreeMap<Environment, ObjectId> {
+    pub fn for_tree(&self, tree: TreeKind) -> &BTreeMap<Environment, ObjectId> {
         match tree {
             TreeKind::Files => &self.files,
             TreeKind::Pillar => &self.pillar,
@@ -40,7 +40,7 @@ impl Revisions {
     /// URL.
     ///
     /// If any other call turns out to need files, the minion requests the current revisions once.
-    pub fn are_named_for(call: &Invocation) -> bool {
+    pub fn are_needed_by(call: &Invocation) -> bool {
         let mut texts =
             call.arguments.iter().chain(call.keywords.values()).filter_map(Value::as_str);
         catalog::needs_revisions(&call.function) || texts.any(|text| text.starts_with("salt://"))
@@ -49,19 +49,19 @@ impl Revisions {
 
 /// A minion's request to its master's file server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum FileCall {
+pub enum FileRequest {
     /// Requests the current revision of each environment. The response is
     /// [`FileResponse::Revisions`].
     Revisions,
     /// Requests the contents of objects. The response is [`FileResponse::Parts`].
-    Read(Read),
+    Read(ObjectReadRequest),
     /// Uploads a part of a file for `cp.push`. The response is [`FileResponse::Received`].
-    Push(Push),
+    Push(FileUploadPart),
 }
 
 /// A minion's request for git objects of one revision of the state tree.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Read {
+pub struct ObjectReadRequest {
     /// The commit id of the revision.
     pub revision: ObjectId,
     /// The objects to read, at most [`crate::limits::OBJECTS_PER_READ_MAX`].
@@ -88,7 +88,7 @@ pub enum ObjectName {
 
 /// A part of a file that a minion uploads to its master with `cp.push`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Push {
+pub struct FileUploadPart {
     /// The destination path on the master, relative to the directory for this minion's uploads.
     pub path: String,
     /// The git blob id of the complete file. It prevents parts of different files from being mixed.
@@ -96,12 +96,12 @@ pub struct Push {
     /// The byte offset of this part in the file.
     pub offset: u64,
     /// The bytes of this part and the size of the complete file.
-    pub part: Part,
+    pub part: ObjectPart,
 }
 
 /// A range of bytes from a git object or an uploaded file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Part {
+pub struct ObjectPart {
     /// The size of the complete object, in bytes.
     pub size: u64,
     /// The bytes of this part.
@@ -111,12 +111,12 @@ pub struct Part {
 
 /// A master's response to a minion's [`FileRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum FileAnswer {
+pub enum FileResponse {
     /// The current revision of each environment.
     Revisions(Revisions),
     /// The requested objects, in order, until the requested length is used up. There is at least
     /// one part, and the last part may be incomplete.
-    Parts(Vec<Part>),
+    Parts(Vec<ObjectPart>),
     /// The progress of a `cp.push` upload. The minion continues at the offset `bytes`.
     Received {
         /// The name of the master that received the upload.

@@ -32,7 +32,7 @@ pub const NONCES_MAX: usize = 16 * 1024;
 /// A statement of which master list is the newest. A majority of the masters signs it with the CA's
 /// key, in response to nonces from minions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Newest {
+pub struct FreshnessStatement {
     /// The cluster that the master list belongs to.
     pub cluster: ClusterId,
     /// The generation and version of the master list that was current at the time of signing.
@@ -51,11 +51,11 @@ fn default_age_seconds_max() -> u64 {
     crate::settings::Settings::default().auth_max_stale_seconds
 }
 
-impl Encoded for Newest {
+impl Encoded for FreshnessStatement {
     const KIND: u8 = 23;
 }
 
-impl Statement for Newest {
+impl Statement for FreshnessStatement {
     const CONTEXT: &'static str = "saltern newest directory";
 }
 
@@ -64,7 +64,7 @@ impl Statement for Newest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FreshnessProof {
     /// The statement, signed with the CA's key.
-    pub newest: Signed<Newest>,
+    pub newest: Signed<FreshnessStatement>,
     /// The index of the minion's nonce among the leaves of the Merkle tree.
     pub leaf: u32,
     /// The sibling hashes on the path from that leaf to the root, 32 bytes each.
@@ -93,14 +93,19 @@ impl FreshnessProof {
     ///
     /// Fails with `Signature` if `ca` did not sign the statement, and with `Nonce` if the Merkle
     /// path does not lead from `nonce` to the signed root.
-    pub fn verify(&self, ca: &PublicKey, nonce: &Nonce) -> Result<Newest, FreshnessError> {
+    pub fn verify(
+        &self,
+        ca: &PublicKey,
+        nonce: &Nonce,
+    ) -> Result<FreshnessStatement, FreshnessError> {
         let newest = self.newest.verify(ca)?;
 
         // Recompute the root of the Merkle tree from the nonce and its sibling hashes.
-        let mut hash = leaf(nonce);
+        let mut hash = hash_leaf(nonce);
         let mut index = self.leaf;
         for sibling in self.beside.chunks(HASH_BYTES) {
-            hash = if index & 1 == 0 { node(&hash, sibling) } else { node(sibling, &hash) };
+            hash =
+                if index & 1 == 0 { hash_node(&hash, sibling) } else { hash_node(sibling, &hash) };
             index >>= 1;
         }
 
@@ -121,11 +126,11 @@ pub struct NonceTree {
 impl NonceTree {
     /// Builds the Merkle tree over `nonces`, which must not be empty.
     pub fn new(nonces: &[Nonce]) -> Self {
-        let mut hashes: Vec<_> = nonces.iter().map(leaf).collect();
+        let mut hashes: Vec<_> = nonces.iter().map(hash_leaf).collect();
         hashes.resize(nonces.len().next_power_of_two(), [0; HASH_BYTES]);
         let mut levels = vec![hashes];
         while let Some(below) = levels.last().filter(|below| below.len() > 1) {
-            let above = below.chunks(2).map(|pair| node(&pair[0], &pair[1])).collect();
+            let above = below.chunks(2).map(|pair| hash_node(&pair[0], &pair[1])).collect();
             levels.push(above);
         }
         Self { levels }
@@ -137,7 +142,7 @@ impl NonceTree {
     }
 
     /// Returns the concatenated sibling hashes on the path from the leaf at `index` to the root.
-    pub fn beside(&self, index: usize) -> Vec<u8> {
+    pub fn sibling_hashes(&self, index: usize) -> Vec<u8> {
         let below_root = self.levels.iter().take(self.levels.len() - 1).enumerate();
         below_root.flat_map(|(height, level)| level[(index >> height) ^ 1]).collect()
     }
@@ -145,12 +150,12 @@ impl NonceTree {
 
 /// Hashes a nonce into a leaf of the Merkle tree. Leaves and inner nodes use different prefix
 /// bytes, so that an inner node cannot be passed off as a nonce.
-fn leaf(nonce: &Nonce) -> [u8; HASH_BYTES] {
+fn hash_leaf(nonce: &Nonce) -> [u8; HASH_BYTES] {
     *blake3::Hasher::new().update(&[0]).update(nonce).finalize().as_bytes()
 }
 
 /// Hashes two children into an inner node of the Merkle tree.
-fn node(left: &[u8], right: &[u8]) -> [u8; HASH_BYTES] {
+fn hash_node(left: &[u8], right: &[u8]) -> [u8; HASH_BYTES] {
     *blake3::Hasher::new().update(&[1]).update(left).update(right).finalize().as_bytes()
 }
 
@@ -160,12 +165,12 @@ mod tests {
     use crate::crypto::Identity;
 
     #[test]
-    fn one_signature_answers_each_minion_that_asked_and_no_other() {
+    fn one_signature_covers_every_nonce_in_the_tree_and_no_other() {
         let ca = Identity::from_seed([1; 32]);
         for count in [1, 2, 3, 8, 13] {
             let nonces: Vec<Nonce> = (0..count).map(|number| [number; 32]).collect();
             let tree = NonceTree::new(&nonces);
-            let newest = Newest {
+            let newest = FreshnessStatement {
                 cluster: ClusterId::from_bytes([7; 16]),
                 master_list: (2, 9),
                 nonces: tree.root(),
@@ -175,8 +180,11 @@ mod tests {
             let signed = Signed::new(&newest, &ca);
             for (index, nonce) in nonces.iter().enumerate() {
                 let leaf = u32::try_from(index).expect("few");
-                let proof =
-                    FreshnessProof { newest: signed.clone(), leaf, beside: tree.beside(index) };
+                let proof = FreshnessProof {
+                    newest: signed.clone(),
+                    leaf,
+                    beside: tree.sibling_hashes(index),
+                };
                 assert_eq!(proof.verify(&ca.public_key(), nonce), Ok(newest.clone()));
                 assert_eq!(proof.verify(&ca.public_key(), &[99; 32]), Err(FreshnessError::Nonce));
 
@@ -193,10 +201,10 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_the_tree_is_no_nonce() {
+    fn an_inner_node_is_not_accepted_as_a_nonce() {
         let ca = Identity::from_seed([1; 32]);
         let tree = NonceTree::new(&[[1; 32], [2; 32], [3; 32], [4; 32]]);
-        let newest = Newest {
+        let newest = FreshnessStatement {
             cluster: ClusterId::from_bytes([7; 16]),
             master_list: (1, 1),
             nonces: tree.root(),

@@ -8,7 +8,7 @@
 //! word for a text parameter reaches the function byte for byte. A job lists every call that it
 //! makes. A minion rejects the job if its arguments imply a call that is not listed.
 
-use crate::catalog::{self, Flag, Form, Parameter};
+use crate::catalog::{self, Flag, Parameter, ParameterKind};
 use crate::mine::{ALLOW, ALLOW_KIND};
 use crate::word::check_word;
 use crate::{Map, Value, value};
@@ -40,10 +40,10 @@ pub struct Invocation {
 
 /// The reason why command-line words could not be parsed into function arguments.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum WordsError {
+pub enum ArgumentParseError {
     /// The keyword argument with this name was given more than once.
     #[error("the argument {0:?} is given twice; name it once")]
-    Twice(String),
+    DuplicateKeyword(String),
     /// A list or mapping in an argument exceeds the complexity limits.
     #[error(transparent)]
     Complex(#[from] value::TooComplex),
@@ -57,29 +57,33 @@ impl Invocation {
     /// Values are parsed by [`value::from_word`], except for parameters that take text.
     ///
     /// Fails if a keyword is given twice, or if a list or mapping is too complex.
-    pub fn from_words(function: &str, words: &[String]) -> Result<Self, WordsError> {
+    pub fn from_words(function: &str, words: &[String]) -> Result<Self, ArgumentParseError> {
         if function == MINE_SEND {
             return Self::mine_send_from_words(words);
         }
-        Self::split(function, catalog::parameters_of(function).unwrap_or(catalog::ANYTHING), words)
+        Self::from_words_with_parameters(
+            function,
+            catalog::parameters_of(function).unwrap_or(catalog::ANYTHING),
+            words,
+        )
     }
 
     /// Parses command-line `words` like [`Invocation::from_words`], but uses the given `parameters`
     /// instead of looking `function` up in the catalog.
     ///
     /// Fails if a keyword is given twice, or if a list or mapping is too complex.
-    pub fn split(
+    pub fn from_words_with_parameters(
         function: &str,
         parameters: &[Parameter],
         words: &[String],
-    ) -> Result<Self, WordsError> {
+    ) -> Result<Self, ArgumentParseError> {
         let parse_value = |parameter: Option<&Parameter>, word: &str| match parameter {
             Some(parameter) if !parameter.takes_text => value::from_word(word),
             Some(_) | None => Ok(word.into()),
         };
 
         let mut call = Self { function: function.into(), ..Self::default() };
-        for (word, named) in words.iter().zip(keywords_among(words, parameters)) {
+        for (word, named) in words.iter().zip(classify_words(words, parameters)) {
             match named {
                 Some((name, word)) => {
                     let value = parse_value(catalog::by_name(parameters, name), word)?;
@@ -104,26 +108,26 @@ impl Invocation {
         // No argument pattern in a grant allows this keyword, so only a grant for all of `cmd.run`
         // covers the placeholder call.
         let keywords = Map::from_iter([("any command".into(), true.into())]);
-        let runs_any_command =
-            self.brings_code() || self.sent_to_mine().is_some_and(|call| call.brings_code());
+        let runs_any_command = self.can_run_any_command()
+            || self.mine_send_inner_call().is_some_and(|call| call.can_run_any_command());
         let any_command = runs_any_command.then(|| Self {
             function: "cmd.run".into(),
             keywords,
             ..Self::default()
         });
-        self.sent_to_mine().into_iter().chain(any_command).collect()
+        self.mine_send_inner_call().into_iter().chain(any_command).collect()
     }
 
     /// Returns whether the arguments of this call could make the minion run any command.
-    fn brings_code(&self) -> bool {
+    fn can_run_any_command(&self) -> bool {
         catalog::has(&self.function, Flag::RunsCode)
-            || self.gives_code_parameter()
+            || self.passes_code_argument()
             || self.sets_grain_with_syntax()
     }
 
     /// Returns whether this call passes an argument for a parameter that the function catalog marks
     /// as code to run ([`Flag::RunsCodeIn`]).
-    fn gives_code_parameter(&self) -> bool {
+    fn passes_code_argument(&self) -> bool {
         let Some(entry) = catalog::find(&self.function) else { return false };
 
         let positions = 0..self.arguments.len();
@@ -156,12 +160,12 @@ impl Invocation {
     /// Returns the call whose result `mine.send` stores in the mine.
     ///
     /// Returns `None` if this call is not `mine.send`, or if its arguments do not name a function.
-    pub fn sent_to_mine(&self) -> Option<Self> {
+    pub fn mine_send_inner_call(&self) -> Option<Self> {
         if self.function != MINE_SEND {
             return None;
         }
 
-        let named = self.keywords.get(MINE_FUNCTION).or_else(|| self.first("name"));
+        let named = self.keywords.get(MINE_FUNCTION).or_else(|| self.first_argument("name"));
         let function = named?.as_str()?.to_owned();
         let mut keywords = self.keywords.clone();
         keywords.retain(|name, _| !MINE_SEND_KEYWORDS.contains(&name.as_str()));
@@ -179,29 +183,29 @@ impl Invocation {
         if self.function != KILL_JOB {
             return None;
         }
-        self.first("jid")?.as_str()
+        self.first_argument("jid")?.as_str()
     }
 
     /// Returns the keyword argument `name` if present, and otherwise the first positional argument.
-    fn first(&self, name: &str) -> Option<&Value> {
+    fn first_argument(&self, name: &str) -> Option<&Value> {
         self.keywords.get(name).or_else(|| self.arguments.first())
     }
 
     /// Adds a keyword argument. Fails if the call already has a keyword argument with that name.
-    fn put_keyword(&mut self, name: &str, value: Value) -> Result<(), WordsError> {
+    fn put_keyword(&mut self, name: &str, value: Value) -> Result<(), ArgumentParseError> {
         match self.keywords.insert(name.into(), value) {
-            Some(_) => Err(WordsError::Twice(name.into())),
+            Some(_) => Err(ArgumentParseError::DuplicateKeyword(name.into())),
             None => Ok(()),
         }
     }
 
     /// Parses the command-line words of `mine.send`. Words that `mine.send` does not consume itself
     /// are parsed according to the parameters of the function that it runs.
-    fn mine_send_from_words(words: &[String]) -> Result<Self, WordsError> {
+    fn mine_send_from_words(words: &[String]) -> Result<Self, ArgumentParseError> {
         let mut call = Self { function: MINE_SEND.into(), ..Self::default() };
         let mut passed_on = Vec::new();
         for word in words {
-            match keyword(word) {
+            match split_keyword(word) {
                 Some((name, text)) if MINE_SEND_KEYWORDS.contains(&name) => {
                     call.put_keyword(name, text.into())?
                 }
@@ -210,8 +214,8 @@ impl Invocation {
             }
         }
 
-        let function = call.sent_to_mine().unwrap_or_default().function;
-        let inner = Self::split(
+        let function = call.mine_send_inner_call().unwrap_or_default().function;
+        let inner = Self::from_words_with_parameters(
             &function,
             catalog::parameters_of(&function).unwrap_or(catalog::ANYTHING),
             &passed_on,
@@ -224,7 +228,7 @@ impl Invocation {
 
 /// Decides which command-line `words` are keyword arguments. Returns one item per word: the name
 /// and value for a keyword argument, or `None` for a positional argument.
-fn keywords_among<'a>(
+fn classify_words<'a>(
     words: &'a [String],
     parameters: &[Parameter],
 ) -> Vec<Option<(&'a str, &'a str)>> {
@@ -232,9 +236,10 @@ fn keywords_among<'a>(
 
     // Start by treating every `name=value` as a keyword. If the function takes any number of
     // positional arguments, only the names of its declared parameters count.
-    let takes_rest = parameters.iter().any(|parameter| parameter.form == Form::Rest);
-    let as_keyword =
-        |word: &'a String| keyword(word).filter(|(name, _)| !takes_rest || form(name).is_some());
+    let takes_rest = parameters.iter().any(|parameter| parameter.form == ParameterKind::Rest);
+    let as_keyword = |word: &'a String| {
+        split_keyword(word).filter(|(name, _)| !takes_rest || form(name).is_some())
+    };
     let mut named: Vec<_> = words.iter().map(as_keyword).collect();
 
     // Keywords that do not set a required parameter are candidates for becoming positional.
@@ -243,14 +248,15 @@ fn keywords_among<'a>(
     for (index, word) in named.iter().enumerate() {
         let Some((name, _)) = word else { continue };
         let parameter_form = form(name);
-        if parameter_form != Some(Form::Required) {
+        if parameter_form != Some(ParameterKind::Required) {
             candidates.push((parameter_form, index));
         }
     }
     candidates.sort_by_key(|(parameter_form, _)| parameter_form.is_some());
 
     // Count the required parameters that the other words leave without a value.
-    let required = parameters.iter().filter(|parameter| parameter.form == Form::Required).count();
+    let required =
+        parameters.iter().filter(|parameter| parameter.form == ParameterKind::Required).count();
     let missing = required.saturating_sub(words.len() - candidates.len());
 
     // Never use a mistaken keyword as a shell command. It could do harm (`name='echo reboot'`
@@ -279,7 +285,7 @@ fn is_meant_as_keyword((name, text): (&str, &str)) -> bool {
 ///
 /// The name must begin with a letter or `_`, and continue with letters, digits, `_`, `-` or `.`. A
 /// comparison such as `a==b` is not a keyword argument.
-fn keyword(word: &str) -> Option<(&str, &str)> {
+fn split_keyword(word: &str) -> Option<(&str, &str)> {
     let (name, text) = word.split_once('=')?;
     let mut characters = name.chars();
     let starts_validly =
@@ -295,7 +301,7 @@ mod tests {
     use serde_json::json;
 
     /// Parses a command line that consists of a function name and its arguments.
-    fn call(line: &[&str]) -> Result<Invocation, WordsError> {
+    fn call(line: &[&str]) -> Result<Invocation, ArgumentParseError> {
         Invocation::from_words(
             line[0],
             &line[1..].iter().map(|word| (*word).to_owned()).collect::<Vec<_>>(),
@@ -303,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_split_as_their_function_takes_them() {
+    fn words_are_parsed_according_to_the_functions_parameters() {
         let check = |line: &[&str], expected: Value| {
             let call = call(line).expect("arguments");
             assert_eq!(json!([call.arguments, call.keywords]), expected, "{line:?}");
@@ -329,11 +335,14 @@ mod tests {
             &["not.declared", "5", "a=[1]", "a==b", "1=2", "x y=z"],
             json!([[5, "a==b", "1=2", "x y=z"], {"a": [1]}]),
         );
-        assert_eq!(call(&["test.arg", "a=1", "a=2"]), Err(WordsError::Twice("a".into())));
+        assert_eq!(
+            call(&["test.arg", "a=1", "a=2"]),
+            Err(ArgumentParseError::DuplicateKeyword("a".into()))
+        );
     }
 
     #[test]
-    fn a_call_names_the_calls_that_it_makes() {
+    fn nested_returns_the_call_that_mine_send_runs() {
         let sent = call(&[
             "mine.send",
             "x",

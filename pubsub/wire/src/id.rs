@@ -381,7 +381,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn minion_ids_are_checked_when_they_are_made() {
+    fn minion_ids_are_validated_on_construction() {
         for good in ["a", "web-1.example.org", "0", "a_b", &"x".repeat(253)] {
             assert!(MinionId::new(good).is_ok(), "{good}");
         }
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn job_ids_read_as_their_time_and_carry_their_slot() {
+    fn a_job_id_is_a_timestamp_that_ends_in_the_masters_slot() {
         let time = LogicalTime::from_unix_micros(1_795_392_390_290_128);
         let jid = JobId::mint(time, 7);
         assert_eq!(jid.to_string(), "20261123000630290107");
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_request_id_sorts_behind_an_earlier_one_and_keeps_its_random_bits() {
+    fn time_ordered_request_ids_sort_by_time_and_keep_their_random_bits() {
         let micros = 1_795_392_390_290_128;
         let earlier = RequestId::time_ordered(micros, [0xff; 10]);
         let later = RequestId::time_ordered(micros + 1000, [0; 10]);
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn random_names_round_trip_as_hexadecimal() {
+    fn random_ids_round_trip_as_hexadecimal() {
         let id = ClusterId::from_bytes([0xab; 16]);
         assert_eq!(serde_json::json!(id), "ab".repeat(16));
         assert_eq!(id.to_string().parse(), Ok(id));

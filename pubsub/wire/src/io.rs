@@ -385,7 +385,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_read_as_people_write_it_and_a_wrong_one_is_named() {
+    fn valid_addresses_parse_and_invalid_ones_report_the_reason() {
         for (text, host, port) in [
             ("m1:1", "m1", 1),
             ("m1", "m1", 7),

@@ -219,7 +219,7 @@ impl ReturnPart {
 /// does not need to send the part again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Recorded {
+pub enum ReturnVerdict {
     /// The return is complete and has been stored as the minion's result for the job.
     Committed,
     /// The part has been stored, but other parts of the return are still missing.
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_join_to_what_was_split() {
+    fn joining_the_parts_restores_the_outcome() {
         let jid = JobId::mint(LogicalTime::ZERO, 0);
         for len in [0, RETURN_PART_BYTES_MAX - 200, RETURN_PART_BYTES_MAX * 3] {
             let parts = ReturnPart::split(jid, &outcome(len)).expect("below the limit");

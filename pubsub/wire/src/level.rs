@@ -30,7 +30,7 @@ pub const LEVEL: u32 = 1;
      Nothing is damaged: install a version on this machine that knows {needs}, \
      and start it again"
 )]
-pub struct Newer {
+pub struct NewerVersionError {
     /// A description of the data and its location.
     pub what: String,
     /// The version that the data requires, such as `feature level 3` or `format version 2`.
@@ -41,22 +41,26 @@ pub struct Newer {
     pub program: String,
 }
 
-impl Newer {
+impl NewerVersionError {
     /// Creates the error for the data `what`, which requires the feature level `needs`.
     pub fn level(what: impl Into<String>, needs: u32) -> Self {
-        Self::of(what, format!("feature level {needs}"), format!("level {LEVEL}"))
+        Self::new(what, format!("feature level {needs}"), format!("level {LEVEL}"))
     }
 
     /// Creates the error for the data `what`, which has the format version `needs`, while this
     /// build reads only versions up to `known`.
     pub fn format(what: impl Into<String>, needs: u8, known: u8) -> Self {
-        Self::of(what, format!("format version {needs}"), format!("version {known}"))
+        Self::new(what, format!("format version {needs}"), format!("version {known}"))
     }
 
     /// Creates the error for the data `what` from free-form texts, for a requirement that has no
     /// version number. `needs` describes the requirement, and `known` describes what this build
     /// supports.
-    pub fn of(what: impl Into<String>, needs: impl Into<String>, known: impl Into<String>) -> Self {
+    pub fn new(
+        what: impl Into<String>,
+        needs: impl Into<String>,
+        known: impl Into<String>,
+    ) -> Self {
         let program = env!("CARGO_PKG_VERSION").into();
         Self { what: what.into(), needs: needs.into(), known: known.into(), program }
     }
@@ -67,8 +71,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_newer_is_named_with_both_versions_and_the_remedy() {
-        let text = Newer::level("the state", LEVEL + 1).to_string();
+    fn the_error_names_both_versions_and_the_fix() {
+        let text = NewerVersionError::level("the state", LEVEL + 1).to_string();
         let needs = format!("feature level {}", LEVEL + 1);
         let known = format!("level {LEVEL}");
         for part in [

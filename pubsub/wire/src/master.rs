@@ -139,12 +139,12 @@ pub struct MasterList {
     /// The masters that have left the cluster, oldest first. Minions no longer obey them, but still
     /// run the jobs that they signed before leaving.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub retired: Vec<Retired>,
+    pub retired: Vec<RetiredMaster>,
 }
 
 /// A master that has left the cluster, with the key that verifies the jobs it signed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Retired {
+pub struct RetiredMaster {
     /// The master's Raft node id.
     pub id: MasterId,
     /// The master's public identity key.
@@ -188,7 +188,7 @@ impl MasterList {
     pub fn retire(&mut self, id: MasterId) -> Option<MasterRecord> {
         let index = self.masters.iter().position(|master| master.id == id)?;
         let removed = self.masters.remove(index);
-        self.retired.push(Retired { id, public_key: removed.public_key });
+        self.retired.push(RetiredMaster { id, public_key: removed.public_key });
         let excess = self.retired.len().saturating_sub(RETIRED_MAX);
         self.retired.drain(..excess);
         Some(removed)
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_minion_follows_a_successor_and_is_never_led_back() {
+    fn only_a_newer_or_successor_list_replaces_a_master_list() {
         let old = master_list(1, 3, 9, &[]);
         for (new, follows) in [
             (master_list(1, 3, 10, &[]), true),
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_list_without_a_past_reads_and_writes_as_it_always_did() {
+    fn empty_succeeds_and_retired_are_omitted_from_the_encoding() {
         let bytes = crate::encode(&master_list(1, 3, 9, &[]));
         assert!(!bytes.windows(8).any(|window| window == b"succeeds"));
         assert!(!bytes.windows(7).any(|window| window == b"retired"));
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_that_left_is_known_for_the_jobs_that_it_took_and_for_nothing_else() {
+    fn a_retired_master_is_remembered_only_as_a_job_signer() {
         let masters = vec![record(1), record(2)];
         let mut master_list = MasterList { masters, ..master_list(1, 1, 1, &[]) };
         let key = record(2).public_key;

@@ -32,20 +32,20 @@ pub fn restrict(value: Value, readers: &Target) -> Value {
 
 /// Unwraps a stored mine value. Returns the actual data, and the target of the minions that may
 /// read it (`None` if all minions may).
-pub fn open(stored: Value) -> (Value, Option<Target>) {
+pub fn unwrap_restricted(stored: Value) -> (Value, Option<Target>) {
     let Value::Object(mut map) = stored else { return (stored, None) };
     if !map.contains_key(RESTRICTED) {
         return (Value::Object(map), None);
     }
 
-    let readers = readers(&map);
+    let readers = parse_readers(&map);
     (map.shift_remove(DATA).unwrap_or_default(), readers)
 }
 
 /// Returns the target of the minions that may read the `stored` mine value, or `None` if all
 /// minions may.
 pub fn readers_of(stored: &Value) -> Option<Target> {
-    stored.as_object().filter(|map| map.contains_key(RESTRICTED)).and_then(readers)
+    stored.as_object().filter(|map| map.contains_key(RESTRICTED)).and_then(parse_readers)
 }
 
 /// Parses `allow_tgt` and `allow_tgt_type` of a restricted mine value into a target. Returns `None`
@@ -53,10 +53,10 @@ pub fn readers_of(stored: &Value) -> Option<Target> {
 ///
 /// If either is malformed, the target has an empty expression. Such a target is invalid, so no
 /// minion can read the value.
-fn readers(map: &Map) -> Option<Target> {
+fn parse_readers(map: &Map) -> Option<Target> {
     let kind = match map.get(ALLOW_KIND) {
         None | Some(Value::Null) => Some(TargetKind::Glob),
-        Some(name) => name.as_str().and_then(TargetKind::named),
+        Some(name) => name.as_str().and_then(TargetKind::from_name),
     };
 
     let expression = match map.get(ALLOW) {
@@ -129,18 +129,21 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_value_for_some_readers_is_opened_as_it_was_put_in() {
+    fn a_restricted_value_round_trips_and_malformed_readers_match_no_minion() {
         let readers =
             Target { kind: TargetKind::Compound, expression: "G@role:web or db-1".into() };
         let value = json!({ "a": [1] });
-        assert_eq!(open(restrict(value.clone(), &readers)), (value.clone(), Some(readers)));
-        assert_eq!(open(value.clone()), (value, None));
+        assert_eq!(
+            unwrap_restricted(restrict(value.clone(), &readers)),
+            (value.clone(), Some(readers))
+        );
+        assert_eq!(unwrap_restricted(value.clone()), (value, None));
 
         // Unwraps a restricted value that has the additional keys `more`.
         let unwrap_with = |more: Value| {
             let mut stored = json!({ RESTRICTED: 1, DATA: 7 });
             stored.as_object_mut().expect("a map").extend(more.as_object().expect("a map").clone());
-            open(stored)
+            unwrap_restricted(stored)
         };
         assert_eq!(unwrap_with(json!({})), (json!(7), None));
         assert_eq!(unwrap_with(json!({ ALLOW: "web-*" })).1, Some(Target::glob("web-*")));

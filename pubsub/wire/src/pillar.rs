@@ -130,14 +130,14 @@ impl Encoded for Pillar {
 /// condition is given, no minion may read the secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Readers {
+pub struct SecretReaders {
     /// Globs for minion ids. Unless the list is empty, the minion's id must match at least one.
     pub minions: Vec<String>,
     /// Labels that the minion must all have.
     pub labels: Labels,
 }
 
-impl Readers {
+impl SecretReaders {
     /// Returns whether the minion with this id and these labels may read the secret.
     pub fn include(&self, minion: &MinionId, labels: &Labels) -> bool {
         let by_id = self.minions.is_empty()
@@ -160,7 +160,7 @@ impl Readers {
     }
 }
 
-impl fmt::Display for Readers {
+impl fmt::Display for SecretReaders {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let labels: Vec<String> =
             self.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
@@ -179,7 +179,7 @@ pub struct SecretRecord {
     /// The name by which templates refer to the secret.
     pub name: String,
     /// The minions that may read the secret.
-    pub readers: Readers,
+    pub readers: SecretReaders,
     /// The cluster time at which the value was set.
     pub set: LogicalTime,
     /// The operator who set the value.
@@ -198,7 +198,7 @@ pub struct SetSecret {
     /// The minions that may read the secret. If absent, they are unchanged, and a new secret is
     /// readable by no minion.
     #[serde(default)]
-    pub readers: Option<Readers>,
+    pub readers: Option<SecretReaders>,
 }
 
 /// The error for a value that cannot be used as a secret. The message does not repeat the value.
@@ -257,12 +257,12 @@ pub struct PillarView {
     pub value: Value,
     /// The places that set the requested key, in merge order, so later ones take precedence. Empty
     /// if the whole pillar was requested.
-    pub origins: Vec<Origin>,
+    pub origins: Vec<PillarOrigin>,
 }
 
 /// A place in the pillar sources that set a pillar key.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Origin {
+pub struct PillarOrigin {
     /// The environment of the file. Empty for external pillar.
     pub environment: String,
     /// The location as `FILE:LINE`, or the entry of `ext_pillar`.

@@ -61,7 +61,7 @@ pub struct PlanIdError(String);
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
-pub enum Cause {
+pub enum ChangeCause {
     /// The state tree, pillar or grains define the state differently than when it was last applied,
     /// or the state has never been applied.
     Intended,
@@ -77,7 +77,7 @@ pub enum Cause {
 
 /// Salt's `startup_states`: the states that are applied to a minion when it starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Startup {
+pub enum StartupStates {
     /// The states that the top file assigns to the minion.
     Highstate,
     /// The states in this comma-separated list of SLS names.
@@ -86,7 +86,7 @@ pub enum Startup {
     Top(String),
 }
 
-impl Cause {
+impl ChangeCause {
     /// Returns whether the host was changed outside of Saltern since the state was last applied.
     pub fn is_drift(self) -> bool {
         matches!(self, Self::Drift | Self::IntendedOverDrift)

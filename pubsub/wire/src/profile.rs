@@ -82,7 +82,7 @@ impl Profile {
     }
 
     /// Returns the profile that has exactly this timing, or `None` if the timing is custom.
-    pub fn of(timing: Timing) -> Option<Self> {
+    pub fn from_timing(timing: Timing) -> Option<Self> {
         Self::ALL.into_iter().find(|profile| profile.timing() == timing)
     }
 
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_fastest_profile_that_bears_a_round_trip() {
+    fn fastest_for_picks_the_fastest_profile_that_supports_the_round_trip() {
         for (round_trip_us, expected) in [
             (0, Some(Profile::Lan)),
             (25_000, Some(Profile::Lan)),
@@ -160,10 +160,10 @@ mod tests {
     }
 
     #[test]
-    fn names_are_what_is_written_in_configurations() {
+    fn profiles_serialize_as_their_configuration_names() {
         for profile in Profile::ALL {
             assert_eq!(serde_json::json!(profile), profile.to_string());
-            assert_eq!(Profile::of(profile.timing()), Some(profile));
+            assert_eq!(Profile::from_timing(profile.timing()), Some(profile));
             assert_eq!(ProfileChoice::from(profile).fixed(), Some(profile));
         }
         assert_eq!(serde_json::json!(ProfileChoice::Auto), "auto");

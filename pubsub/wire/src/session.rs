@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | `Attach` | | Opens the session. Sent once, as the first message. |
 //! | `AskNewest` | `Newest` | A minion that has just started obeys no master before this. |
-//! | | `KeyStatus`, `MasterList`, `Grant`, `Offer` … | Pushed whenever they change. |
+//! | | `KeyStatus`, `MasterList`, `FanoutGrant`, `Offer` … | Pushed whenever they change. |
 //! | `Ping` | `Pong` | Both sides drop a session that is silent for too long. |
 //! | `Role` | `Promote`, `Move` | Selects which of the minion's two sessions is the primary. |
 //! | `Call` | `Reply` | A request, and exactly one reply with the same sequence number. |
@@ -19,11 +19,11 @@ use crate::agent::AgentReport;
 use crate::codec::Encoded;
 use crate::crypto::Signed;
 use crate::fanout::{FanoutKey, Keepalive, Offer};
-use crate::fetch::{FileAnswer, FileCall};
+use crate::fetch::{FileRequest, FileResponse};
 use crate::freshness::{FreshnessProof, Nonce};
 use crate::id::{JobId, LogIndex, MasterId, Ordinal};
 use crate::io::{Address, Capability};
-use crate::job::{Recorded, ReturnPart};
+use crate::job::{ReturnPart, ReturnVerdict};
 use crate::master::MasterList;
 use crate::mine::{MineEntry, MineReport};
 use crate::target::Target;
@@ -65,7 +65,7 @@ pub enum ToMaster {
     Report(AgentReport),
     /// A request to accept the minion's pending key, with proofs of enrolment secrets. It is sent
     /// once. If it succeeds, the master sends a new [`ToMinion::KeyStatus`].
-    Enrol(Vec<crate::enrolment::Proof>),
+    Enrol(Vec<crate::enrolment::EnrolmentProof>),
     /// A request for proof of which master list is the newest. The master responds with
     /// [`ToMinion::Newest`] once a majority of the masters has signed the proof.
     AskNewest {
@@ -210,7 +210,7 @@ pub enum Call {
         function: String,
     },
     /// Sends a request to the file server. The response is [`CallResponse::Files`].
-    Files(FileCall),
+    Files(FileRequest),
     /// Reads a part of the minion's own pillar. The response is [`CallResponse::Pillar`].
     Pillar(crate::pillar::PillarRequest),
     /// Reads the state hashes that this minion returned for a plan. The response is
@@ -219,20 +219,20 @@ pub enum Call {
     /// Opens a job that applies the minion's `startup_states`. The number is the random start-up
     /// number of the minion process, and only one job is opened per number. The response is
     /// [`CallResponse::Done`].
-    Startup(u64, crate::plan::Startup),
+    Startup(u64, crate::plan::StartupStates),
 }
 
 /// A master's successful response to a minion's [`Call`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Answer {
+pub enum CallResponse {
     /// The requested change is committed.
     Done,
     /// One verdict for each return part, in the order of the request.
-    Recorded(Vec<Recorded>),
+    Recorded(Vec<ReturnVerdict>),
     /// The requested mine values, by minion.
     Mine(Vec<MineEntry>),
     /// The file server's response.
-    Files(FileAnswer),
+    Files(FileResponse),
     /// A part of the minion's pillar.
     Pillar(crate::pillar::PillarPart),
     /// The hash of each state in the minion's return for the plan.
@@ -281,7 +281,7 @@ pub enum ToMinion {
     /// admitted and whenever they change, unless the minion has never had labels.
     Labels(crate::pillar::Labels),
     /// The credentials for subscribing to the master's fan-out (its broadcast channel).
-    Grant(Grant),
+    Grant(FanoutGrant),
     /// A new encryption key for the fan-out. The old key stays valid for another 30 s.
     Rekey(FanoutKey),
     /// A job for which the minion has not sent a return yet.
@@ -303,7 +303,7 @@ pub enum ToMinion {
         /// The last Raft log index that the master had applied when it responded.
         revision: LogIndex,
         /// The response, or the reason why the call failed.
-        result: Result<Answer, CallError>,
+        result: Result<CallResponse, CallError>,
     },
     /// Permission to send job returns beyond the flow-control window. It replaces any unused
     /// earlier credit. The first credit of a session is 0 bytes, and only announces that the master
@@ -382,7 +382,7 @@ pub enum KeyStatus {
 
 /// The credentials that a minion needs to subscribe to a master's fan-out (its broadcast channel).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Grant {
+pub struct FanoutGrant {
     /// The address of the fan-out as the master sees it. A minion uses only the port, together with
     /// the host of its session, because the master cannot know its own address in the minion's
     /// network.

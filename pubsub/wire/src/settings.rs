@@ -244,7 +244,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn one_setting_changes_and_the_rest_stay() {
+    fn with_changes_only_the_named_setting() {
         let changed = Settings::default().with("job_ttl_ms", &json!(5)).expect("fits");
         assert_eq!(changed, Settings { job_ttl_ms: 5, ..Settings::default() });
         let unknown =

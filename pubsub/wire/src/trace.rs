@@ -10,7 +10,7 @@ pub const TRACE_HEADER: &str = "traceparent";
 
 /// The length of a `traceparent` value: the version (2 digits), trace id (32), parent id (16) and
 /// flags (2), separated by hyphens.
-const CHARS: usize = 2 + 1 + 32 + 1 + 16 + 1 + 2;
+const TRACEPARENT_CHARS: usize = 2 + 1 + 32 + 1 + 16 + 1 + 2;
 
 /// The error for an invalid `traceparent` value. The receiver continues without a trace, as the W3C
 /// recommends.
@@ -29,7 +29,7 @@ pub struct TraceParent(String);
 
 impl TraceParent {
     /// Returns the trace id, which has 32 hexadecimal digits.
-    pub fn trace(&self) -> &str {
+    pub fn trace_id(&self) -> &str {
         self.0.get(3..35).unwrap_or_default()
     }
 
@@ -58,7 +58,7 @@ impl FromStr for TraceParent {
             is_hex(part, length) && part.bytes().any(|byte| byte != b'0')
         };
         let parts: Vec<&str> =
-            if text.len() == CHARS { text.split('-').collect() } else { Vec::new() };
+            if text.len() == TRACEPARENT_CHARS { text.split('-').collect() } else { Vec::new() };
         match parts.as_slice() {
             ["00", trace, parent, flags]
                 if is_nonzero_hex(trace, 32) && is_nonzero_hex(parent, 16) && is_hex(flags, 2) =>
@@ -81,10 +81,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_whole_trace_is_one() {
+    fn only_a_well_formed_traceparent_is_accepted() {
         let text = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
         let parsed: TraceParent = text.parse().expect("a trace");
-        assert_eq!((parsed.as_str(), parsed.trace()), (text, "4bf92f3577b34da6a3ce929d0e0e4736"));
+        assert_eq!(
+            (parsed.as_str(), parsed.trace_id()),
+            (text, "4bf92f3577b34da6a3ce929d0e0e4736")
+        );
 
         for wrong in [
             "",

@@ -7,12 +7,13 @@ use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::fanout::frame::{FrameOpener, FrameSealer};
 use saltern_wire::fanout::{Broadcast, FanoutKey, Keepalive, Offer};
 use saltern_wire::io::{Address, Capability};
-use saltern_wire::job::{Job, Outcome, OutcomeKind, Recorded, ReturnPart};
+use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart, ReturnVerdict};
 use saltern_wire::level::LEVEL;
 use saltern_wire::master::{Certificate, Endpoints, MasterList, MasterRecord, MasterState};
 use saltern_wire::mine::{MineEntry, MineReport, MineStamp};
 use saltern_wire::session::{
-    Answer, Attach, Call, CallError, Grant, KeyStatus, MoveReason, SessionRole, ToMaster, ToMinion,
+    Attach, Call, CallError, CallResponse, FanoutGrant, KeyStatus, MoveReason, SessionRole,
+    ToMaster, ToMinion,
 };
 use saltern_wire::target::{Budget, Target, TargetKind};
 use saltern_wire::testing::fuzz::{Limits, Verdict};
@@ -136,7 +137,7 @@ fn master_list() -> MasterList {
 ///
 /// Fixtures are only added and never changed, because the peer may be a master or minion of that
 /// version. `UPDATE_FIXTURES=1` writes the missing ones.
-fn frozen<T: Encoded + PartialEq + Debug>(name: &str, value: &T) -> Vec<u8> {
+fn check_fixture_and_encode<T: Encoded + PartialEq + Debug>(name: &str, value: &T) -> Vec<u8> {
     let path = format!("{}/tests/fixtures/frame-1-{name}.bin", env!("CARGO_MANIFEST_DIR"));
     if !Path::new(&path).exists() && std::env::var_os("UPDATE_FIXTURES").is_some() {
         std::fs::write(&path, encode(value)).unwrap_or_else(|error| panic!("{path}: {error}"));
@@ -148,7 +149,7 @@ fn frozen<T: Encoded + PartialEq + Debug>(name: &str, value: &T) -> Vec<u8> {
 
 /// Returns whether `bytes` decode as a `T`. If they do, asserts that the value survives encoding
 /// and decoding again.
-fn decodes<T: Encoded + PartialEq + Debug>(bytes: &[u8]) -> bool {
+fn decodes_and_round_trips<T: Encoded + PartialEq + Debug>(bytes: &[u8]) -> bool {
     let Ok(value) = decode::<T>(bytes) else { return false };
     let again = encode(&value);
     assert_eq!(decode::<T>(&again).as_ref(), Ok(&value), "{again:?}");
@@ -157,38 +158,38 @@ fn decodes<T: Encoded + PartialEq + Debug>(bytes: &[u8]) -> bool {
 
 #[test]
 fn fuzz_broadcast() {
-    keep!("broadcast", "job", frozen("broadcast-job", &Broadcast::Job(offer())));
+    keep!("broadcast", "job", check_fixture_and_encode("broadcast-job", &Broadcast::Job(offer())));
     keep!(
         "broadcast",
         "keepalive",
-        frozen("broadcast-keepalive", &Broadcast::Keepalive(keepalive()))
+        check_fixture_and_encode("broadcast-keepalive", &Broadcast::Keepalive(keepalive()))
     );
-    fuzz!("broadcast", decodes::<Broadcast>);
+    fuzz!("broadcast", decodes_and_round_trips::<Broadcast>);
 }
 
 #[test]
 fn fuzz_job() {
-    keep!("job", "job", frozen("job", &job()));
+    keep!("job", "job", check_fixture_and_encode("job", &job()));
     keep!("job", "everybody", encode(&Job { targets: (0..5000).collect(), ..job() }));
-    fuzz!("job", decodes::<Job>);
+    fuzz!("job", decodes_and_round_trips::<Job>);
 }
 
 #[test]
 fn fuzz_outcome() {
-    keep!("outcome", "finished", frozen("outcome", &outcome()));
-    fuzz!("outcome", decodes::<Outcome>);
+    keep!("outcome", "finished", check_fixture_and_encode("outcome", &outcome()));
+    fuzz!("outcome", decodes_and_round_trips::<Outcome>);
 }
 
 #[test]
 fn fuzz_certificate() {
-    keep!("certificate", "m1", frozen("certificate", &certificate()));
-    fuzz!("certificate", decodes::<Certificate>);
+    keep!("certificate", "m1", check_fixture_and_encode("certificate", &certificate()));
+    fuzz!("certificate", decodes_and_round_trips::<Certificate>);
 }
 
 #[test]
 fn fuzz_master_list() {
-    keep!("directory", "one", frozen("directory", &master_list()));
-    fuzz!("directory", decodes::<MasterList>);
+    keep!("directory", "one", check_fixture_and_encode("directory", &master_list()));
+    fuzz!("directory", decodes_and_round_trips::<MasterList>);
 }
 
 #[test]
@@ -210,22 +211,41 @@ fn fuzz_to_master() {
     };
 
     // Check each kind of message against its fixture, and offer it to the corpus.
-    keep!("to_master", "attach", frozen("to_master-attach", &ToMaster::Attach(attach(false))));
+    keep!(
+        "to_master",
+        "attach",
+        check_fixture_and_encode("to_master-attach", &ToMaster::Attach(attach(false)))
+    );
     keep!(
         "to_master",
         "attach_credit",
-        frozen("to_master-attach_credit", &ToMaster::Attach(attach(true)))
+        check_fixture_and_encode("to_master-attach_credit", &ToMaster::Attach(attach(true)))
     );
-    keep!("to_master", "want", frozen("to_master-want", &ToMaster::Want { bytes: 3 << 20 }));
+    keep!(
+        "to_master",
+        "want",
+        check_fixture_and_encode("to_master-want", &ToMaster::Want { bytes: 3 << 20 })
+    );
     let standby_role = SessionRole::Standby { primary: MasterId(2), preferred: true };
     let standby = Attach { role: standby_role, ..attach(false) };
-    keep!("to_master", "standby", frozen("to_master-standby", &ToMaster::Attach(standby)));
+    keep!(
+        "to_master",
+        "standby",
+        check_fixture_and_encode("to_master-standby", &ToMaster::Attach(standby))
+    );
     let primary_role = SessionRole::Primary { moved: Some(MoveReason::Lost) };
-    keep!("to_master", "role", frozen("to_master-role", &ToMaster::Role(primary_role)));
+    keep!(
+        "to_master",
+        "role",
+        check_fixture_and_encode("to_master-role", &ToMaster::Role(primary_role))
+    );
     keep!(
         "to_master",
         "ping",
-        frozen("to_master-ping", &ToMaster::Ping { sequence: 1, round_trip_us: None })
+        check_fixture_and_encode(
+            "to_master-ping",
+            &ToMaster::Ping { sequence: 1, round_trip_us: None }
+        )
     );
 
     // Do the same for each kind of call.
@@ -243,16 +263,19 @@ fn fuzz_to_master() {
         ("mine_get", Call::MineGet { target, function: "x.y".into() }),
     ] {
         let message = ToMaster::Call { sequence: 2, deadline_ms: 1000, call };
-        keep!("to_master", name, frozen(&format!("to_master-{name}"), &message));
+        keep!("to_master", name, check_fixture_and_encode(&format!("to_master-{name}"), &message));
     }
 
-    fuzz!("to_master", decodes::<ToMaster>);
+    fuzz!("to_master", decodes_and_round_trips::<ToMaster>);
 }
 
 #[test]
 fn fuzz_to_minion() {
-    let grant =
-        Grant { address: Address::new("m1", 4505), capability: Capability([8; 16]), key: key(1) };
+    let grant = FanoutGrant {
+        address: Address::new("m1", 4505),
+        capability: Capability([8; 16]),
+        key: key(1),
+    };
     let stamp = MineStamp { incarnation: 5, counter: 1 };
 
     let minion = MinionId::new("web-1").expect("valid");
@@ -268,9 +291,15 @@ fn fuzz_to_minion() {
         ("rekey", ToMinion::Rekey(key(2))),
         ("offer", ToMinion::Offer(offer())),
         ("pong", ToMinion::Pong { sequence: 1, quorum: true }),
-        ("done", reply(Ok(Answer::Done))),
-        ("recorded", reply(Ok(Answer::Recorded(vec![Recorded::Committed, Recorded::Orphan])))),
-        ("mine", reply(Ok(Answer::Mine(vec![entry])))),
+        ("done", reply(Ok(CallResponse::Done))),
+        (
+            "recorded",
+            reply(Ok(CallResponse::Recorded(vec![
+                ReturnVerdict::Committed,
+                ReturnVerdict::Orphan,
+            ]))),
+        ),
+        ("mine", reply(Ok(CallResponse::Mine(vec![entry])))),
         ("refused", reply(Err(CallError::Busy { retry_after_ms: 5 }))),
         ("credit", ToMinion::Credit { bytes: 1 << 20 }),
         ("bye", ToMinion::Bye { reason: "drain".into(), retry_after_ms: 5 }),
@@ -280,10 +309,10 @@ fn fuzz_to_minion() {
             ToMinion::Move { to: Some(MasterId(3)), reason: MoveReason::Asked, within_ms: 9000 },
         ),
     ] {
-        keep!("to_minion", name, frozen(&format!("to_minion-{name}"), &message));
+        keep!("to_minion", name, check_fixture_and_encode(&format!("to_minion-{name}"), &message));
     }
 
-    fuzz!("to_minion", decodes::<ToMinion>);
+    fuzz!("to_minion", decodes_and_round_trips::<ToMinion>);
 }
 
 #[test]
@@ -348,8 +377,9 @@ fn fuzz_target() {
                     "it holds {retained_bytes} bytes and was charged for {}",
                     budget.bytes()
                 );
-                ids.iter()
-                    .all(|id| matcher.decides(id, &grains, Some(&grains), &mut budget).is_ok())
+                ids.iter().all(|id| {
+                    matcher.matches_with_pillar(id, &grains, Some(&grains), &mut budget).is_ok()
+                })
             }
             Err(error) => {
                 assert!(!error.to_string().is_empty());
@@ -371,7 +401,7 @@ fn fuzz_target() {
 
 /// Returns whether `text` parses as a `T`. If it does, asserts that the value survives formatting
 /// and parsing again.
-fn reads<T: FromStr + Display + PartialEq + Debug>(text: &str) -> bool {
+fn parses_and_round_trips<T: FromStr + Display + PartialEq + Debug>(text: &str) -> bool {
     let Ok(value) = text.parse::<T>() else { return false };
     let again = value.to_string();
     assert!(
@@ -400,13 +430,13 @@ fn fuzz_names() {
         let Some((kind, text)) = bytes.split_first() else { return false };
         let Ok(text) = std::str::from_utf8(text) else { return false };
         match kind {
-            0 => reads::<MinionId>(text),
-            1 => reads::<JobId>(text),
-            2 => reads::<ClusterId>(text),
-            3 => reads::<RequestId>(text),
-            4 => reads::<Address>(text),
-            5 => reads::<Fingerprint>(text),
-            _ => reads::<PublicKey>(text),
+            0 => parses_and_round_trips::<MinionId>(text),
+            1 => parses_and_round_trips::<JobId>(text),
+            2 => parses_and_round_trips::<ClusterId>(text),
+            3 => parses_and_round_trips::<RequestId>(text),
+            4 => parses_and_round_trips::<Address>(text),
+            5 => parses_and_round_trips::<Fingerprint>(text),
+            _ => parses_and_round_trips::<PublicKey>(text),
         }
     });
 }

@@ -30,7 +30,7 @@ pub(crate) const LINKS_MAX: usize = 40;
 
 /// The locations outside a directory to which its symlinks may lead.
 #[derive(Debug, Clone, Default)]
-pub struct Links {
+pub struct LinkPolicy {
     /// All directories of the same tree.
     pub roots: Vec<PathBuf>,
     /// Further files and directories that the operator has allowed.
@@ -43,7 +43,7 @@ pub struct Links {
 /// cannot escape to locations that are not allowed.
 pub struct Boundary<'a> {
     root: PathBuf,
-    links: &'a Links,
+    links: &'a LinkPolicy,
     ignored: Vec<Glob>,
     /// The real paths of `links.roots`, resolved on first use because most trees never need them.
     real_roots: OnceCell<Vec<PathBuf>>,
@@ -57,7 +57,7 @@ impl<'a> Boundary<'a> {
     ///
     /// Fails with the operating system's error if `named` cannot be resolved, or with the kind
     /// `Other` if a symlink on the way leads to a location that is not allowed.
-    pub fn new(named: &Path, links: &'a Links, ignored: &[String]) -> io::Result<Self> {
+    pub fn new(named: &Path, links: &'a LinkPolicy, ignored: &[String]) -> io::Result<Self> {
         let mut boundary = Self {
             root: PathBuf::new(),
             links,
@@ -66,7 +66,8 @@ impl<'a> Boundary<'a> {
             real_targets: OnceCell::new(),
         };
 
-        boundary.root = NamedPath::resolve(named, links, &|real| boundary.is_in_target(real))?;
+        boundary.root =
+            NamedPathResolver::resolve(named, links, &|real| boundary.is_in_target(real))?;
         Ok(boundary)
     }
 
@@ -84,7 +85,7 @@ impl<'a> Boundary<'a> {
         if has_no_link || self.allows(&real) {
             Ok(real)
         } else {
-            Err(leads_outside(path, &real, self.links))
+            Err(link_outside_error(path, &real, self.links))
         }
     }
 
@@ -147,24 +148,24 @@ impl<'a> Boundary<'a> {
     fn resolve_all(&self, named: &[PathBuf], is_allowed: &dyn Fn(&Path) -> bool) -> Vec<PathBuf> {
         named
             .iter()
-            .filter_map(|path| NamedPath::resolve(path, self.links, is_allowed).ok())
+            .filter_map(|path| NamedPathResolver::resolve(path, self.links, is_allowed).ok())
             .collect()
     }
 }
 
 /// A resolver for a path that an operator has named. It checks each symlink on the way.
-struct NamedPath<'a> {
-    links: &'a Links,
+struct NamedPathResolver<'a> {
+    links: &'a LinkPolicy,
     /// A predicate for the real paths to which any symlink may lead.
     is_allowed: &'a dyn Fn(&Path) -> bool,
     /// The number of symlinks followed so far.
     followed: usize,
 }
 
-impl<'a> NamedPath<'a> {
+impl<'a> NamedPathResolver<'a> {
     fn resolve(
         named: &Path,
-        links: &'a Links,
+        links: &'a LinkPolicy,
         is_allowed: &'a dyn Fn(&Path) -> bool,
     ) -> io::Result<PathBuf> {
         Self { links, is_allowed, followed: 0 }.walk(PathBuf::new(), &std::path::absolute(named)?)
@@ -209,7 +210,7 @@ impl<'a> NamedPath<'a> {
         if self.may_lead(parent, owner, &target) || (self.is_allowed)(&target) {
             Ok(target)
         } else {
-            Err(leads_outside(link, &target, self.links))
+            Err(link_outside_error(link, &target, self.links))
         }
     }
 
@@ -273,7 +274,7 @@ fn has_git(path: &Path) -> bool {
     path.iter().any(|name| name.eq_ignore_ascii_case(".git"))
 }
 
-fn leads_outside(path: &Path, target: &Path, links: &Links) -> io::Error {
+fn link_outside_error(path: &Path, target: &Path, links: &LinkPolicy) -> io::Error {
     io::Error::other(format!(
         "{} links to {}, which is outside the tree: remove the link, or allow its target with {}",
         path.display(),

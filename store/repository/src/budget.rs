@@ -28,7 +28,7 @@ const STEPS_MAX: usize = 2_000_000;
 
 /// The time limit of one walk. Steps alone do not bound the time, because git may have to apply a
 /// long chain of deltas for each read.
-const WALK_WITHIN: Duration = Duration::from_secs(300);
+const WALK_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The maximum number of entries in one directory. It is the sum of a tree's limits for files and
 /// for directories.
@@ -54,12 +54,16 @@ impl Budget {
     /// Starts the budget of a walk through `repository`. An engine that never blocks needs no
     /// deadline, and gets no thread.
     pub(crate) fn for_repository(repository: &dyn Repository) -> Result<Self, RepositoryError> {
-        if repository.blocks() { Self::with_deadline(WALK_WITHIN) } else { Ok(Self::default()) }
+        if repository.is_blocking() {
+            Self::with_deadline(WALK_TIMEOUT)
+        } else {
+            Ok(Self::default())
+        }
     }
 
     /// Starts the budget of a walk through a directory of the host.
     pub(crate) fn for_host() -> Result<Self, RepositoryError> {
-        Self::with_deadline(WALK_WITHIN)
+        Self::with_deadline(WALK_TIMEOUT)
     }
 
     fn with_deadline(timeout: Duration) -> Result<Self, RepositoryError> {
@@ -80,7 +84,7 @@ impl Budget {
         match &self.deadline {
             Some(deadline) if deadline.has_passed() => refuse(format!(
                 "reading the tree takes more than {} s: try again, or split the tree",
-                deadline.within.as_secs()
+                deadline.timeout.as_secs()
             )),
             Some(_) | None => Ok(()),
         }
@@ -88,7 +92,7 @@ impl Budget {
 
     /// Charges the file or directory at `path`. Fails with `Refused` if the path or the whole tree
     /// exceeds a limit.
-    pub(crate) fn count(&mut self, path: &str, is_dir: bool) -> Result<(), RepositoryError> {
+    pub(crate) fn charge_entry(&mut self, path: &str, is_dir: bool) -> Result<(), RepositoryError> {
         self.step()?;
 
         let (count, kind_name) =
@@ -222,7 +226,7 @@ fn refuse<T>(reason: String) -> Result<T, RepositoryError> {
 /// A timer that needs no clock. It is a thread that exits when the timeout has passed or this value
 /// is dropped.
 struct Deadline {
-    within: Duration,
+    timeout: Duration,
     timer: JoinHandle<()>,
     _cancel: mpsc::Sender<()>,
 }
@@ -235,7 +239,7 @@ impl Deadline {
         let builder =
             thread::Builder::new().name("walk-deadline".into()).stack_size(Self::STACK_BYTES);
         let timer = builder.spawn(move || _ = cancelled.recv_timeout(timeout))?;
-        Ok(Self { within: timeout, timer, _cancel: cancel })
+        Ok(Self { timeout, timer, _cancel: cancel })
     }
 
     fn has_passed(&self) -> bool {

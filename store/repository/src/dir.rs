@@ -9,11 +9,11 @@
 //! directories. Symlinks are followed as far as [`crate::boundary`] allows. `.git` is left out
 //! silently. Dangling links, sockets, pipes and devices are left out with a note.
 
-use crate::boundary::{Boundary, Links, open_in, open_real};
+use crate::boundary::{Boundary, LinkPolicy, open_in, open_real};
 use crate::budget::Budget;
 use crate::draft::Draft;
-use crate::engine::{Info, Repository, RepositoryError};
-use crate::layer::{circle, dangling, from_root};
+use crate::engine::{ObjectInfo, Repository, RepositoryError};
+use crate::layer::{dangling_link_note, from_root, link_loop_error};
 use crate::stream::{copy_hashed, write_object};
 use crate::view::join;
 use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat};
@@ -33,7 +33,7 @@ pub struct Directory {
     /// Globs of the paths inside the directory that are left out.
     pub ignored: Vec<String>,
     /// The locations outside the directory to which its symlinks may lead.
-    pub links: Links,
+    pub links: LinkPolicy,
     /// Real paths that are never read, even inside an allowed directory: a master's own keys and
     /// data.
     pub private: Vec<PathBuf>,
@@ -61,13 +61,13 @@ type Nodes = Vec<(String, Node)>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Node {
-    File(Stamp),
+    File(FileFingerprint),
     Directory(Nodes),
 }
 
 /// The metadata by which a change to a file is detected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Stamp {
+struct FileFingerprint {
     /// The device and inode numbers.
     inode: (u64, u64),
     /// The ctime, as seconds and nanoseconds.
@@ -83,12 +83,12 @@ struct Objects {
     draft: Draft,
     modes: Modes,
     /// The path and fingerprint of a file with each blob's content.
-    blobs: BTreeMap<ObjectId, (String, Stamp)>,
+    blobs: BTreeMap<ObjectId, (String, FileFingerprint)>,
     /// The blob id of each file, so that the next hashing can skip unchanged files.
-    ids: BTreeMap<Stamp, ObjectId>,
+    ids: BTreeMap<FileFingerprint, ObjectId>,
 }
 
-impl Stamp {
+impl FileFingerprint {
     /// Takes the fingerprint from a `stat` result. The casts are needed because the field types
     /// differ between architectures.
     fn of(file: &Stat) -> Self {
@@ -137,9 +137,14 @@ impl Directory {
         let directory = boundary.open("").map_err(|error| unreadable(&self.path, "", &error))?;
         let budget = Budget::for_host()?;
 
-        let mut walk =
-            Walk { root: &self.path, boundary, budget, open: Vec::new(), notes: Vec::new() };
-        let top = walk.dir("", &directory.into())?;
+        let mut walk = Scanner {
+            root: &self.path,
+            boundary,
+            budget,
+            ancestors: Vec::new(),
+            notes: Vec::new(),
+        };
+        let top = walk.scan_dir("", &directory.into())?;
         walk.notes.sort();
         Ok(Scan { top: Arc::new(top), notes: walk.notes })
     }
@@ -239,7 +244,7 @@ impl Directory {
             };
             tree.entries.insert(name.clone(), entry);
         }
-        objects.draft.dir(&tree)
+        objects.draft.add_dir(&tree)
     }
 
     /// Hashes one file, unless `before` has its id already. Records it in `objects` and returns its
@@ -248,11 +253,11 @@ impl Directory {
         &self,
         boundary: &Boundary<'_>,
         path: String,
-        stamp: Stamp,
+        stamp: FileFingerprint,
         before: Option<&Hashed>,
         objects: &mut Objects,
     ) -> Result<Entry, RepositoryError> {
-        let info = Info { kind: ObjectKind::Blob, size: stamp.size };
+        let info = ObjectInfo { kind: ObjectKind::Blob, size: stamp.size };
         let id = match before.and_then(|before| before.objects.ids.get(&stamp)) {
             Some(id) => *id,
             None => {
@@ -280,7 +285,7 @@ impl Directory {
         &self,
         boundary: &Boundary<'_>,
         path: &str,
-        stamp: Stamp,
+        stamp: FileFingerprint,
         read: impl FnOnce(&mut File) -> Result<Option<T>, RepositoryError>,
     ) -> Result<T, RepositoryError> {
         let read_error = |error: io::Error| unreadable(&self.path, path, &error);
@@ -295,10 +300,11 @@ impl Directory {
 
         // Compare the metadata before and after reading, so that a half-written file is never used.
         let mut file = open_real(&real).map_err(read_error)?;
-        let is_unchanged =
-            |file: &File| rustix::fs::fstat(file).is_ok_and(|found| Stamp::of(&found) == stamp);
+        let is_unchanged = |file: &File| {
+            rustix::fs::fstat(file).is_ok_and(|found| FileFingerprint::of(&found) == stamp)
+        };
         let value = if is_unchanged(&file) {
-            read(&mut file).map_err(|error| error.at(path))?
+            read(&mut file).map_err(|error| error.with_path(path))?
         } else {
             None
         };
@@ -314,27 +320,27 @@ impl Directory {
 
 /// A directory scan in progress. It lists directories through file descriptors, so that a swapped
 /// symlink cannot make it list a different directory.
-struct Walk<'a> {
+struct Scanner<'a> {
     root: &'a Path,
     boundary: Boundary<'a>,
     budget: Budget,
     /// The inodes of the current directory and its ancestors, for detecting symlink loops.
-    open: Vec<(u64, u64)>,
+    ancestors: Vec<(u64, u64)>,
     notes: Vec<String>,
 }
 
-impl Walk<'_> {
+impl Scanner<'_> {
     /// Scans `directory`, which appears at `path` in the tree, recursively. Returns its entries
     /// sorted by name.
-    fn dir(&mut self, path: &str, directory: &OwnedFd) -> Result<Nodes, RepositoryError> {
+    fn scan_dir(&mut self, path: &str, directory: &OwnedFd) -> Result<Nodes, RepositoryError> {
         let root = self.root;
         let read_error = |error: rustix::io::Errno| unreadable(root, path, &error.into());
-        let inode = Stamp::of(&rustix::fs::fstat(directory).map_err(read_error)?).inode;
-        if self.open.contains(&inode) {
-            return Err(circle(path));
+        let inode = FileFingerprint::of(&rustix::fs::fstat(directory).map_err(read_error)?).inode;
+        if self.ancestors.contains(&inode) {
+            return Err(link_loop_error(path));
         }
 
-        self.open.push(inode);
+        self.ancestors.push(inode);
         let mut nodes = Nodes::new();
         for entry in Dir::read_from(directory).map_err(read_error)? {
             self.budget.step()?;
@@ -345,13 +351,14 @@ impl Walk<'_> {
                 continue;
             }
 
-            let name = check_name(name).map_err(|error| RepositoryError::from(error).at(path))?;
-            if let Some(node) = self.node(&child_path, directory, name)? {
+            let name =
+                check_name(name).map_err(|error| RepositoryError::from(error).with_path(path))?;
+            if let Some(node) = self.scan_entry(&child_path, directory, name)? {
                 nodes.push((name.to_owned(), node));
             }
         }
 
-        self.open.pop();
+        self.ancestors.pop();
 
         nodes.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
         nodes.shrink_to_fit();
@@ -360,28 +367,28 @@ impl Walk<'_> {
 
     /// Scans the entry `name` of `directory`, which appears at `path` in the tree. Returns `None`,
     /// and adds a note, if the entry is left out.
-    fn node(
+    fn scan_entry(
         &mut self,
         path: &str,
         directory: &OwnedFd,
         name: &str,
     ) -> Result<Option<Node>, RepositoryError> {
-        let found = self.find(path, directory, name);
-        self.budget.count(path, matches!(found, Ok(Found::Directory(_))))?;
+        let found = self.examine(path, directory, name);
+        self.budget.charge_entry(path, matches!(found, Ok(ExaminedEntry::Directory(_))))?;
 
         match found {
-            Ok(Found::Directory(inner)) => {
-                return Ok(Some(Node::Directory(self.dir(path, &inner)?)));
+            Ok(ExaminedEntry::Directory(inner)) => {
+                return Ok(Some(Node::Directory(self.scan_dir(path, &inner)?)));
             }
-            Ok(Found::File(stamp)) => {
+            Ok(ExaminedEntry::File(stamp)) => {
                 self.budget.add_bytes(path, stamp.size)?;
                 return Ok(Some(Node::File(stamp)));
             }
-            Ok(Found::Other) => {
+            Ok(ExaminedEntry::Other) => {
                 self.notes.push(format!("{path} is left out: it is neither a file nor a directory"))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                self.notes.push(dangling(path))
+                self.notes.push(dangling_link_note(path))
             }
             Err(error) => return Err(unreadable(self.root, path, &error)),
         }
@@ -391,7 +398,7 @@ impl Walk<'_> {
 
     /// Examines `name` in `directory`, which appears at `path`. A link is followed if the boundary
     /// allows it.
-    fn find(&self, path: &str, directory: &OwnedFd, name: &str) -> io::Result<Found> {
+    fn examine(&self, path: &str, directory: &OwnedFd, name: &str) -> io::Result<ExaminedEntry> {
         let mut found = rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
         let mut target = None;
         if FileType::from_raw_mode(found.st_mode) == FileType::Symlink {
@@ -401,19 +408,19 @@ impl Walk<'_> {
         }
 
         Ok(match (FileType::from_raw_mode(found.st_mode), target) {
-            (FileType::RegularFile, _) => Found::File(Stamp::of(&found)),
-            (FileType::Directory, Some(real)) => Found::Directory(open_real(&real)?.into()),
+            (FileType::RegularFile, _) => ExaminedEntry::File(FileFingerprint::of(&found)),
+            (FileType::Directory, Some(real)) => ExaminedEntry::Directory(open_real(&real)?.into()),
             (FileType::Directory, None) => {
-                Found::Directory(open_in(directory, Path::new(name), OFlags::DIRECTORY)?)
+                ExaminedEntry::Directory(open_in(directory, Path::new(name), OFlags::DIRECTORY)?)
             }
-            _ => Found::Other,
+            _ => ExaminedEntry::Other,
         })
     }
 }
 
 /// The type of a directory entry, after following a symlink.
-enum Found {
-    File(Stamp),
+enum ExaminedEntry {
+    File(FileFingerprint),
     Directory(OwnedFd),
     Other,
 }

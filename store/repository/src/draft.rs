@@ -19,13 +19,13 @@ impl Draft {
     }
 
     /// Adds `tree` and returns the directory entry that refers to it.
-    pub(crate) fn dir(&mut self, tree: &Tree) -> Result<Entry, RepositoryError> {
+    pub(crate) fn add_dir(&mut self, tree: &Tree) -> Result<Entry, RepositoryError> {
         Ok(Entry { kind: EntryKind::Directory, id: self.add(tree.to_object())? })
     }
 
     /// Adds the commit of a layer or revision with the git tree `files` and the file `modes`, and
     /// returns its id.
-    pub(crate) fn commit(
+    pub(crate) fn add_commit(
         &mut self,
         files: ObjectId,
         modes: &Modes,

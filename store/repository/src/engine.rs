@@ -14,13 +14,13 @@ use std::io::{Read, Write};
 pub trait Repository: Any + Send + Sync {
     /// Returns whether calls wait for disks and processes, and so must run on a thread for blocking
     /// work.
-    fn blocks(&self) -> bool;
+    fn is_blocking(&self) -> bool;
 
     /// Returns the kind and size of each of `ids`, in order, with `None` for an object that is not
     /// stored.
     ///
     /// Fails if the repository cannot be read.
-    fn infos(&self, ids: &[ObjectId]) -> Result<Vec<Option<Info>>, RepositoryError>;
+    fn infos(&self, ids: &[ObjectId]) -> Result<Vec<Option<ObjectInfo>>, RepositoryError>;
 
     /// Returns the `ids` that are not stored.
     ///
@@ -91,7 +91,7 @@ pub trait Repository: Any + Send + Sync {
     /// remaining objects are rewritten.
     ///
     /// Fails with `Corrupt` if a held commit is damaged, and with `Io` if writing fails.
-    fn collect(&self) -> Result<(), RepositoryError>;
+    fn collect_garbage(&self) -> Result<(), RepositoryError>;
 
     /// Reads and verifies all held commits.
     ///
@@ -111,7 +111,7 @@ pub trait Repository: Any + Send + Sync {
 
 /// The kind and size of a git object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Info {
+pub struct ObjectInfo {
     /// The object's kind.
     pub kind: ObjectKind,
     /// The size of the object's content, in bytes.
@@ -141,7 +141,7 @@ pub enum RepositoryError {
 
 impl RepositoryError {
     /// Prefixes the message of a `Refused` error with `path`. Other errors are returned unchanged.
-    pub fn at(self, path: &str) -> Self {
+    pub fn with_path(self, path: &str) -> Self {
         if let Self::Refused(reason) = &self
             && !path.is_empty()
         {

@@ -17,11 +17,11 @@ use std::sync::Arc;
 
 /// The number of file sizes that are requested from the repository between two checks of the
 /// deadline.
-const SIZES_AT_ONCE: usize = 80;
+const SIZES_PER_REQUEST: usize = 80;
 
 /// The options for importing a user's git commit as a layer (one source's files in an environment).
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Import<'a> {
+pub struct ImportOptions<'a> {
     /// The directory of the commit that is served: Salt's `root`.
     pub root: &'a str,
     /// The path at which the files appear in the environment: Salt's `mountpoint`.
@@ -49,17 +49,24 @@ pub struct Imported {
 pub fn from_commit(
     repository: &Arc<dyn Repository>,
     commit: ObjectId,
-    import: Import<'_>,
+    import: ImportOptions<'_>,
 ) -> Result<Imported, RepositoryError> {
     let root = Root { files: read_commit(&**repository, commit)?.tree, modes: None };
-    let view = View::of(Arc::clone(repository), root);
+    let view = View::from_root(Arc::clone(repository), root);
     let budget = Budget::for_repository(&**repository)?;
-    let mut walk =
-        Walk { view, draft: Draft::default(), budget, open: Vec::new(), notes: Vec::new() };
+    let mut walk = Importer {
+        view,
+        draft: Draft::default(),
+        budget,
+        ancestors: Vec::new(),
+        notes: Vec::new(),
+    };
 
     // Copy the directory that is served.
     let mut top = match walk.resolve(import.root)? {
-        Some((real, entry)) if entry.kind == EntryKind::Directory => walk.dir("", &real, entry)?,
+        Some((real, entry)) if entry.kind == EntryKind::Directory => {
+            walk.import_dir("", &real, entry)?
+        }
         _ => {
             return Err(RepositoryError::Refused(format!(
                 "there is no directory {:?}: correct `root`",
@@ -70,10 +77,10 @@ pub fn from_commit(
 
     // Wrap it in the directories of the mountpoint, innermost first.
     for name in split_path(import.mountpoint)?.into_iter().rev() {
-        top = walk.draft.dir(&Tree { entries: [(name.to_owned(), top)].into() })?;
+        top = walk.draft.add_dir(&Tree { entries: [(name.to_owned(), top)].into() })?;
     }
 
-    let layer = walk.draft.commit(
+    let layer = walk.draft.add_commit(
         top.id,
         &Modes::default(),
         Vec::from_iter(import.keeps_history.then_some(commit)),
@@ -91,7 +98,7 @@ pub fn from_root(repository: &dyn Repository, root: Root) -> Result<ObjectId, Re
     // kind.
     Budget::default().read_tree(repository, root.files)?;
     let mut draft = Draft::default();
-    let layer = draft.commit(root.files, &read_modes(repository, root)?, Vec::new())?;
+    let layer = draft.add_commit(root.files, &read_modes(repository, root)?, Vec::new())?;
     draft.store(repository)?;
     Ok(layer)
 }
@@ -104,15 +111,15 @@ pub fn from_files(
     files: &[(&str, &[u8])],
 ) -> Result<ObjectId, RepositoryError> {
     let mut draft = Draft::default();
-    let top = dir_of(&mut draft, files)?;
-    let layer = draft.commit(top.id, &Modes::default(), Vec::new())?;
+    let top = build_tree(&mut draft, files)?;
+    let layer = draft.add_commit(top.id, &Modes::default(), Vec::new())?;
     draft.store(repository)?;
     Ok(layer)
 }
 
 /// Adds the blobs and trees for `files` (pairs of path and content) to `draft`, and returns the
 /// entry of the top directory.
-fn dir_of(draft: &mut Draft, files: &[(&str, &[u8])]) -> Result<Entry, RepositoryError> {
+fn build_tree(draft: &mut Draft, files: &[(&str, &[u8])]) -> Result<Entry, RepositoryError> {
     let mut tree = Tree::default();
     let mut dirs = BTreeMap::<_, Vec<_>>::new();
     for (path, content) in files {
@@ -125,10 +132,10 @@ fn dir_of(draft: &mut Draft, files: &[(&str, &[u8])]) -> Result<Entry, Repositor
     }
 
     for (name, files) in dirs {
-        tree.entries.insert(name.to_owned(), dir_of(draft, &files)?);
+        tree.entries.insert(name.to_owned(), build_tree(draft, &files)?);
     }
 
-    draft.dir(&tree)
+    draft.add_dir(&tree)
 }
 
 /// The contents of a validated layer or revision. It is complete, has only files and directories,
@@ -150,7 +157,7 @@ pub fn check(view: &View) -> Result<Checked, RepositoryError> {
     let files = || listing.iter().filter(|(_, entry)| entry.kind != EntryKind::Directory);
 
     let mut infos = Vec::new();
-    for ids in files().map(|(_, entry)| entry.id).collect::<Vec<_>>().chunks(SIZES_AT_ONCE) {
+    for ids in files().map(|(_, entry)| entry.id).collect::<Vec<_>>().chunks(SIZES_PER_REQUEST) {
         budget.step()?;
         infos.extend(view.repository().infos(ids)?);
     }
@@ -159,7 +166,7 @@ pub fn check(view: &View) -> Result<Checked, RepositoryError> {
     for ((path, entry), info) in files().zip(infos) {
         let info = info.ok_or(RepositoryError::Missing(entry.id))?;
         if !entry.kind.is_file() || info.kind != ObjectKind::Blob {
-            return Err(RepositoryError::from(FormatError::Malformed("file")).at(path));
+            return Err(RepositoryError::from(FormatError::Malformed("file")).with_path(path));
         }
         budget.add_bytes(path, info.size)?;
         sizes.insert(entry.id, info.size);
@@ -169,39 +176,39 @@ pub fn check(view: &View) -> Result<Checked, RepositoryError> {
 }
 
 /// A walk through a git commit that copies its trees, replacing each symlink with its target.
-struct Walk {
+struct Importer {
     view: View,
     draft: Draft,
     budget: Budget,
     /// The real paths of the current directory and its ancestors, for detecting symlink loops.
-    open: Vec<String>,
+    ancestors: Vec<String>,
     notes: Vec<String>,
 }
 
-impl Walk {
+impl Importer {
     /// Copies the directory `dir` with its symlinks resolved, and returns the copy's entry. `path`
     /// is its path in the layer, and `real` is its path in the source commit.
-    fn dir(&mut self, path: &str, real: &str, dir: Entry) -> Result<Entry, RepositoryError> {
-        if self.open.iter().any(|ancestor| ancestor == real) {
-            return Err(circle(path));
+    fn import_dir(&mut self, path: &str, real: &str, dir: Entry) -> Result<Entry, RepositoryError> {
+        if self.ancestors.iter().any(|ancestor| ancestor == real) {
+            return Err(link_loop_error(path));
         }
 
-        self.open.push(real.to_owned());
+        self.ancestors.push(real.to_owned());
         let mut tree = Tree::default();
         for (name, entry) in
-            &self.view.dir(dir.id, &mut self.budget).map_err(|error| error.at(real))?.entries
+            &self.view.dir(dir.id, &mut self.budget).map_err(|error| error.with_path(real))?.entries
         {
-            let followed = self.entry(&join(path, name), &join(real, name), *entry)?;
+            let followed = self.import_entry(&join(path, name), &join(real, name), *entry)?;
             tree.entries.extend(followed.map(|entry| (name.clone(), entry)));
         }
 
-        self.open.pop();
-        self.draft.dir(&tree)
+        self.ancestors.pop();
+        self.draft.add_dir(&tree)
     }
 
     /// Copies one entry, following it if it is a symlink. Returns `None`, and adds a note, for a
     /// dangling link.
-    fn entry(
+    fn import_entry(
         &mut self,
         path: &str,
         real: &str,
@@ -209,21 +216,21 @@ impl Walk {
     ) -> Result<Option<Entry>, RepositoryError> {
         // A link is counted as its target.
         if entry.kind != EntryKind::Link {
-            self.budget.count(path, entry.kind == EntryKind::Directory)?;
+            self.budget.charge_entry(path, entry.kind == EntryKind::Directory)?;
         }
 
         match entry.kind {
             EntryKind::File | EntryKind::Executable => Ok(Some(entry)),
-            EntryKind::Directory => self.dir(path, real, entry).map(Some),
+            EntryKind::Directory => self.import_dir(path, real, entry).map(Some),
             EntryKind::Submodule => Err(RepositoryError::Refused(format!(
                 "{real} is a submodule: name its repository as a remote with a mountpoint, \
                  or push a checkout with `saltern files push`"
             ))),
             EntryKind::Link => match self.resolve(real)? {
-                Some((real, target)) => self.entry(path, &real, target),
+                Some((real, target)) => self.import_entry(path, &real, target),
                 None => {
-                    self.budget.count(path, false)?;
-                    self.notes.push(dangling(path));
+                    self.budget.charge_entry(path, false)?;
+                    self.notes.push(dangling_link_note(path));
                     Ok(None)
                 }
             },
@@ -274,7 +281,7 @@ impl Walk {
             // The entry is a symlink: continue with the components of its target.
             links_followed += 1;
             if links_followed > LINKS_MAX {
-                return Err(circle(path));
+                return Err(link_loop_error(path));
             }
 
             let target = self.budget.read(self.view.repository(), entry.id, ObjectKind::Blob)?;
@@ -293,10 +300,10 @@ impl Walk {
     }
 }
 
-pub(crate) fn circle(path: &str) -> RepositoryError {
+pub(crate) fn link_loop_error(path: &str) -> RepositoryError {
     RepositoryError::Refused(format!("{path} is a link that leads in a circle: remove it"))
 }
 
-pub(crate) fn dangling(path: &str) -> String {
+pub(crate) fn dangling_link_note(path: &str) -> String {
     format!("{path} is left out: it is a link to nothing")
 }

@@ -32,9 +32,9 @@ mod stream;
 mod view;
 
 pub use budget::TREE_PATHS_BYTES_MAX;
-pub use engine::{Info, Repository, RepositoryError};
-pub use git::{ForeignPack, GitRepository};
+pub use engine::{ObjectInfo, Repository, RepositoryError};
+pub use git::{GitRepository, UntrustedPack};
 pub use memory::MemoryRepository;
 pub use overlay::overlay;
-pub use recent::Recent;
+pub use recent::ObjectCache;
 pub use view::{Listing, TreeCache, View, read_commit};

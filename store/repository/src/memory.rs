@@ -1,7 +1,7 @@
 //! An in-memory repository for the simulation. It uses no threads and no clock, so the same calls
 //! always give the same bytes.
 
-use crate::engine::{Info, Repository, RepositoryError};
+use crate::engine::{ObjectInfo, Repository, RepositoryError};
 use crate::stream::{check_readable, copy_hashed, malformed, read_header, write_object};
 use parking_lot::{Mutex, MutexGuard};
 use saltern_wire::files::{Commit, EntryKind, Object, ObjectId, ObjectKind, Tree};
@@ -23,7 +23,7 @@ impl MemoryRepository {
     /// Simulates a power loss by dropping every object that no held commit reaches.
     pub fn lose_power(&self) {
         // If a held commit is already damaged, the collection fails and changes nothing.
-        let _ = self.collect();
+        let _ = self.collect_garbage();
     }
 
     /// Deletes the object `id`, to simulate a bad disk.
@@ -84,13 +84,14 @@ impl Content {
 }
 
 impl Repository for MemoryRepository {
-    fn blocks(&self) -> bool {
+    fn is_blocking(&self) -> bool {
         false
     }
 
-    fn infos(&self, ids: &[ObjectId]) -> Result<Vec<Option<Info>>, RepositoryError> {
+    fn infos(&self, ids: &[ObjectId]) -> Result<Vec<Option<ObjectInfo>>, RepositoryError> {
         let content = self.content();
-        let info = |object: &Object| Info { kind: object.kind, size: object.content.len() as u64 };
+        let info =
+            |object: &Object| ObjectInfo { kind: object.kind, size: object.content.len() as u64 };
         Ok(ids.iter().map(|id| content.objects.get(id).map(info)).collect())
     }
 
@@ -160,7 +161,7 @@ impl Repository for MemoryRepository {
         Ok(self.content().held.clone())
     }
 
-    fn collect(&self) -> Result<(), RepositoryError> {
+    fn collect_garbage(&self) -> Result<(), RepositoryError> {
         let mut content = self.content();
         let kept = content.held_objects()?;
         content.objects.retain(|id, _| kept.contains(id));

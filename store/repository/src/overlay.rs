@@ -28,8 +28,8 @@ pub fn overlay(
     let mut merge =
         Merge { repository, budget, layer_modes, modes: Modes::default(), draft: Draft::default() };
     let tops = roots.iter().map(|root| Entry { kind: EntryKind::Directory, id: root.files });
-    let files = merge.dirs("", tops.enumerate().collect())?;
-    let revision = merge.draft.commit(files.id, &merge.modes, layers.to_vec())?;
+    let files = merge.merge_dirs("", tops.enumerate().collect())?;
+    let revision = merge.draft.add_commit(files.id, &merge.modes, layers.to_vec())?;
     merge.draft.store(repository)?;
     Ok(revision)
 }
@@ -51,7 +51,7 @@ struct Merge<'a> {
 impl Merge<'_> {
     /// Merges the directories that several layers have at `path`, and returns the entry of the
     /// result.
-    fn dirs(&mut self, path: &str, dirs: Candidates) -> Result<Entry, RepositoryError> {
+    fn merge_dirs(&mut self, path: &str, dirs: Candidates) -> Result<Entry, RepositoryError> {
         let mut by_name: BTreeMap<String, Candidates> = BTreeMap::new();
         for (layer, dir) in dirs {
             for (name, entry) in self.budget.read_tree(self.repository, dir.id)?.entries {
@@ -64,7 +64,7 @@ impl Merge<'_> {
             let entry = self.choose(&join(path, &name), candidates)?;
             tree.entries.insert(name, entry);
         }
-        self.draft.dir(&tree)
+        self.draft.add_dir(&tree)
     }
 
     /// Returns the revision's entry at `path`. The first candidate wins, but if it is a directory,
@@ -73,7 +73,7 @@ impl Merge<'_> {
         let (layer, first) = candidates[0];
         candidates.retain(|(_, entry)| entry.kind == EntryKind::Directory);
         if first.kind == EntryKind::Directory && candidates.len() > 1 {
-            return self.dirs(path, candidates);
+            return self.merge_dirs(path, candidates);
         }
 
         // The entry comes from one layer. Copy that layer's modes for it and for everything below

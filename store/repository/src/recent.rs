@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use saltern_wire::files::ObjectId;
 
 /// A thread-safe LRU cache, keyed by git object id and bounded by the total weight of its values.
-pub struct Recent<V> {
+pub struct ObjectCache<V> {
     weight_max: u64,
     inner: Mutex<Inner<V>>,
 }
@@ -17,7 +17,7 @@ struct Inner<V> {
     weight: u64,
 }
 
-impl<V: Clone> Recent<V> {
+impl<V: Clone> ObjectCache<V> {
     /// Creates an empty cache whose values may have a total weight of `weight_max`.
     pub fn new(weight_max: u64) -> Self {
         let inner = Inner { entries: LruCache::unbounded(), weight: 0 };

@@ -1,6 +1,6 @@
 //! A stream of git objects, each in the form in which git hashes it: `blob 5\0hello`.
 
-use crate::engine::{Info, RepositoryError};
+use crate::engine::{ObjectInfo, RepositoryError};
 use saltern_wire::files::{FormatError, Object, ObjectHasher, ObjectId, ObjectKind};
 use saltern_wire::limits::{FILE_BYTES_MAX, OBJECT_BYTES_MAX};
 use std::io::{self, BufRead, Read, Write};
@@ -15,19 +15,19 @@ pub(crate) fn malformed() -> RepositoryError {
 }
 
 /// Parses an object's kind and size, such as `blob 5`, from an object header or from git's output.
-pub(crate) fn parse_info(text: &str) -> Option<Info> {
+pub(crate) fn parse_info(text: &str) -> Option<ObjectInfo> {
     let (kind, size) = text.split_once(' ')?;
-    Some(Info { kind: ObjectKind::named(kind)?, size: size.parse().ok()? })
+    Some(ObjectInfo { kind: ObjectKind::from_name(kind)?, size: size.parse().ok()? })
 }
 
 /// Reads the header of the next object. Fails if it is malformed or announces an object that is too
 /// large.
-pub(crate) fn read_header(stream: &mut impl BufRead) -> Result<Info, RepositoryError> {
+pub(crate) fn read_header(stream: &mut impl BufRead) -> Result<ObjectInfo, RepositoryError> {
     let mut header = Vec::new();
     stream.take(HEADER_BYTES_MAX).read_until(0, &mut header)?;
     let info =
         std::str::from_utf8(&header).ok().and_then(|text| parse_info(text.strip_suffix('\0')?));
-    let fits = |info: &Info| {
+    let fits = |info: &ObjectInfo| {
         info.size <= if info.kind == ObjectKind::Blob { FILE_BYTES_MAX } else { OBJECT_BYTES_MAX }
     };
     info.filter(fits).ok_or_else(malformed)
@@ -41,7 +41,7 @@ pub(crate) fn write_object(object: &Object, out: &mut dyn Write) -> io::Result<(
 /// Copies the content of the object that `info` describes, and returns the object's id. Returns
 /// `None` if `from` ends early.
 pub(crate) fn copy_hashed(
-    info: Info,
+    info: ObjectInfo,
     from: &mut dyn Read,
     out: &mut dyn Write,
 ) -> Result<Option<ObjectId>, RepositoryError> {

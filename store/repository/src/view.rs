@@ -2,7 +2,7 @@
 
 use crate::budget::{self, Budget, read_as};
 use crate::engine::{Repository, RepositoryError};
-use crate::recent::Recent;
+use crate::recent::ObjectCache;
 use parking_lot::Mutex;
 use saltern_wire::files::{
     Commit, Entry, EntryKind, Modes, ObjectId, ObjectKind, Root, Tree, split_path,
@@ -28,7 +28,7 @@ pub type Listing = BTreeMap<String, Entry>;
 /// A cache of the recently parsed directories of one repository. Long-lived views share one cache,
 /// so that memory does not grow with the number of views.
 pub struct TreeCache {
-    trees: Recent<Arc<Tree>>,
+    trees: ObjectCache<Arc<Tree>>,
     /// A lock that is held while a directory is read, so that only one directory at a time takes
     /// memory outside the cache.
     loading: Mutex<()>,
@@ -36,7 +36,7 @@ pub struct TreeCache {
 
 impl Default for TreeCache {
     fn default() -> Self {
-        Self { trees: Recent::new(CACHE_BYTES_MAX), loading: Mutex::default() }
+        Self { trees: ObjectCache::new(CACHE_BYTES_MAX), loading: Mutex::default() }
     }
 }
 
@@ -71,7 +71,7 @@ impl View {
         Ok(Self { repository, root, cache })
     }
 
-    pub(crate) fn of(repository: Arc<dyn Repository>, root: Root) -> Self {
+    pub(crate) fn from_root(repository: Arc<dyn Repository>, root: Root) -> Self {
         Self { repository, root, cache: Arc::default() }
     }
 
@@ -131,7 +131,8 @@ impl View {
     /// Lists all files and directories like [`View::list_uncached`], but charges the caller's
     /// `budget`.
     pub(crate) fn list_within(&self, budget: &mut Budget) -> Result<Listing, RepositoryError> {
-        let found = Self::of(Arc::clone(&self.repository), self.root).entries_below("", budget)?;
+        let found =
+            Self::from_root(Arc::clone(&self.repository), self.root).entries_below("", budget)?;
         Ok(found.into_iter().collect())
     }
 
@@ -146,9 +147,11 @@ impl View {
         let mut pending = Vec::from_iter(top.map(|top| (prefix, top.id)));
         let mut found = Vec::new();
         while let Some((dir, id)) = pending.pop() {
-            for (name, entry) in &self.dir(id, budget).map_err(|error| error.at(&dir))?.entries {
+            for (name, entry) in
+                &self.dir(id, budget).map_err(|error| error.with_path(&dir))?.entries
+            {
                 let path = join(&dir, name);
-                budget.count(&path, entry.kind == EntryKind::Directory)?;
+                budget.charge_entry(&path, entry.kind == EntryKind::Directory)?;
                 if entry.kind == EntryKind::Directory {
                     pending.push((path.clone(), entry.id));
                 }

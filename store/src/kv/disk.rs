@@ -136,7 +136,7 @@ pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), StoreError> 
 /// releases RocksDB's lock too.
 ///
 /// Fails with [`StoreError::Locked`] if another process holds the lock.
-pub(crate) fn hold(dir: &Path, path: &Path) -> Result<Option<File>, StoreError> {
+pub(crate) fn lock_instance(dir: &Path, path: &Path) -> Result<Option<File>, StoreError> {
     let file = match OpenOptions::new().write(true).open(path) {
         Ok(file) => file,
         Err(error)
@@ -155,12 +155,12 @@ pub(crate) fn hold(dir: &Path, path: &Path) -> Result<Option<File>, StoreError> 
 }
 
 /// A [`FixedFile`] on the real file system: an open file that is overwritten in place.
-pub(crate) struct Fixed {
+pub(crate) struct DiskFixedFile {
     file: File,
     path: PathBuf,
 }
 
-impl Fixed {
+impl DiskFixedFile {
     /// Opens a file for reading and writing. Returns `None` if it does not exist.
     ///
     /// Fails on any other I/O error.
@@ -173,7 +173,7 @@ impl Fixed {
     }
 }
 
-impl FixedFile for Fixed {
+impl FixedFile for DiskFixedFile {
     fn read(&self) -> Result<Vec<u8>, StoreError> {
         read_file(&self.path, 0, FIXED_BYTES_MAX)
     }

@@ -147,7 +147,7 @@ impl Table {
 
 /// The purpose of a database instance, which determines its tables and when writes are durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum InstanceKind {
     /// An instance that holds the Raft log. Writes are durable up to the last [`Kv::sync`].
     Log,
     /// An instance that holds the replicated state. Writes are durable up to the last
@@ -155,7 +155,7 @@ pub enum Kind {
     State,
 }
 
-impl Kind {
+impl InstanceKind {
     /// Returns the tables that an instance of this kind holds.
     pub fn tables(self) -> &'static [Table] {
         match self {
@@ -167,14 +167,14 @@ impl Kind {
 
 /// A half-open range of keys, `start ≤ key < end`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Span {
+pub struct KeyRange {
     /// The inclusive lower bound.
     pub start: Vec<u8>,
     /// The exclusive upper bound. With `None`, the range extends to the end of the table.
     pub end: Option<Vec<u8>>,
 }
 
-impl Span {
+impl KeyRange {
     /// Returns the range of all keys.
     pub fn all() -> Self {
         Self { start: Vec::new(), end: None }
@@ -282,14 +282,14 @@ impl Batch {
 ///
 /// The callback returns [`ControlFlow::Break`] to stop the scan. It must not write to the instance
 /// that is being scanned.
-pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
+pub type RowVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
 /// The key and the value of a row.
 pub type Row = (Vec<u8>, Vec<u8>);
 
 /// Statistics that show how far a storage engine is lagging behind its writes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Pressure {
+pub struct WritePressure {
     /// Whether the engine is blocking all writes until it has caught up.
     pub stopped: bool,
     /// The rate to which writes are throttled, in bytes per second. 0 if they are not throttled.
@@ -297,7 +297,7 @@ pub struct Pressure {
     /// The size of the rows that are in memory and not yet in a table file, in bytes.
     pub unflushed_bytes: u64,
     /// The estimated amount of data that compaction still has to rewrite, in bytes.
-    pub owed_bytes: u64,
+    pub pending_compaction_bytes: u64,
 }
 
 /// An open database instance, whose tables can be changed together atomically.
@@ -313,9 +313,9 @@ pub trait Kv: Send + Sync + 'static {
     fn visit(
         &self,
         table: Table,
-        span: &Span,
+        span: &KeyRange,
         direction: Direction,
-        visit: Visit<'_>,
+        visit: RowVisitor<'_>,
     ) -> Result<(), StoreError>;
 
     /// Applies `batch` atomically.
@@ -349,7 +349,7 @@ pub trait Kv: Send + Sync + 'static {
     /// This is slow, because the remaining rows are rewritten. Other writes continue meanwhile.
     ///
     /// Fails if the instance cannot be accessed or does not have `table`.
-    fn compact(&self, table: Table, span: &Span) -> Result<(), StoreError>;
+    fn compact(&self, table: Table, span: &KeyRange) -> Result<(), StoreError>;
 
     /// Returns the size of the table files on disk, in bytes. Unflushed rows are not counted.
     ///
@@ -358,8 +358,8 @@ pub trait Kv: Send + Sync + 'static {
 
     /// Returns how far the engine is lagging behind its writes. The default implementation reports
     /// no lag, which suits an engine that does no work in the background.
-    fn pressure(&self) -> Pressure {
-        Pressure::default()
+    fn pressure(&self) -> WritePressure {
+        WritePressure::default()
     }
 
     /// Calls `visit` with every row of `table`, bypassing all caches so that every byte of the
@@ -368,8 +368,8 @@ pub trait Kv: Send + Sync + 'static {
     /// Rows that a range deletion has removed may also be visited while they are still on disk.
     ///
     /// Fails on an I/O error, or with [`StoreError::Corrupt`] if a checksum does not match.
-    fn verify(&self, table: Table, visit: Visit<'_>) -> Result<(), StoreError> {
-        self.visit(table, &Span::all(), Direction::Forward, visit)
+    fn verify(&self, table: Table, visit: RowVisitor<'_>) -> Result<(), StoreError> {
+        self.visit(table, &KeyRange::all(), Direction::Forward, visit)
     }
 
     /// Returns up to `limit` rows of `table` whose keys are in `span`, in the order `direction`.
@@ -378,7 +378,7 @@ pub trait Kv: Send + Sync + 'static {
     fn scan(
         &self,
         table: Table,
-        span: &Span,
+        span: &KeyRange,
         direction: Direction,
         limit: usize,
     ) -> Result<Vec<Row>, StoreError> {
@@ -442,13 +442,13 @@ pub trait Engine: Send + Sync + 'static {
     /// guard is dropped. Does nothing if there is no instance.
     ///
     /// Fails with [`StoreError::Locked`] if the instance is already open.
-    fn hold(&self, dir: &Path) -> Result<Box<dyn Send>, StoreError>;
+    fn lock_instance(&self, dir: &Path) -> Result<Box<dyn Send>, StoreError>;
 
     /// Opens the instance in `dir` read-only, without changing any file. The result has the same
     /// rows as a normal open would have, but all writes to it fail.
     ///
     /// Fails if the instance is missing, corrupt or unreadable.
-    fn open_read_only(&self, dir: &Path, kind: Kind) -> Result<Arc<dyn Kv>, StoreError>;
+    fn open_read_only(&self, dir: &Path, kind: InstanceKind) -> Result<Arc<dyn Kv>, StoreError>;
 
     /// Creates a directory and its missing parents.
     ///
@@ -523,11 +523,11 @@ mod tests {
 
     #[test]
     fn a_prefix_spans_exactly_its_keys() {
-        let span = Span::prefix([1, 0xff]);
+        let span = KeyRange::prefix([1, 0xff]);
         assert_eq!(span.end, Some(vec![2]));
         assert!(span.contains(&[1, 0xff]) && span.contains(&[1, 0xff, 0xff, 0xff]));
         assert!(!span.contains(&[2]) && !span.contains(&[1, 0xfe]));
-        assert_eq!(Span::prefix([0xff, 0xff]).end, None);
+        assert_eq!(KeyRange::prefix([0xff, 0xff]).end, None);
     }
 
     #[test]

@@ -10,7 +10,8 @@
 
 use super::write_back::WriteBack;
 use super::{
-    Batch, Direction, Engine, FixedFile, Kind, Kv, Op, Pressure, Span, Table, Visit, disk,
+    Batch, Direction, Engine, FixedFile, InstanceKind, KeyRange, Kv, Op, RowVisitor, Table,
+    WritePressure, disk,
 };
 use crate::error::StoreError;
 use rocksdb::checkpoint::Checkpoint;
@@ -20,7 +21,7 @@ use rocksdb::{
     DBCompressionType, DBRecoveryMode, FlushOptions, LogLevel, Options, ReadOptions, WriteBatch,
     WriteOptions,
 };
-use saltern_wire::level::Newer;
+use saltern_wire::level::NewerVersionError;
 use saltern_wire::testing::planted::{self, Planted};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -57,36 +58,43 @@ pub struct RocksEngine;
 struct RocksKv {
     db: DB,
     path: PathBuf,
-    kind: Kind,
+    kind: InstanceKind,
     /// The default read options. RocksDB would otherwise allocate them again for every read.
     read_options: ReadOptions,
     /// The options that hold the statistics counters, which `verify` uses to detect checksum
     /// mismatches. Only set for a read-only instance.
-    counted: Option<Options>,
+    statistics: Option<Options>,
 }
 
 impl RocksEngine {
-    fn open(self, dir: &Path, kind: Kind) -> Result<Arc<dyn Kv>, StoreError> {
+    fn open(self, dir: &Path, kind: InstanceKind) -> Result<Arc<dyn Kv>, StoreError> {
         disk::make_dir(dir)?;
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
-        refuse_headless(dir)?;
+        check_current_file(dir)?;
 
-        let db =
-            DB::open_cf_descriptors(&instance_options(kind), dir, families(kind, &cache, false))
-                .map_err(|error| open_error(dir, &error))?;
+        let db = DB::open_cf_descriptors(
+            &instance_options(kind),
+            dir,
+            column_families(kind, &cache, false),
+        )
+        .map_err(|error| open_error(dir, &error))?;
         Ok(Arc::new(RocksKv {
             db,
             path: dir.to_path_buf(),
             kind,
             read_options: ReadOptions::default(),
-            counted: None,
+            statistics: None,
         }))
     }
 }
 
 /// Returns the column families for an instance of this kind. The list includes `default`, which
 /// RocksDB requires and which stays empty.
-fn families(kind: Kind, cache: &Cache, verifying: bool) -> Vec<ColumnFamilyDescriptor> {
+fn column_families(
+    kind: InstanceKind,
+    cache: &Cache,
+    verifying: bool,
+) -> Vec<ColumnFamilyDescriptor> {
     let names = kind.tables().iter().map(|table| table.name()).chain(["default"]);
     names
         .map(|name| ColumnFamilyDescriptor::new(name, table_options(name, cache, verifying)))
@@ -96,7 +104,7 @@ fn families(kind: Kind, cache: &Cache, verifying: bool) -> Vec<ColumnFamilyDescr
 /// Fails with [`StoreError::Corrupt`] if `dir` has data files but no `CURRENT` file.
 ///
 /// RocksDB would otherwise create a new database there and delete the old table files.
-fn refuse_headless(dir: &Path) -> Result<(), StoreError> {
+fn check_current_file(dir: &Path) -> Result<(), StoreError> {
     let names = disk::list(dir)?;
     let has_data = names.iter().any(|name| name.ends_with(".sst") || name.ends_with(".log"));
     if has_data && !names.iter().any(|name| name == "CURRENT") {
@@ -109,7 +117,7 @@ fn refuse_headless(dir: &Path) -> Result<(), StoreError> {
 }
 
 /// Returns the database-wide RocksDB options for an instance of this kind.
-fn instance_options(kind: Kind) -> Options {
+fn instance_options(kind: InstanceKind) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
@@ -127,11 +135,11 @@ fn instance_options(kind: Kind) -> Options {
     options.set_stats_dump_period_sec(0);
 
     match kind {
-        Kind::Log => {
+        InstanceKind::Log => {
             options.set_manual_wal_flush(true);
             options.set_max_total_wal_size(WAL_BYTES_MAX);
         }
-        Kind::State => options.set_atomic_flush(true),
+        InstanceKind::State => options.set_atomic_flush(true),
     }
 
     options
@@ -186,7 +194,8 @@ fn open_error(dir: &Path, error: &rocksdb::Error) -> StoreError {
     if cause.contains("Column families not opened") {
         let tables = cause.rsplit(": ").next().unwrap_or_default();
         let what = format!("the database in {}", dir.display());
-        return Newer::of(what, format!("the tables {tables}"), "none of these").into();
+        return NewerVersionError::new(what, format!("the tables {tables}"), "none of these")
+            .into();
     }
 
     // The directory exists, so a missing file must be one that the database's manifest lists.
@@ -199,7 +208,7 @@ fn open_error(dir: &Path, error: &rocksdb::Error) -> StoreError {
 
 impl RocksKv {
     /// Converts a RocksDB error into a [`StoreError`]. `doing` describes the failed operation.
-    fn fail(&self, doing: &'static str, error: &rocksdb::Error) -> StoreError {
+    fn store_error(&self, doing: &'static str, error: &rocksdb::Error) -> StoreError {
         let cause = error.to_string();
         if cause.starts_with("Corruption") {
             return StoreError::corrupt(format!("the database in {}", self.path.display()), cause);
@@ -218,12 +227,12 @@ impl RocksKv {
 
 impl RocksKv {
     /// Returns the database's integer property `name`, or 0 if it is unavailable.
-    fn number(&self, name: &str) -> u64 {
+    fn int_property(&self, name: &str) -> u64 {
         self.db.property_int_value(name).ok().flatten().unwrap_or(0)
     }
 
     /// Returns the sum of the integer property `name` over all tables that report it.
-    fn sum(&self, name: &str) -> u64 {
+    fn int_property_sum(&self, name: &str) -> u64 {
         let families = self.kind.tables().iter().filter_map(|table| self.family(*table).ok());
         families
             .filter_map(|family| self.db.property_int_value_cf(family, name).ok().flatten())
@@ -232,27 +241,28 @@ impl RocksKv {
 }
 
 impl Kv for RocksKv {
-    fn pressure(&self) -> Pressure {
-        Pressure {
-            stopped: self.number("rocksdb.is-write-stopped") > 0,
-            slowed_to_bytes_per_s: self.number("rocksdb.actual-delayed-write-rate"),
-            unflushed_bytes: self.sum("rocksdb.cur-size-all-mem-tables"),
-            owed_bytes: self.sum("rocksdb.estimate-pending-compaction-bytes"),
+    fn pressure(&self) -> WritePressure {
+        WritePressure {
+            stopped: self.int_property("rocksdb.is-write-stopped") > 0,
+            slowed_to_bytes_per_s: self.int_property("rocksdb.actual-delayed-write-rate"),
+            unflushed_bytes: self.int_property_sum("rocksdb.cur-size-all-mem-tables"),
+            pending_compaction_bytes: self
+                .int_property_sum("rocksdb.estimate-pending-compaction-bytes"),
         }
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         self.db
             .get_cf_opt(self.family(table)?, key, &self.read_options)
-            .map_err(|error| self.fail("reading", &error))
+            .map_err(|error| self.store_error("reading", &error))
     }
 
     fn visit(
         &self,
         table: Table,
-        span: &Span,
+        span: &KeyRange,
         direction: Direction,
-        visit: Visit<'_>,
+        visit: RowVisitor<'_>,
     ) -> Result<(), StoreError> {
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound(span.start.clone());
@@ -276,14 +286,14 @@ impl Kv for RocksKv {
             }
         }
 
-        rows.status().map_err(|error| self.fail("reading", &error))
+        rows.status().map_err(|error| self.store_error("reading", &error))
     }
 
     #[allow(
         deprecated,
         reason = "it is called of no use without removed ranges, and these are what it is used for"
     )]
-    fn verify(&self, table: Table, visit: Visit<'_>) -> Result<(), StoreError> {
+    fn verify(&self, table: Table, visit: RowVisitor<'_>) -> Result<(), StoreError> {
         let mut options = ReadOptions::default();
         options.set_verify_checksums(true);
         options.fill_cache(false);
@@ -300,12 +310,12 @@ impl Kv for RocksKv {
             rows.next();
         }
 
-        rows.status().map_err(|error| self.fail("reading", &error))?;
+        rows.status().map_err(|error| self.store_error("reading", &error))?;
 
         // RocksDB reads the blocks that hold no rows (filters, properties) when it opens a table
         // file. If one is damaged, RocksDB only counts the mismatch and carries on. The damage is
         // harmless here, but it must not be copied elsewhere.
-        let bad_blocks = self.counted.as_ref().map_or(0, |statistics| {
+        let bad_blocks = self.statistics.as_ref().map_or(0, |statistics| {
             statistics.get_ticker_count(Ticker::BlockChecksumMismatchCount)
         });
         if bad_blocks > 0 {
@@ -335,17 +345,17 @@ impl Kv for RocksKv {
         }
 
         let mut options = WriteOptions::default();
-        options.disable_wal(self.kind == Kind::State);
-        self.db.write_opt(writes, &options).map_err(|error| self.fail("writing", &error))
+        options.disable_wal(self.kind == InstanceKind::State);
+        self.db.write_opt(writes, &options).map_err(|error| self.store_error("writing", &error))
     }
 
     fn sync(&self) -> Result<(), StoreError> {
         match self.kind {
-            Kind::Log => self
+            InstanceKind::Log => self
                 .db
                 .flush_wal(true)
-                .map_err(|error| self.fail("syncing the write-ahead log", &error)),
-            Kind::State => Ok(()),
+                .map_err(|error| self.store_error("syncing the write-ahead log", &error)),
+            InstanceKind::State => Ok(()),
         }
     }
 
@@ -358,10 +368,12 @@ impl Kv for RocksKv {
             .collect::<Result<Vec<_>, _>>()?;
         let mut options = FlushOptions::default();
         options.set_wait(true);
-        self.db.flush_cfs_opt(&families, &options).map_err(|error| self.fail("flushing", &error))
+        self.db
+            .flush_cfs_opt(&families, &options)
+            .map_err(|error| self.store_error("flushing", &error))
     }
 
-    fn compact(&self, table: Table, span: &Span) -> Result<(), StoreError> {
+    fn compact(&self, table: Table, span: &KeyRange) -> Result<(), StoreError> {
         // Dropping whole files with `delete_files_in_range` would be cheaper, but wrong. It may
         // drop the file that holds a tombstone and keep an older file that straddles the end of the
         // range. The deleted rows in that older file would then reappear.
@@ -379,7 +391,9 @@ impl Kv for RocksKv {
             let bytes =
                 self.db.property_int_value_cf(self.family(*table)?, "rocksdb.live-sst-files-size");
             Ok(sum.saturating_add(
-                bytes.map_err(|error| self.fail("asking for its size", &error))?.unwrap_or(0),
+                bytes
+                    .map_err(|error| self.store_error("asking for its size", &error))?
+                    .unwrap_or(0),
             ))
         })
     }
@@ -388,7 +402,7 @@ impl Kv for RocksKv {
         // RocksDB flushes all tables atomically as part of creating the checkpoint.
         let made =
             Checkpoint::new(&self.db).and_then(|checkpoint| checkpoint.create_checkpoint(into));
-        made.map_err(|error| self.fail("making a checkpoint", &error))?;
+        made.map_err(|error| self.store_error("making a checkpoint", &error))?;
         for name in disk::list(into)? {
             disk::sync(&into.join(name))?;
         }
@@ -398,38 +412,42 @@ impl Kv for RocksKv {
 
 impl Engine for RocksEngine {
     fn open_log(&self, dir: &Path) -> Result<Arc<dyn Kv>, StoreError> {
-        self.open(dir, Kind::Log)
+        self.open(dir, InstanceKind::Log)
     }
 
     fn open_state(&self, dir: &Path) -> Result<Arc<dyn Kv>, StoreError> {
-        Ok(Arc::new(WriteBack::new(self.open(dir, Kind::State)?, dir)))
+        Ok(Arc::new(WriteBack::new(self.open(dir, InstanceKind::State)?, dir)))
     }
 
     fn has_instance(&self, dir: &Path) -> Result<bool, StoreError> {
         Ok(!disk::list(dir)?.is_empty())
     }
 
-    fn hold(&self, dir: &Path) -> Result<Box<dyn Send>, StoreError> {
-        Ok(Box::new(disk::hold(dir, &dir.join("LOCK"))?))
+    fn lock_instance(&self, dir: &Path) -> Result<Box<dyn Send>, StoreError> {
+        Ok(Box::new(disk::lock_instance(dir, &dir.join("LOCK"))?))
     }
 
-    fn open_read_only(&self, dir: &Path, kind: Kind) -> Result<Arc<dyn Kv>, StoreError> {
-        refuse_headless(dir)?;
+    fn open_read_only(&self, dir: &Path, kind: InstanceKind) -> Result<Arc<dyn Kv>, StoreError> {
+        check_current_file(dir)?;
         let mut options = instance_options(kind);
         options.create_if_missing(false);
         options.create_missing_column_families(false);
         options.enable_statistics();
 
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
-        let db =
-            DB::open_cf_descriptors_read_only(&options, dir, families(kind, &cache, true), false)
-                .map_err(|error| open_error(dir, &error))?;
+        let db = DB::open_cf_descriptors_read_only(
+            &options,
+            dir,
+            column_families(kind, &cache, true),
+            false,
+        )
+        .map_err(|error| open_error(dir, &error))?;
         Ok(Arc::new(RocksKv {
             db,
             path: dir.to_path_buf(),
             kind,
             read_options: ReadOptions::default(),
-            counted: Some(options),
+            statistics: Some(options),
         }))
     }
 
@@ -462,7 +480,7 @@ impl Engine for RocksEngine {
     }
 
     fn open_fixed(&self, path: &Path) -> Result<Option<Box<dyn FixedFile>>, StoreError> {
-        Ok(disk::Fixed::open(path)?.map(|file| Box::new(file) as Box<dyn FixedFile>))
+        Ok(disk::DiskFixedFile::open(path)?.map(|file| Box::new(file) as Box<dyn FixedFile>))
     }
 
     fn clone_dir(&self, from: &Path, to: &Path) -> Result<(), StoreError> {

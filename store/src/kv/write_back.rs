@@ -12,7 +12,7 @@
 //! - The engine receives complete batches in order, so it never holds part of a batch.
 //! - After the engine has rejected a batch, all further reads and writes fail.
 
-use super::{Batch, Direction, Key, Kv, Op, Pressure, Span, Table, Visit};
+use super::{Batch, Direction, Key, KeyRange, Kv, Op, RowVisitor, Table, WritePressure};
 use crate::error::StoreError;
 use parking_lot::{RwLock, RwLockReadGuard};
 use std::collections::{BTreeMap, HashMap};
@@ -49,7 +49,7 @@ struct Cache {
 
 impl Cache {
     /// Fails if an earlier write to the engine has failed.
-    fn check(&self) -> Result<(), StoreError> {
+    fn check_not_failed(&self) -> Result<(), StoreError> {
         match &self.failure {
             Some(cause) => Err(StoreError::engine("writing", &self.dir, cause.clone())),
             None => Ok(()),
@@ -58,7 +58,7 @@ impl Cache {
 
     /// Returns whether a row of `table` in `span` may be cached. If there are too many rows to
     /// search, the result is `true`.
-    fn may_have_row_in(&self, table: Table, span: &Span) -> bool {
+    fn may_have_row_in(&self, table: Table, span: &KeyRange) -> bool {
         let Some(rows) = self.tables.get(&table) else { return false };
         rows.len() > SEARCHED_ROWS_MAX || rows.keys().any(|key| span.contains(key))
     }
@@ -78,7 +78,7 @@ impl Cache {
         engine: &dyn Kv,
         later: impl IntoIterator<Item = Op>,
     ) -> Result<(), StoreError> {
-        self.check()?;
+        self.check_not_failed()?;
         let mut batch = Batch::default();
         for (table, rows) in &mut self.tables {
             // The engine inserts rows faster when they are sorted.
@@ -109,14 +109,14 @@ impl WriteBack {
     }
 
     /// Locks the cache for reading. Fails if an earlier write to the engine has failed.
-    fn shared(&self) -> Result<RwLockReadGuard<'_, Cache>, StoreError> {
+    fn read_cache(&self) -> Result<RwLockReadGuard<'_, Cache>, StoreError> {
         let cache = self.cache.read();
-        cache.check()?;
+        cache.check_not_failed()?;
         Ok(cache)
     }
 
     /// Writes all cached rows to the engine, and returns the engine.
-    fn drained(&self) -> Result<&dyn Kv, StoreError> {
+    fn drained_engine(&self) -> Result<&dyn Kv, StoreError> {
         self.cache.write().drain(&*self.engine, [])?;
         Ok(&*self.engine)
     }
@@ -124,19 +124,19 @@ impl WriteBack {
 
 impl Kv for WriteBack {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let cached = self.shared()?.tables.get(&table).and_then(|rows| rows.get(key)).cloned();
+        let cached = self.read_cache()?.tables.get(&table).and_then(|rows| rows.get(key)).cloned();
         cached.map_or_else(|| self.engine.get(table, key), Ok)
     }
 
     fn visit(
         &self,
         table: Table,
-        span: &Span,
+        span: &KeyRange,
         direction: Direction,
-        visit: Visit<'_>,
+        visit: RowVisitor<'_>,
     ) -> Result<(), StoreError> {
-        let is_cached = self.shared()?.may_have_row_in(table, span);
-        let engine = if is_cached { self.drained()? } else { &*self.engine };
+        let is_cached = self.read_cache()?.may_have_row_in(table, span);
+        let engine = if is_cached { self.drained_engine()? } else { &*self.engine };
         engine.visit(table, span, direction, visit)
     }
 
@@ -159,7 +159,7 @@ impl Kv for WriteBack {
             }
         }
 
-        cache.check()
+        cache.check_not_failed()
     }
 
     fn sync(&self) -> Result<(), StoreError> {
@@ -167,26 +167,26 @@ impl Kv for WriteBack {
     }
 
     fn flush(&self) -> Result<(), StoreError> {
-        self.drained()?.flush()
+        self.drained_engine()?.flush()
     }
 
     fn checkpoint(&self, into: &Path) -> Result<(), StoreError> {
-        self.drained()?.checkpoint(into)
+        self.drained_engine()?.checkpoint(into)
     }
 
-    fn compact(&self, table: Table, span: &Span) -> Result<(), StoreError> {
-        self.drained()?.compact(table, span)
+    fn compact(&self, table: Table, span: &KeyRange) -> Result<(), StoreError> {
+        self.drained_engine()?.compact(table, span)
     }
 
-    fn verify(&self, table: Table, visit: Visit<'_>) -> Result<(), StoreError> {
-        self.drained()?.verify(table, visit)
+    fn verify(&self, table: Table, visit: RowVisitor<'_>) -> Result<(), StoreError> {
+        self.drained_engine()?.verify(table, visit)
     }
 
     fn disk_bytes(&self) -> Result<u64, StoreError> {
         self.engine.disk_bytes()
     }
 
-    fn pressure(&self) -> Pressure {
+    fn pressure(&self) -> WritePressure {
         self.engine.pressure()
     }
 }
@@ -194,7 +194,7 @@ impl Kv for WriteBack {
 impl Drop for WriteBack {
     fn drop(&mut self) {
         // An error can be ignored, because the lost rows are applied again from the Raft log.
-        let _ = self.drained();
+        let _ = self.drained_engine();
     }
 }
 
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_the_engine_refused_are_not_read_as_absent() -> Result<(), StoreError> {
+    fn reads_and_writes_fail_after_the_engine_rejects_a_batch() -> Result<(), StoreError> {
         let disk = MemoryEngine::new();
         let dir = Path::new("state");
         let engine = disk.open_state(dir)?;
@@ -240,7 +240,9 @@ mod tests {
 
         assert_eq!(engine.get(Table::Mine, &[1])?, None);
         assert!(cached.get(Table::Mine, &[1]).is_err());
-        assert!(cached.scan(Table::Mine, &Span::between([0], [2]), Direction::Forward, 1).is_err());
+        assert!(
+            cached.scan(Table::Mine, &KeyRange::between([0], [2]), Direction::Forward, 1).is_err()
+        );
         assert!(put().is_err());
         Ok(())
     }
@@ -265,7 +267,7 @@ mod tests {
                 // Readers see the newest state. The engine may lag, but only by complete batches.
                 prop_assert!(rows(&cached) == rows(&*plain) && states.contains(&rows(&*engine)));
                 if let Some(table) = TABLES.get(visited) {
-                    let span = Span::between([1], [3]);
+                    let span = KeyRange::between([1], [3]);
                     let scan = |kv: &dyn Kv| kv.scan(*table, &span, Direction::Forward, usize::MAX);
                     prop_assert!(scan(&cached)? == scan(&*plain)?);
                 }

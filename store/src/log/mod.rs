@@ -41,20 +41,20 @@ mod writer;
 
 use crate::error::StoreError;
 use crate::health::StoreHealth;
-use crate::kv::{Direction, Engine, Kv, Pressure, Span, Table};
+use crate::kv::{Direction, Engine, KeyRange, Kv, Table, WritePressure};
 use crate::mark::{self, Mark, MarkRow};
 use crate::table::{log_index, log_key};
 use crate::{frame, table};
 use saltern_wire::cast;
-use saltern_wire::level::Newer;
+use saltern_wire::level::NewerVersionError;
 use saltern_wire::testing::planted::{self, Planted};
-use size::Sizes;
+use size::SizeTracker;
 use std::collections::VecDeque;
 use std::io;
 use std::ops::{Bound, ControlFlow, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
-use writer::{Op, Writer};
+use writer::{LogOp, Writer};
 
 pub(crate) use writer::parse_generation;
 
@@ -81,7 +81,7 @@ pub trait LogEntry: Clone + Send + Sync + 'static {
     /// Checks whether `bytes` is in a format that only a newer build can read.
     ///
     /// If so, returns the format version of `bytes` and the newest version that this build reads.
-    fn newer(bytes: &[u8]) -> Option<(u8, u8)>;
+    fn newer_format(bytes: &[u8]) -> Option<(u8, u8)>;
 }
 
 /// The choice of thread that writes and syncs the log.
@@ -96,11 +96,11 @@ pub enum FlushBy {
 
 /// A callback that is called once, when a log write has become durable or has failed. It runs on
 /// the log's writer thread, so it must not block.
-pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+pub type WriteCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// The last entry that was purged from the log. The log begins just after this entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Purged {
+pub struct PurgePoint {
     /// The index of the last purged entry.
     pub index: u64,
     /// The Raft position of the last purged entry, as the caller encoded it.
@@ -128,14 +128,14 @@ pub(crate) struct Tail<E> {
     entries: VecDeque<(E, usize, u64)>,
     /// The total encoded length of the cached entries, in bytes.
     bytes: usize,
-    sizes: Sizes,
+    sizes: SizeTracker,
     /// The index of the first entry that has not been purged. Only meaningful if `last` is set.
-    begin: u64,
+    first_index: u64,
     /// The index of the last entry, or `None` if the log is empty.
     last: Option<u64>,
-    purged: Option<Purged>,
+    purged: Option<PurgePoint>,
     /// The number of truncations so far. A reader compares it to detect a concurrent truncation.
-    cuts: u64,
+    truncations: u64,
     vote: Option<Vec<u8>>,
     committed: Option<Vec<u8>>,
 }
@@ -154,7 +154,7 @@ impl<E: LogEntry> Log<E> {
         health: StoreHealth,
     ) -> Result<Self, StoreError> {
         let opened = Self::open_checked(engine, dir, flush, &health);
-        health.noted(opened)
+        health.inspect_result(opened)
     }
 
     /// Does the work of [`Log::open`], except for recording a failure in `health`.
@@ -177,14 +177,14 @@ impl<E: LogEntry> Log<E> {
                 }
 
                 // Repair a mark that was half written or that lags behind the log.
-                if found.torn.is_some() || found.row.generation < log_summary.generation {
+                if found.torn_slot.is_some() || found.row.generation < log_summary.generation {
                     mark.write(&log_summary)?;
                     mark.sync()?;
                 }
                 mark
             }
             None if log_summary.is_empty() => Mark::create(engine, &path)?,
-            None => return Err(mark::missing(&path)),
+            None => return Err(mark::missing_error(&path)),
         };
 
         Ok(Self { writer: Writer::start(kv, dir, tail, (mark, log_summary), flush, health)? })
@@ -195,7 +195,7 @@ impl<E: LogEntry> Log<E> {
     ///
     /// `done` receives an error if the entries do not directly follow the last entry, or the purged
     /// position if the log is empty.
-    pub fn append(&self, entries: Vec<E>, done: Done) {
+    pub fn append(&self, entries: Vec<E>, done: WriteCallback) {
         let mut rows = Vec::with_capacity(entries.len());
         for entry in &entries {
             rows.push((entry.index(), frame::seal(&entry.encode())));
@@ -203,7 +203,7 @@ impl<E: LogEntry> Log<E> {
 
         // Reject the whole call if it would leave a gap or overwrite an entry.
         let mut queue = self.writer.lock();
-        let mut last = queue.tail.end();
+        let mut last = queue.tail.last_or_purged_index();
         for (index, _) in &rows {
             if last.is_some_and(|last| *index != last + 1) {
                 drop(queue);
@@ -221,8 +221,8 @@ impl<E: LogEntry> Log<E> {
 
         // A planted bug, for testing the checkers, acknowledges some appends without writing them.
         let dropped = planted::is(Planted::FollowerAcksDroppedAppend) && number.is_multiple_of(16);
-        let op = if dropped { Op::Nothing } else { Op::Append(rows) };
-        self.writer.queue(queue, op, true, Some(done));
+        let op = if dropped { LogOp::Nothing } else { LogOp::Append(rows) };
+        self.writer.enqueue(queue, op, true, Some(done));
     }
 
     /// Returns the existing entries in `range`, in order.
@@ -236,12 +236,12 @@ impl<E: LogEntry> Log<E> {
         range: impl RangeBounds<u64>,
         bytes_max: Option<usize>,
     ) -> Result<Vec<E>, StoreError> {
-        self.writer.health().noted(self.read_checked(range, bytes_max))
+        self.writer.health().inspect_result(self.read_checked(range, bytes_max))
     }
 
     /// Returns whether the entries from `index` on can be read from memory, without disk access.
     pub fn is_cached(&self, index: u64) -> bool {
-        self.writer.lock().tail.first().is_some_and(|first| first <= index)
+        self.writer.lock().tail.first_cached_index().is_some_and(|first| first <= index)
     }
 
     /// Does the work of [`Log::read`], except for recording a failure in the store's health.
@@ -261,10 +261,13 @@ impl<E: LogEntry> Log<E> {
             Bound::Unbounded => u64::MAX,
         };
 
-        let mut collected =
-            Taken { entries: Vec::new(), bytes: 0, bytes_max: bytes_max.unwrap_or(usize::MAX) };
-        let truncations = self.writer.lock().tail.cuts;
-        let (start, first_cached, cached) = self.lock_and_split(start, end, collected.bytes_max);
+        let mut collected = CollectedEntries {
+            entries: Vec::new(),
+            bytes: 0,
+            bytes_max: bytes_max.unwrap_or(usize::MAX),
+        };
+        let truncations = self.writer.lock().tail.truncations;
+        let (start, first_cached, cached) = self.split_at_cache(start, end, collected.bytes_max);
 
         // Read the older entries from disk. If that stops early, the cached entries cannot be added
         // without leaving a gap.
@@ -289,7 +292,7 @@ impl<E: LogEntry> Log<E> {
     ///
     /// Returns the first index to read, the index at which the cached part begins, and the cached
     /// entries with their encoded lengths, up to `bytes_max` bytes.
-    fn lock_and_split(
+    fn split_at_cache(
         &self,
         start: u64,
         end: u64,
@@ -298,13 +301,13 @@ impl<E: LogEntry> Log<E> {
         let queue = self.writer.lock();
         let tail = &queue.tail;
         let Some(last) = tail.last else { return (0, 0, Vec::new()) };
-        let start = start.max(tail.begin);
+        let start = start.max(tail.first_index);
         let end = end.min(last.saturating_add(1));
         if start >= end {
             return (0, 0, Vec::new());
         }
 
-        let first = tail.first().unwrap_or(end);
+        let first = tail.first_cached_index().unwrap_or(end);
         let split = first.clamp(start, end);
         let skipped = cast::saturating::<usize>(split - first.min(split));
 
@@ -333,9 +336,9 @@ impl<E: LogEntry> Log<E> {
         start: u64,
         end: u64,
         truncations: u64,
-        collected: &mut Taken<E>,
+        collected: &mut CollectedEntries<E>,
     ) -> Result<(), StoreError> {
-        let span = Span::between(log_key(start), log_key(end));
+        let span = KeyRange::between(log_key(start), log_key(end));
         let mut next = start;
         let mut failure = None;
         let mut is_full = false;
@@ -344,14 +347,18 @@ impl<E: LogEntry> Log<E> {
         // corruption.
         let was_removed = |index: u64| {
             let queue = self.writer.lock();
-            queue.tail.cuts != truncations
+            queue.tail.truncations != truncations
                 || queue.tail.purged.as_ref().is_some_and(|purged| purged.index >= index)
         };
 
         self.writer.kv().visit(Table::Log, &span, Direction::Forward, &mut |key, row| {
             let read = log_index(key).and_then(|index| {
                 if index != next {
-                    return if was_removed(next) { Ok(None) } else { Err(missing(next, index)) };
+                    return if was_removed(next) {
+                        Ok(None)
+                    } else {
+                        Err(missing_entry_error(next, index))
+                    };
                 }
                 Ok(Some((decode::<E>(index, row)?, row.len())))
             });
@@ -373,7 +380,7 @@ impl<E: LogEntry> Log<E> {
 
         // The scan must not run out of rows before the end of the range.
         if failure.is_none() && next < end && !is_full && !was_removed(next) {
-            failure = Some(missing(next, end));
+            failure = Some(missing_entry_error(next, end));
         }
 
         failure.map_or(Ok(()), Err)
@@ -396,11 +403,11 @@ impl<E: LogEntry> Log<E> {
 
     /// Removes every entry after `index`, or all entries if `index` is `None`. The removal is
     /// written in order with the appends, and `done` is called when it is durable.
-    pub fn truncate_after(&self, index: Option<u64>, done: Done) {
+    pub fn truncate_after(&self, index: Option<u64>, done: WriteCallback) {
         let from = index.map_or(0, |index| index.saturating_add(1));
         let mut queue = self.writer.lock();
         queue.tail.truncate(from);
-        self.writer.queue(queue, Op::Truncate { from }, true, Some(done));
+        self.writer.enqueue(queue, LogOp::Truncate { from }, true, Some(done));
     }
 
     /// Removes every entry up to and including `upto`, and stores `position` as the last purged
@@ -408,18 +415,18 @@ impl<E: LogEntry> Log<E> {
     ///
     /// The caller must have a durable snapshot that covers these entries. If `upto` is beyond the
     /// last entry, the log becomes empty and continues at `upto + 1`.
-    pub fn purge(&self, upto: u64, position: Vec<u8>, done: Done) {
+    pub fn purge(&self, upto: u64, position: Vec<u8>, done: WriteCallback) {
         let mut queue = self.writer.lock();
         if queue.tail.purged.as_ref().is_some_and(|purged| purged.index >= upto) {
-            self.writer.queue(queue, Op::Nothing, false, Some(done));
+            self.writer.enqueue(queue, LogOp::Nothing, false, Some(done));
             return;
         }
         queue.tail.purge(upto, position.clone());
-        self.writer.queue(queue, Op::Purge { upto, position }, true, Some(done));
+        self.writer.enqueue(queue, LogOp::Purge { upto, position }, true, Some(done));
     }
 
     /// Returns the last purged position, or `None` if the log has never been purged.
-    pub fn purged(&self) -> Option<Purged> {
+    pub fn purged(&self) -> Option<PurgePoint> {
         self.writer.lock().tail.purged.clone()
     }
 
@@ -427,7 +434,7 @@ impl<E: LogEntry> Log<E> {
     ///
     /// `done` receives an error if the vote is longer than 1024 bytes, because it would not fit
     /// into the log's durable mark.
-    pub fn save_vote(&self, vote: Vec<u8>, done: Done) {
+    pub fn save_vote(&self, vote: Vec<u8>, done: WriteCallback) {
         if vote.len() > mark::VALUE_BYTES_MAX {
             let cause = format!("a vote of {} bytes, more than the durable mark takes", vote.len());
             done(Err(io::Error::new(io::ErrorKind::InvalidInput, cause)));
@@ -435,7 +442,7 @@ impl<E: LogEntry> Log<E> {
         }
         let mut queue = self.writer.lock();
         queue.tail.vote = Some(vote.clone());
-        self.writer.queue(queue, Op::Vote(vote), true, Some(done));
+        self.writer.enqueue(queue, LogOp::Vote(vote), true, Some(done));
     }
 
     /// Returns the most recently saved Raft vote, if any.
@@ -450,7 +457,7 @@ impl<E: LogEntry> Log<E> {
     pub fn save_committed(&self, committed: Vec<u8>) {
         let mut queue = self.writer.lock();
         queue.tail.committed = Some(committed.clone());
-        self.writer.queue(queue, Op::Committed(committed), false, None);
+        self.writer.enqueue(queue, LogOp::Committed(committed), false, None);
     }
 
     /// Returns the most recently saved committed position, if any.
@@ -459,7 +466,7 @@ impl<E: LogEntry> Log<E> {
     }
 
     /// Returns how far the log's storage engine is lagging behind its writes.
-    pub fn pressure(&self) -> Pressure {
+    pub fn pressure(&self) -> WritePressure {
         self.writer.kv().pressure()
     }
 
@@ -473,9 +480,11 @@ impl<E: LogEntry> Log<E> {
 /// Decodes the stored row of log entry `index`, verifying its checksum, format and index.
 fn decode<E: LogEntry>(index: u64, row: &[u8]) -> Result<E, StoreError> {
     let corrupt = |cause: String| StoreError::corrupt(format!("log entry {index}"), cause);
-    let body = frame::open_of(format!("log entry {index}"), row)?;
-    if let Some(newer) = E::newer(body) {
-        return Err(Newer::format(format!("log entry {index}"), newer.0, newer.1).into());
+    let body = frame::open_named(format!("log entry {index}"), row)?;
+    if let Some(newer) = E::newer_format(body) {
+        return Err(
+            NewerVersionError::format(format!("log entry {index}"), newer.0, newer.1).into()
+        );
     }
 
     let entry = E::decode(body).map_err(corrupt)?;
@@ -487,7 +496,7 @@ fn decode<E: LogEntry>(index: u64, row: &[u8]) -> Result<E, StoreError> {
 
 /// Returns the corruption error for a gap in the log, where entry `next` was found instead of
 /// `index`.
-fn missing(index: u64, next: u64) -> StoreError {
+fn missing_entry_error(index: u64, next: u64) -> StoreError {
     StoreError::corrupt(
         format!("log entry {index}"),
         format!("it is not there, the next one is {next}"),
@@ -495,13 +504,13 @@ fn missing(index: u64, next: u64) -> StoreError {
 }
 
 /// The entries that a log read has collected so far, with the read's limit in bytes.
-struct Taken<E> {
+struct CollectedEntries<E> {
     entries: Vec<E>,
     bytes: usize,
     bytes_max: usize,
 }
 
-impl<E> Taken<E> {
+impl<E> CollectedEntries<E> {
     /// Adds `entry`, whose encoded length is `len`. Returns `Break` without adding it if it would
     /// exceed the byte limit. The first entry is always added.
     fn add(&mut self, entry: E, len: usize) -> ControlFlow<()> {
@@ -524,17 +533,17 @@ impl<E: LogEntry> Tail<E> {
         let read_meta = |name: &str| -> Result<Option<Vec<u8>>, StoreError> {
             let row = kv.get(Table::LogMeta, &table::key(&[name.as_bytes()]))?;
             let what = || format!("the log's record of {name:?}");
-            row.map(|row| frame::open_of(what(), &row).map(<[u8]>::to_vec)).transpose()
+            row.map(|row| frame::open_named(what(), &row).map(<[u8]>::to_vec)).transpose()
         };
 
-        let purged = read_meta(writer::PURGED)?.map(|row| split_purged(&row)).transpose()?;
+        let purged = read_meta(writer::PURGED)?.map(|row| decode_purge_point(&row)).transpose()?;
         let mut tail = Self {
             entries: VecDeque::new(),
             bytes: 0,
-            sizes: Sizes::default(),
-            begin: 0,
+            sizes: SizeTracker::default(),
+            first_index: 0,
             last: None,
-            cuts: 0,
+            truncations: 0,
             vote: read_meta(writer::VOTE)?,
             committed: read_meta(writer::COMMITTED)?,
             purged,
@@ -552,16 +561,16 @@ impl<E: LogEntry> Tail<E> {
 
         // Verify every entry and check that there are no gaps. Only the newest entries stay cached.
         let mut failure = None;
-        kv.visit(Table::Log, &Span::all(), Direction::Forward, &mut |key, row| {
+        kv.visit(Table::Log, &KeyRange::all(), Direction::Forward, &mut |key, row| {
             let read = log_index(key).and_then(|index| Ok((index, decode::<E>(index, row)?)));
-            let checked = read.and_then(|(index, entry)| match tail.end() {
-                Some(end) if index != end + 1 => Err(missing(end + 1, index)),
+            let checked = read.and_then(|(index, entry)| match tail.last_or_purged_index() {
+                Some(end) if index != end + 1 => Err(missing_entry_error(end + 1, index)),
                 Some(_) | None => Ok(entry),
             });
 
             match checked {
                 Ok(entry) => {
-                    log_summary.last = Some((entry.index(), frame::checksum_of(row)));
+                    log_summary.last = Some((entry.index(), frame::stored_checksum(row)));
                     tail.push(entry, row.len(), 0);
                     tail.evict(0);
                     ControlFlow::Continue(())
@@ -577,17 +586,17 @@ impl<E: LogEntry> Tail<E> {
     }
 
     /// Returns the index of the log's first entry, or `None` if the log is empty.
-    pub(crate) fn begin(&self) -> Option<u64> {
-        self.last.map(|_| self.begin)
+    pub(crate) fn first_index(&self) -> Option<u64> {
+        self.last.map(|_| self.first_index)
     }
 
     /// Returns the index of the last entry, or the last purged index if the log is empty.
-    fn end(&self) -> Option<u64> {
+    fn last_or_purged_index(&self) -> Option<u64> {
         self.last.or(self.purged.as_ref().map(|purged| purged.index))
     }
 
     /// Returns the index of the oldest cached entry.
-    fn first(&self) -> Option<u64> {
+    fn first_cached_index(&self) -> Option<u64> {
         self.entries.front().map(|(entry, ..)| entry.index())
     }
 
@@ -595,7 +604,7 @@ impl<E: LogEntry> Tail<E> {
     /// number of the queued operation that writes it.
     fn push(&mut self, entry: E, len: usize, number: u64) {
         if self.last.is_none() {
-            self.begin = entry.index();
+            self.first_index = entry.index();
         }
         self.last = Some(entry.index());
         self.sizes.push(entry.index(), len);
@@ -621,13 +630,13 @@ impl<E: LogEntry> Tail<E> {
 
     /// Removes the entries with index `from` and higher.
     fn truncate(&mut self, from: u64) {
-        self.cuts += 1;
+        self.truncations += 1;
         self.sizes.truncate(from);
         while let Some((_, len, _)) = self.entries.pop_back_if(|(entry, ..)| entry.index() >= from)
         {
             self.bytes -= len;
         }
-        self.last = self.last.filter(|_| from > self.begin).map(|last| last.min(from - 1));
+        self.last = self.last.filter(|_| from > self.first_index).map(|last| last.min(from - 1));
     }
 
     /// Removes the entries up to and including `upto`, and records the purged position.
@@ -638,18 +647,18 @@ impl<E: LogEntry> Tail<E> {
         }
 
         self.last = self.last.filter(|last| *last > upto);
-        self.begin = self.begin.max(upto.saturating_add(1));
+        self.first_index = self.first_index.max(upto.saturating_add(1));
         self.sizes.purge(upto, self.last.is_none());
-        self.purged = Some(Purged { index: upto, position });
+        self.purged = Some(PurgePoint { index: upto, position });
     }
 }
 
 /// Decodes the stored purged position, which is an 8-byte index followed by the Raft position.
 ///
 /// Fails with [`StoreError::Corrupt`] if the row is too short.
-pub(crate) fn split_purged(row: &[u8]) -> Result<Purged, StoreError> {
+pub(crate) fn decode_purge_point(row: &[u8]) -> Result<PurgePoint, StoreError> {
     let (index, position) = row
         .split_first_chunk::<8>()
         .ok_or_else(|| StoreError::corrupt("the log's beginning", "it has no index"))?;
-    Ok(Purged { index: u64::from_be_bytes(*index), position: position.to_vec() })
+    Ok(PurgePoint { index: u64::from_be_bytes(*index), position: position.to_vec() })
 }

@@ -6,7 +6,7 @@
 
 use super::{Log, LogEntry};
 use crate::error::StoreError;
-use crate::kv::{Span, Table};
+use crate::kv::{KeyRange, Table};
 use crate::table::log_key;
 use std::collections::VecDeque;
 
@@ -20,10 +20,10 @@ const RECLAIM_BYTES: u64 = 64 * 1024 * 1024;
 /// The approximate size of the log, tracked as a running total that is sampled every
 /// [`STEP_BYTES`].
 #[derive(Debug, Default)]
-pub(super) struct Sizes {
+pub(super) struct SizeTracker {
     /// Samples of `total`, oldest first, each with the log index at which it was taken. Samples are
     /// at least [`STEP_BYTES`] apart.
-    marks: VecDeque<(u64, u64)>,
+    samples: VecDeque<(u64, u64)>,
     /// The total size of all appended entries, including purged ones, in bytes.
     total: u64,
     /// The part of `total` that has been purged, in bytes.
@@ -32,34 +32,34 @@ pub(super) struct Sizes {
     reclaimed: u64,
 }
 
-impl Sizes {
+impl SizeTracker {
     /// Counts an appended entry of `len` bytes.
     pub(super) fn push(&mut self, index: u64, len: usize) {
         self.total += len as u64;
-        let last = self.marks.back().map_or(self.purged, |(_, sum)| *sum);
+        let last = self.samples.back().map_or(self.purged, |(_, sum)| *sum);
         if self.total - last >= STEP_BYTES {
-            self.marks.push_back((index, self.total));
+            self.samples.push_back((index, self.total));
         }
     }
 
     /// Discounts the entries with index `from` and higher.
     pub(super) fn truncate(&mut self, from: u64) {
         let mut removed_sample = false;
-        while self.marks.pop_back_if(|(index, _)| *index >= from).is_some() {
+        while self.samples.pop_back_if(|(index, _)| *index >= from).is_some() {
             removed_sample = true;
         }
         if removed_sample {
-            self.total = self.marks.back().map_or(self.purged, |(_, sum)| *sum);
+            self.total = self.samples.back().map_or(self.purged, |(_, sum)| *sum);
         }
     }
 
     /// Discounts the entries up to and including `upto`. `is_empty` means that no entry is left.
     pub(super) fn purge(&mut self, upto: u64, is_empty: bool) {
-        while let Some((_, sum)) = self.marks.pop_front_if(|(index, _)| *index <= upto) {
+        while let Some((_, sum)) = self.samples.pop_front_if(|(index, _)| *index <= upto) {
             self.purged = sum;
         }
         if is_empty {
-            self.marks.clear();
+            self.samples.clear();
             self.purged = self.total;
         }
     }
@@ -71,22 +71,22 @@ impl Sizes {
 
     /// Returns the approximate size of the entries after `index`, in bytes.
     fn bytes_after(&self, index: u64) -> u64 {
-        let before = self.marks.partition_point(|(mark, _)| *mark <= index);
+        let before = self.samples.partition_point(|(mark, _)| *mark <= index);
         let sum = before
             .checked_sub(1)
-            .and_then(|last| self.marks.get(last))
+            .and_then(|last| self.samples.get(last))
             .map_or(self.purged, |(_, sum)| *sum);
         self.total - sum
     }
 
     /// Returns the index up to which to purge so that about `bytes` remain, or 0 if the log is not
     /// larger than that.
-    fn index_leaving(&self, bytes: u64) -> u64 {
+    fn purge_index_to_retain(&self, bytes: u64) -> u64 {
         if self.bytes() <= bytes {
             return 0;
         }
-        let enough = self.marks.iter().find(|(_, sum)| self.total - sum <= bytes);
-        enough.or(self.marks.back()).map_or(0, |(index, _)| *index)
+        let enough = self.samples.iter().find(|(_, sum)| self.total - sum <= bytes);
+        enough.or(self.samples.back()).map_or(0, |(index, _)| *index)
     }
 
     /// Returns whether enough data has been purged to justify a compaction. If so, that data counts
@@ -113,8 +113,8 @@ impl<E: LogEntry> Log<E> {
 
     /// Returns the index up to which the log can be purged so that about `bytes` remain. Returns 0
     /// if the log is not larger than that.
-    pub fn index_leaving(&self, bytes: u64) -> u64 {
-        self.writer.lock().tail.sizes.index_leaving(bytes)
+    pub fn purge_index_to_retain(&self, bytes: u64) -> u64 {
+        self.writer.lock().tail.sizes.purge_index_to_retain(bytes)
     }
 
     /// Frees the disk space of purged entries by compacting the log, if enough has been purged to
@@ -132,7 +132,7 @@ impl<E: LogEntry> Log<E> {
             if !queue.tail.sizes.take_reclaim() {
                 return Ok(false);
             }
-            Span::between(log_key(0), log_key(purged.saturating_add(1)))
+            KeyRange::between(log_key(0), log_key(purged.saturating_add(1)))
         };
 
         self.writer.kv().compact(Table::Log, &span)?;
@@ -145,14 +145,14 @@ mod tests {
     use super::*;
 
     /// Returns a tracker for the entries 1 to `last`, each a quarter of [`STEP_BYTES`] long.
-    fn sizes(last: u64) -> Sizes {
-        let mut sizes = Sizes::default();
+    fn sizes(last: u64) -> SizeTracker {
+        let mut sizes = SizeTracker::default();
         (1..=last).for_each(|index| sizes.push(index, 256 * 1024));
         sizes
     }
 
     #[test]
-    fn bytes_are_known_to_a_step() {
+    fn sizes_are_accurate_to_one_step() {
         let mut sizes = sizes(40);
         assert_eq!(sizes.bytes(), 10 * STEP_BYTES);
         assert_eq!(sizes.bytes_after(0), 10 * STEP_BYTES);
@@ -163,8 +163,8 @@ mod tests {
             "the step that it stands in counts whole"
         );
         assert_eq!(sizes.bytes_after(40), 0);
-        assert_eq!(sizes.index_leaving(2 * STEP_BYTES), 32);
-        assert_eq!(sizes.index_leaving(10 * STEP_BYTES), 0, "there is no more than that");
+        assert_eq!(sizes.purge_index_to_retain(2 * STEP_BYTES), 32);
+        assert_eq!(sizes.purge_index_to_retain(10 * STEP_BYTES), 0, "there is no more than that");
 
         sizes.purge(30, false);
         assert_eq!(sizes.bytes(), 3 * STEP_BYTES, "entries 29 to 40");
@@ -172,11 +172,11 @@ mod tests {
         assert_eq!((sizes.bytes(), sizes.bytes_after(28)), (2 * STEP_BYTES, 2 * STEP_BYTES));
 
         sizes.purge(99, true);
-        assert_eq!((sizes.bytes(), sizes.index_leaving(0)), (0, 0));
+        assert_eq!((sizes.bytes(), sizes.purge_index_to_retain(0)), (0, 0));
     }
 
     #[test]
-    fn the_disk_is_asked_when_it_is_worth_it() {
+    fn compaction_is_due_only_after_enough_was_purged() {
         let mut sizes = sizes(4 * 100);
         assert!(!sizes.take_reclaim());
         sizes.purge(4 * 64, false);

@@ -4,7 +4,7 @@
 //! one sync. It then runs the group's callbacks. Only after that does it update the durable mark,
 //! the file that records how far the log has been synced.
 
-use super::{Done, FlushBy, LogEntry, Tail};
+use super::{FlushBy, LogEntry, Tail, WriteCallback};
 use crate::error::StoreError;
 use crate::health::StoreHealth;
 use crate::kv::{Batch, Key, Kv, Table};
@@ -22,7 +22,7 @@ use std::time::Duration;
 
 /// The time that the process has to exit after a log write has failed, before it is aborted. A
 /// normal shutdown takes a second or two.
-const LAST_WAIT: Duration = Duration::from_secs(10);
+const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The number of group writes after which the durable mark is synced even though the log is not
 /// idle. Syncing the mark costs as much as syncing a group of log writes.
@@ -42,7 +42,7 @@ pub(super) const GENERATION: &str = "generation";
 pub(super) const PURGED: &str = "purged";
 
 /// A change to the log that is queued for the writer.
-pub(super) enum Op {
+pub(super) enum LogOp {
     /// Appends entries, each given as its index and its encoded row with checksum.
     Append(Vec<(u64, Vec<u8>)>),
     /// Removes the entries with index `from` and higher.
@@ -58,20 +58,20 @@ pub(super) enum Op {
 }
 
 /// A log operation that is waiting to be written.
-struct Queued {
-    op: Op,
+struct QueuedOp {
+    op: LogOp,
     /// The operation's sequence number.
     number: u64,
     /// Whether the operation must be synced before its callback runs.
-    synced: bool,
-    done: Option<Done>,
+    needs_sync: bool,
+    done: Option<WriteCallback>,
 }
 
-impl Queued {
+impl QueuedOp {
     /// Returns whether a caller is waiting for this operation. Saving the committed position has no
     /// waiting caller, so it does not justify a write of its own.
-    fn is_work(&self) -> bool {
-        self.synced || self.done.is_some()
+    fn is_awaited(&self) -> bool {
+        self.needs_sync || self.done.is_some()
     }
 }
 
@@ -80,9 +80,9 @@ pub(super) struct Queue<E> {
     pub(super) tail: Tail<E>,
     /// The number of group syncs so far.
     pub(super) syncs: u64,
-    waiting: Vec<Queued>,
+    waiting: Vec<QueuedOp>,
     /// The sequence number of the most recently queued operation.
-    number: u64,
+    last_number: u64,
     /// Whether the last handle was dropped, so that the thread should exit once the queue is empty.
     closing: bool,
     /// Whether the writer thread is idle and must be woken for new work.
@@ -94,23 +94,23 @@ pub(super) struct Queue<E> {
 impl<E> Queue<E> {
     /// Returns the sequence number that the next queued operation will get.
     pub(super) fn next_number(&self) -> u64 {
-        self.number + 1
+        self.last_number + 1
     }
 
     /// Returns whether a caller is waiting for any queued operation.
-    fn has_work(&self) -> bool {
-        self.waiting.iter().any(Queued::is_work)
+    fn has_awaited_op(&self) -> bool {
+        self.waiting.iter().any(QueuedOp::is_awaited)
     }
 }
 
 /// Everything that the writer thread needs to write the log. The log's handles share it.
-struct Shared<E> {
+struct WriterState<E> {
     kv: Arc<dyn Kv>,
     dir: PathBuf,
     health: StoreHealth,
     /// The summary of the log that goes into the durable mark after the next sync. The thread that
     /// writes a group holds this lock meanwhile.
-    standing: Mutex<MarkRow>,
+    log_summary: Mutex<MarkRow>,
     mark: Mutex<Mark>,
     queue: Mutex<Queue<E>>,
     wake: Condvar,
@@ -118,7 +118,7 @@ struct Shared<E> {
 
 /// The writer of the Raft log. It owns the writer thread, unless callers write synchronously.
 pub(super) struct Writer<E: LogEntry> {
-    shared: Arc<Shared<E>>,
+    shared: Arc<WriterState<E>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -142,18 +142,18 @@ impl<E: LogEntry> Writer<E> {
             tail,
             syncs: 0,
             waiting: Vec::new(),
-            number: 0,
+            last_number: 0,
             closing: false,
             sleeping: false,
             broken: false,
         };
 
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(WriterState {
             kv,
             dir: dir.into(),
             health: health.clone(),
             mark: Mutex::new(mark),
-            standing: Mutex::new(log_summary),
+            log_summary: Mutex::new(log_summary),
             queue: Mutex::new(queue),
             wake: Condvar::new(),
         });
@@ -168,7 +168,7 @@ impl<E: LogEntry> Writer<E> {
                             // Every Raft commit waits for this thread on a majority of masters.
                             raise_priority();
                             if let Err(error) = shared.run() {
-                                shared.end(&error);
+                                shared.shut_down_after_failure(&error);
                             }
                         });
 
@@ -198,14 +198,14 @@ impl<E: LogEntry> Writer<E> {
     /// The caller must already have applied `op` to the in-memory tail, under the lock that it
     /// passes as `queue`. With `needs_sync`, the write is synced before `done` is called. If the
     /// log has failed, `done` receives an error immediately.
-    pub(super) fn queue(
+    pub(super) fn enqueue(
         &self,
         mut queue: MutexGuard<'_, Queue<E>>,
-        op: Op,
+        op: LogOp,
         needs_sync: bool,
-        done: Option<Done>,
+        done: Option<WriteCallback>,
     ) {
-        if queue.broken || self.shared.health.is_lost() {
+        if queue.broken || self.shared.health.has_fatal_error() {
             drop(queue);
             if let Some(done) = done {
                 done(Err(StoreError::Broken.into()));
@@ -213,10 +213,10 @@ impl<E: LogEntry> Writer<E> {
             return;
         }
 
-        queue.number += 1;
-        let number = queue.number;
-        let queued = Queued { op, number, synced: needs_sync, done };
-        let is_awaited = queued.is_work();
+        queue.last_number += 1;
+        let number = queue.last_number;
+        let queued = QueuedOp { op, number, needs_sync, done };
+        let is_awaited = queued.is_awaited();
         queue.waiting.push(queued);
 
         if self.thread.is_some() {
@@ -235,7 +235,7 @@ impl<E: LogEntry> Writer<E> {
 
         // A failure reaches the caller through its callback. Only the committed position has no
         // callback, and losing that is harmless.
-        let _ = self.shared.write(group).and_then(|()| self.shared.with_mark(Mark::sync));
+        let _ = self.shared.write_group(group).and_then(|()| self.shared.with_mark(Mark::sync));
     }
 }
 
@@ -253,14 +253,14 @@ impl<E: LogEntry> Drop for Writer<E> {
     }
 }
 
-impl<E: LogEntry> Shared<E> {
+impl<E: LogEntry> WriterState<E> {
     /// Runs the writer thread, which repeatedly writes all queued operations as one group. Returns
     /// when the log is closing and the queue is empty.
     ///
     /// Fails as soon as a write or sync fails.
     fn run(&self) -> Result<(), StoreError> {
         let is_idle = |queue: &mut Queue<E>| {
-            queue.sleeping = !queue.has_work() && !queue.closing;
+            queue.sleeping = !queue.has_awaited_op() && !queue.closing;
             queue.sleeping
         };
 
@@ -284,7 +284,7 @@ impl<E: LogEntry> Shared<E> {
                 return self.with_mark(Mark::sync);
             }
 
-            self.write(group)?;
+            self.write_group(group)?;
         }
     }
 
@@ -295,7 +295,7 @@ impl<E: LogEntry> Shared<E> {
     /// [`ABORT_TIMEOUT`], this function prints the reason and aborts the process. It cannot use
     /// `exit`, which would run the storage engine's destructors while other threads still use the
     /// engine.
-    fn end(&self, error: &StoreError) {
+    fn shut_down_after_failure(&self, error: &StoreError) {
         let mut queue = self.queue.lock();
         let unwritten = std::mem::take(&mut queue.waiting);
         drop(queue);
@@ -304,12 +304,12 @@ impl<E: LogEntry> Shared<E> {
         }
 
         let mut queue = self.queue.lock();
-        self.wake.wait_while_for(&mut queue, |queue| !queue.closing, LAST_WAIT);
+        self.wake.wait_while_for(&mut queue, |queue| !queue.closing, ABORT_TIMEOUT);
 
         if !queue.closing {
             let dir = self.dir.display();
             eprintln!(
-                "the log in {dir} has failed and the process did not end within {LAST_WAIT:?}, \
+                "the log in {dir} has failed and the process did not end within {ABORT_TIMEOUT:?}, \
                  aborting: {error}"
             );
             std::process::abort();
@@ -320,9 +320,9 @@ impl<E: LogEntry> Shared<E> {
     /// the durable mark.
     ///
     /// If the write fails, every callback gets the error and the log is marked as broken.
-    fn write(&self, group: Vec<Queued>) -> Result<(), StoreError> {
+    fn write_group(&self, group: Vec<QueuedOp>) -> Result<(), StoreError> {
         let last_number = group.last().map_or(0, |queued| queued.number);
-        let needs_sync = group.iter().any(|queued| queued.synced);
+        let needs_sync = group.iter().any(|queued| queued.needs_sync);
         let mut ops = Vec::with_capacity(group.len());
         let mut callbacks = Vec::with_capacity(group.len());
         for queued in group {
@@ -330,7 +330,7 @@ impl<E: LogEntry> Shared<E> {
             callbacks.extend(queued.done);
         }
 
-        let new_mark_row = match self.put_down(ops, needs_sync) {
+        let new_mark_row = match self.write_ops(ops, needs_sync) {
             Ok(new_mark_row) => new_mark_row,
             Err(error) => {
                 let message = self.fail(&error);
@@ -376,7 +376,7 @@ impl<E: LogEntry> Shared<E> {
     /// health. Returns the error's message.
     fn fail(&self, error: &StoreError) -> String {
         self.queue.lock().broken = true;
-        self.health.fail(error);
+        self.health.record_write_failure(error);
         error.to_string()
     }
 
@@ -384,8 +384,8 @@ impl<E: LogEntry> Shared<E> {
     ///
     /// Returns the row that the caller must write to the durable mark, or `None` if nothing was
     /// synced.
-    fn put_down(&self, ops: Vec<Op>, needs_sync: bool) -> Result<Option<MarkRow>, StoreError> {
-        let mut log_summary = self.standing.lock();
+    fn write_ops(&self, ops: Vec<LogOp>, needs_sync: bool) -> Result<Option<MarkRow>, StoreError> {
+        let mut log_summary = self.log_summary.lock();
 
         // A planted bug, for testing the checkers, syncs before the write instead of after it.
         let early_sync_row = (needs_sync && planted::is(Planted::AcknowledgeBeforeFsync))
@@ -395,11 +395,11 @@ impl<E: LogEntry> Shared<E> {
         }
 
         // Build the batch, and update the log's summary to match.
-        let mut last_entry = End::Known;
+        let mut last_entry = LastEntry::Known;
         let mut batch = Batch::default();
         for op in ops {
-            last_entry.follow(&mut log_summary, &op);
-            add(&mut batch, op);
+            last_entry.track(&mut log_summary, &op);
+            add_to_batch(&mut batch, op);
         }
 
         // Count the synced groups, so that a log that has lost some is found to be behind its mark.
@@ -416,9 +416,9 @@ impl<E: LogEntry> Shared<E> {
         fault_point!("log.append.after");
 
         // After a truncation, read the new last entry to get its checksum.
-        if let End::At(index) = last_entry {
+        if let LastEntry::TruncatedTo(index) = last_entry {
             let row = self.kv.get(Table::Log, &log_key(index))?;
-            log_summary.last = row.map(|row| (index, frame::checksum_of(&row)));
+            log_summary.last = row.map(|row| (index, frame::stored_checksum(&row)));
         }
         if early_sync_row.is_some() {
             return Ok(early_sync_row);
@@ -437,48 +437,48 @@ impl<E: LogEntry> Shared<E> {
 }
 
 /// The source of the last entry's index and checksum, after a group of log operations.
-enum End {
+enum LastEntry {
     /// The log's summary already has the correct last entry.
     Known,
     /// The log was truncated. The entry at this index, if it exists, is now the last one, and its
     /// checksum must be read from disk.
-    At(u64),
+    TruncatedTo(u64),
 }
 
-impl End {
+impl LastEntry {
     /// Updates `log_summary`, the log's summary for the durable mark, to reflect `op`. Updates
     /// `self` to show whether the summary's last entry is still known.
-    fn follow(&mut self, log_summary: &mut MarkRow, op: &Op) {
+    fn track(&mut self, log_summary: &mut MarkRow, op: &LogOp) {
         match op {
-            Op::Append(rows) => {
+            LogOp::Append(rows) => {
                 if let Some((index, row)) = rows.last() {
-                    log_summary.last = Some((*index, frame::checksum_of(row)));
+                    log_summary.last = Some((*index, frame::stored_checksum(row)));
                     *self = Self::Known;
                 }
             }
-            Op::Truncate { from } => {
+            LogOp::Truncate { from } => {
                 let last = match self {
                     Self::Known => log_summary.last.map(|(last, _)| last),
-                    Self::At(last) => Some(*last),
+                    Self::TruncatedTo(last) => Some(*last),
                 };
 
                 // A truncation beyond the last entry changes nothing.
                 if last.is_some_and(|last| last >= *from) {
                     log_summary.last = None;
-                    *self = from.checked_sub(1).map_or(Self::Known, Self::At);
+                    *self = from.checked_sub(1).map_or(Self::Known, Self::TruncatedTo);
                 }
             }
-            Op::Purge { upto, .. } => {
+            LogOp::Purge { upto, .. } => {
                 log_summary.purged = Some(*upto);
                 log_summary.last = log_summary.last.filter(|(last, _)| last > upto);
             }
-            Op::Vote(vote) => log_summary.vote = Some(vote.clone()),
-            Op::Committed(committed) => {
+            LogOp::Vote(vote) => log_summary.vote = Some(vote.clone()),
+            LogOp::Committed(committed) => {
                 // Leave out a position that is too long for the mark.
                 log_summary.committed =
                     Some(committed.clone()).filter(|row| row.len() <= mark::VALUE_BYTES_MAX);
             }
-            Op::Nothing => {}
+            LogOp::Nothing => {}
         }
     }
 }
@@ -496,23 +496,23 @@ pub(crate) fn parse_generation(row: &[u8]) -> Result<u64, StoreError> {
 }
 
 /// Adds the row changes for `op` to `batch`.
-fn add(batch: &mut Batch, op: Op) {
+fn add_to_batch(batch: &mut Batch, op: LogOp) {
     match op {
-        Op::Append(rows) => {
+        LogOp::Append(rows) => {
             for (index, row) in rows {
                 batch.put(Table::Log, log_key(index), row);
             }
         }
-        Op::Truncate { from } => batch.delete_range(Table::Log, log_key(from), log_end()),
-        Op::Purge { upto, position } => {
+        LogOp::Truncate { from } => batch.delete_range(Table::Log, log_key(from), log_end()),
+        LogOp::Purge { upto, position } => {
             let row = [&upto.to_be_bytes(), position.as_slice()].concat();
             batch.put(Table::LogMeta, meta_key(PURGED), frame::seal(&row));
             batch.delete_range(Table::Log, log_key(0), log_key(upto.saturating_add(1)));
         }
-        Op::Vote(vote) => batch.put(Table::LogMeta, meta_key(VOTE), frame::seal(&vote)),
-        Op::Committed(committed) => {
+        LogOp::Vote(vote) => batch.put(Table::LogMeta, meta_key(VOTE), frame::seal(&vote)),
+        LogOp::Committed(committed) => {
             batch.put(Table::LogMeta, meta_key(COMMITTED), frame::seal(&committed))
         }
-        Op::Nothing => {}
+        LogOp::Nothing => {}
     }
 }

@@ -9,14 +9,14 @@
 //! Only the proposal's actor counts. A sender named inside a command, such as a job's user, is not
 //! trusted.
 
-use super::{Stop, Tx, batch};
+use super::{ApplyError, Transaction, batch};
 use crate::command::{AccessCommand, Command, CommandError, JobCommand, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
-use crate::table::access::{self, AccessRow};
+use crate::table::access::{self, ApiTokenRow};
 use crate::table::job;
 use crate::table::overlay::Read;
-use crate::table::timeline::{self, Due};
+use crate::table::timeline::{self, TimerKind};
 use roaring::RoaringBitmap;
 use saltern_wire::access::{Actor, Denied, Grant, Role, TokenId, check_name};
 use saltern_wire::crypto::Signed;
@@ -32,7 +32,7 @@ const TOKENS_MAX: usize = 1024;
 pub(crate) const TTL_MS_MAX: u64 = 366 * 24 * 3600 * 1000;
 
 /// The maximum time for which a signed-out web UI session is remembered as signed out.
-const SESSION_MAX: Duration = Duration::from_secs(24 * 3600);
+const SIGN_OUT_RETENTION_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The minimum lifetime of a token, in milliseconds. Logical time can be off by up to a second.
 const TTL_MS_MIN: u64 = 1000;
@@ -42,16 +42,16 @@ const TTL_MS_MIN: u64 = 1000;
 /// Fails if the new token is invalid or conflicts with another, if there are too many tokens, if
 /// the token to revoke does not exist, or if the session would last too long.
 pub(super) fn apply(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     command: &AccessCommand,
     actor: Option<&Actor>,
-) -> Result<Reply, Stop> {
+) -> Result<Reply, ApplyError> {
     match command {
         AccessCommand::Create { id, public_key, name, grant, ttl_ms } => {
-            let expires = create(tx, *id, name, grant, *ttl_ms)?;
+            let expires = validate_new_token(tx, *id, name, grant, *ttl_ms)?;
             let created_by =
-                actor.map_or_else(|| format!("master {}", tx.by), |actor| actor.name.clone());
-            let row = AccessRow {
+                actor.map_or_else(|| format!("master {}", tx.proposer), |actor| actor.name.clone());
+            let row = ApiTokenRow {
                 public_key: *public_key,
                 name: name.clone(),
                 grant: grant.clone(),
@@ -60,8 +60,8 @@ pub(super) fn apply(
                 expires,
             };
 
-            access::put(&mut tx.over, *id, &row);
-            timeline::put(&mut tx.over, Due::Access, expires, &id.0);
+            access::put(&mut tx.overlay, *id, &row);
+            timeline::put(&mut tx.overlay, TimerKind::ApiToken, expires, &id.0);
             tx.index.access.insert(*id, row);
             Ok(Reply::Token { expires })
         }
@@ -74,9 +74,9 @@ pub(super) fn apply(
                 .into());
             }
 
-            forget(tx, *id);
+            delete_token(tx, *id);
             let revoked_by =
-                actor.map_or_else(|| format!("master {}", tx.by), |actor| actor.name.clone());
+                actor.map_or_else(|| format!("master {}", tx.proposer), |actor| actor.name.clone());
 
             // End the open jobs that were started with this token.
             let token_jobs = tx
@@ -86,18 +86,18 @@ pub(super) fn apply(
                 .filter(|(_, open)| open.token == Some(*id) && !open.is_killed());
             let token_jobs: Vec<JobId> = token_jobs.map(|(jid, _)| *jid).collect();
             for jid in token_jobs {
-                batch::revoke(tx, jid, &revoked_by);
+                batch::kill_for_revoked_token(tx, jid, &revoked_by);
             }
 
             Ok(Reply::Done)
         }
         AccessCommand::SignOut { session, until } => {
-            if until.since(tx.time) > SESSION_MAX {
+            if until.since(tx.time) > SIGN_OUT_RETENTION_MAX {
                 return Err(CommandError::Invalid(format!("no session lasts until {until}")).into());
             }
 
             // The session counts as signed out for as long as this timeline row exists.
-            timeline::put(&mut tx.over, Due::Session, *until, session);
+            timeline::put(&mut tx.overlay, TimerKind::Session, *until, session);
             Ok(Reply::Done)
         }
     }
@@ -107,8 +107,8 @@ pub(super) fn apply(
 ///
 /// Fails if the name, grant or lifetime is invalid, if the name or id is taken, or if there are
 /// already [`TOKENS_MAX`] tokens.
-fn create(
-    tx: &Tx<'_>,
+fn validate_new_token(
+    tx: &Transaction<'_>,
     id: TokenId,
     name: &str,
     grant: &Grant,
@@ -143,25 +143,25 @@ fn create(
 }
 
 /// Deletes an API token and its expiry timer, if the token exists.
-fn forget(tx: &mut Tx<'_>, id: TokenId) {
+fn delete_token(tx: &mut Transaction<'_>, id: TokenId) {
     let Some(row) = tx.index.access.remove(&id) else { return };
-    access::delete(&mut tx.over, id);
-    timeline::delete(&mut tx.over, Due::Access, row.expires, &id.0);
+    access::delete(&mut tx.overlay, id);
+    timeline::delete(&mut tx.overlay, TimerKind::ApiToken, row.expires, &id.0);
 }
 
 /// Deletes an expired API token. `subject` is the token's id, as stored in the timeline.
 ///
 /// Fails if `subject` is malformed.
-pub(super) fn expire(tx: &mut Tx<'_>, subject: &[u8]) -> Result<(), StoreError> {
-    forget(tx, access::parse_id(subject)?);
+pub(super) fn expire(tx: &mut Transaction<'_>, subject: &[u8]) -> Result<(), StoreError> {
+    delete_token(tx, access::parse_id(subject)?);
     Ok(())
 }
 
 /// Deletes all API tokens. This happens when a backup is restored as a new cluster.
-pub(super) fn drop_all(tx: &mut Tx<'_>) {
+pub(super) fn delete_all_tokens(tx: &mut Transaction<'_>) {
     let all: Vec<TokenId> = tx.index.access.keys().copied().collect();
     for id in all {
-        forget(tx, id);
+        delete_token(tx, id);
     }
 }
 
@@ -172,14 +172,14 @@ pub(super) fn drop_all(tx: &mut Tx<'_>) {
 ///
 /// The inner result is the decision, which is the same on every replica. The outer result fails if
 /// this replica's tables cannot be read.
-pub(crate) fn permit(
+pub(crate) fn authorize(
     read: &impl Read,
     index: &Index,
     time: LogicalTime,
     actor: &Actor,
     command: &Command,
 ) -> Result<Result<(), CommandError>, StoreError> {
-    let granted = match granted(index, time, actor) {
+    let granted = match current_grant(index, time, actor) {
         Ok(granted) => granted,
         Err(refused) => return Ok(Err(refused)),
     };
@@ -202,11 +202,11 @@ pub(crate) fn permit(
     let admin = || granted.require(&actor.name, Role::Admin);
     let verdict = match command {
         Command::Job(JobCommand::Open { job } | JobCommand::OpenBatch { job, .. }) => {
-            match job.peek() {
+            match job.decode_unverified() {
                 // Opening the job will reject it, because it cannot be decoded.
                 Err(_) => admin(),
                 // A job that kills another job needs the permission to run that other job.
-                Ok(job) => match ends(read, &job)? {
+                Ok(job) => match job_killed_by(read, &job)? {
                     Some(killed_job) => {
                         may_run(&Job { unmatched: job.unmatched, ..killed_job }, &job.targets)
                     }
@@ -215,7 +215,7 @@ pub(crate) fn permit(
             }
         }
         Command::Job(JobCommand::Pause { jid, .. } | JobCommand::End { jid, .. }) => {
-            match held(read, *jid)? {
+            match load_job(read, *jid)? {
                 Some((job, expected)) => may_run(&job, &expected),
                 // Applying the command will report that the job does not exist.
                 None => granted.require(&actor.name, Role::Operator),
@@ -234,7 +234,7 @@ pub(crate) fn permit(
         | Command::Secret(_)
         | Command::Pillar(_)
         | Command::Access(_) => admin(),
-        Command::Files(command) => super::files::permit(&granted, &actor.name, command),
+        Command::Files(command) => super::files::authorize(&granted, &actor.name, command),
         // A master uses this command to report what an actor did or attempted. That is recorded
         // regardless of the actor's role.
         Command::Audit(_) => Ok(()),
@@ -246,9 +246,9 @@ pub(crate) fn permit(
 /// Returns the permissions of `actor` at `time`. An actor without a token has those of its role.
 ///
 /// Fails with `Denied` if the actor's token has expired or was revoked.
-fn granted(index: &Index, time: LogicalTime, actor: &Actor) -> Result<Grant, CommandError> {
+fn current_grant(index: &Index, time: LogicalTime, actor: &Actor) -> Result<Grant, CommandError> {
     let Some(id) = actor.token else {
-        return Ok(Grant::of(actor.role));
+        return Ok(Grant::from_role(actor.role));
     };
 
     let expired = || {
@@ -268,16 +268,16 @@ fn granted(index: &Index, time: LogicalTime, actor: &Actor) -> Result<Grant, Com
 
 /// Returns the job that `job` is meant to kill on its minions. Returns `None` if `job` does not
 /// kill a job, or if that job is not in the tables.
-fn ends(read: &impl Read, job: &Job) -> Result<Option<Job>, StoreError> {
+fn job_killed_by(read: &impl Read, job: &Job) -> Result<Option<Job>, StoreError> {
     let named = job.invocation().killed_job().and_then(|text| text.parse::<JobId>().ok());
     Ok(match named {
-        Some(jid) => held(read, jid)?.map(|(job, _)| job),
+        Some(jid) => load_job(read, jid)?.map(|(job, _)| job),
         None => None,
     })
 }
 
 /// Returns the stored job `jid` and the ordinals of its targeted minions, if the job exists.
-fn held(read: &impl Read, jid: JobId) -> Result<Option<(Job, RoaringBitmap)>, StoreError> {
+fn load_job(read: &impl Read, jid: JobId) -> Result<Option<(Job, RoaringBitmap)>, StoreError> {
     let Some(row) = job::get(read, jid)? else { return Ok(None) };
     let job = peek(jid, &row.job)?;
     Ok(Some((job, row.expected)))
@@ -285,5 +285,5 @@ fn held(read: &impl Read, jid: JobId) -> Result<Option<(Job, RoaringBitmap)>, St
 
 /// Decodes a stored job without verifying its signature. Fails if the job is corrupt.
 fn peek(jid: JobId, job: &Signed<Job>) -> Result<Job, StoreError> {
-    job.peek().map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))
+    job.decode_unverified().map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))
 }

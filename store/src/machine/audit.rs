@@ -9,8 +9,8 @@
 //! - Each entry is retained for `audit_keep_seconds`, however much is written after it, and is
 //!   deleted soon afterwards.
 
-use super::tick::before;
-use super::{Stop, Tx};
+use super::tick::time_before;
+use super::{ApplyError, Transaction};
 use crate::command::{
     AccessCommand, Applied, AuditCommand, Command, JobCommand, KeyCommand, MasterCommand, Proposal,
     Reply, SecretCommand, SettingsCommand,
@@ -20,7 +20,7 @@ use crate::index::Index;
 use crate::table::{audit, meta};
 use saltern_wire::MinionId;
 use saltern_wire::access::{Actor, Role};
-use saltern_wire::audit::{AuditEntry, DONE, words};
+use saltern_wire::audit::{AuditEntry, DONE, truncate_audit_text};
 use saltern_wire::crypto::{Fingerprint, Signed};
 use saltern_wire::job::Job;
 use saltern_wire::master::{self, MasterList, MasterRecord};
@@ -28,7 +28,7 @@ use std::time::Duration;
 
 /// The maximum number of audit entries that one tick deletes. That takes a fraction of a
 /// millisecond.
-const FORGOTTEN_MAX: u64 = 512;
+const DELETIONS_PER_TICK_MAX: u64 = 512;
 
 /// The maximum number of minion keys that an audit entry lists by name. If there are more, the
 /// total count follows the list.
@@ -38,8 +38,8 @@ const KEYS_NAMED_MAX: usize = 3;
 /// master.
 ///
 /// Fails only on a storage error.
-pub(super) fn note(
-    tx: &mut Tx<'_>,
+pub(super) fn record_proposal(
+    tx: &mut Transaction<'_>,
     proposal: &Proposal,
     applied: &Applied,
 ) -> Result<(), StoreError> {
@@ -52,12 +52,12 @@ pub(super) fn note(
 
     let outcome = match (&proposal.command, applied) {
         (Command::Audit(AuditCommand::Note { outcome: Some(outcome), .. }), Ok(_)) => {
-            words(outcome)
+            truncate_audit_text(outcome)
         }
         (_, Ok(_)) => DONE.into(),
-        (_, Err(refused)) => words(&refused.to_string()),
+        (_, Err(refused)) => truncate_audit_text(&refused.to_string()),
     };
-    append(tx, actor, words(&action), words(&target), outcome)
+    append(tx, actor, truncate_audit_text(&action), truncate_audit_text(&target), outcome)
 }
 
 /// Returns whether `command` is routine: masters propose it on their own, and it neither grants a
@@ -93,13 +93,13 @@ fn is_routine(command: &Command) -> bool {
 
 /// Applies an audit command, which changes nothing by itself and never fails. [`record_proposal`]
 /// writes the audit entry for the action that the command reports.
-pub(super) fn apply(_: &AuditCommand) -> Result<Reply, Stop> {
+pub(super) fn apply(_: &AuditCommand) -> Result<Reply, ApplyError> {
     Ok(Reply::Done)
 }
 
 /// Appends an entry to the audit log, linked to the previous entry by that entry's hash.
 fn append(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     actor: &Actor,
     action: String,
     target: String,
@@ -114,19 +114,19 @@ fn append(
     });
     let entry = AuditEntry {
         number: head.last + 1,
-        revision: saltern_wire::LogIndex(tx.entry),
+        revision: saltern_wire::LogIndex(tx.log_index),
         time: tx.time,
-        actor: words(&actor.name),
+        actor: truncate_audit_text(&actor.name),
         role,
         token: actor.token,
         action,
         target,
         outcome,
-        via: tx.by,
+        via: tx.proposer,
         previous: head.hash,
     };
 
-    audit::put(&mut tx.over, &entry);
+    audit::put(&mut tx.overlay, &entry);
     head.last = entry.number;
     head.hash = entry.hash();
     put_head(tx, head);
@@ -137,16 +137,17 @@ fn append(
 /// [`DELETIONS_PER_TICK_MAX`] of them. Ticks call this.
 ///
 /// Fails if an entry is missing or cannot be read.
-pub(super) fn forget(tx: &mut Tx<'_>) -> Result<(), StoreError> {
+pub(super) fn delete_expired(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     let mut head = tx.index.audit;
-    let Some(cutoff) = before(tx.time, Duration::from_secs(tx.index.settings.audit_keep_seconds))
+    let Some(cutoff) =
+        time_before(tx.time, Duration::from_secs(tx.index.settings.audit_keep_seconds))
     else {
         return Ok(());
     };
 
     let first_before = head.first;
-    while head.first <= head.last && head.first - first_before < FORGOTTEN_MAX {
-        let entry = audit::get(&tx.over, head.first)?;
+    while head.first <= head.last && head.first - first_before < DELETIONS_PER_TICK_MAX {
+        let entry = audit::get(&tx.overlay, head.first)?;
         let entry = entry.ok_or_else(|| {
             StoreError::corrupt("the audit log", format!("entry {} is missing", head.first))
         })?;
@@ -154,7 +155,7 @@ pub(super) fn forget(tx: &mut Tx<'_>) -> Result<(), StoreError> {
             break;
         }
 
-        audit::delete(&mut tx.over, head.first);
+        audit::delete(&mut tx.overlay, head.first);
         head.first += 1;
     }
 
@@ -165,8 +166,8 @@ pub(super) fn forget(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-fn put_head(tx: &mut Tx<'_>, head: saltern_wire::audit::AuditHead) {
-    meta::put_audit(&mut tx.over, &head);
+fn put_head(tx: &mut Transaction<'_>, head: saltern_wire::audit::AuditHead) {
+    meta::put_audit(&mut tx.overlay, &head);
     tx.index.audit = head;
 }
 
@@ -178,12 +179,12 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         Command::Key(KeyCommand::Submit { minion, .. }) => ("key.submit", minion.to_string()),
         Command::Key(KeyCommand::Cloned { minion, .. }) => ("key.cloned", minion.to_string()),
         Command::Key(KeyCommand::Enrolment(command)) => super::enrolment::describe(command),
-        Command::Key(KeyCommand::Accept { keys, .. }) => ("key.accept", keys_of(keys)),
-        Command::Key(KeyCommand::Reject { keys, .. }) => ("key.reject", keys_of(keys)),
-        Command::Key(KeyCommand::Delete { keys, .. }) => ("key.delete", keys_of(keys)),
+        Command::Key(KeyCommand::Accept { keys, .. }) => ("key.accept", describe_keys(keys)),
+        Command::Key(KeyCommand::Reject { keys, .. }) => ("key.reject", describe_keys(keys)),
+        Command::Key(KeyCommand::Delete { keys, .. }) => ("key.delete", describe_keys(keys)),
         Command::Minion(_) => ("minion.facts", String::new()),
         Command::Job(JobCommand::Open { job } | JobCommand::OpenBatch { job, .. }) => {
-            ("job.start", job_of(job))
+            ("job.start", describe_job(job))
         }
         Command::Job(JobCommand::Pause { jid, paused: true, .. }) => ("job.pause", jid.to_string()),
         Command::Job(JobCommand::Pause { jid, paused: false, .. }) => {
@@ -203,13 +204,13 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         }
         Command::Master(MasterCommand::Join { name, .. }) => ("cluster.join", name.clone()),
         Command::Master(MasterCommand::Plan { master_list }) => {
-            ("cluster.members", members_of(master_list))
+            ("cluster.members", describe_members(master_list))
         }
         Command::Master(MasterCommand::MasterList { master_list }) => (
             "cluster.directory",
-            master_list.peek().map_or_else(
+            master_list.decode_unverified().map_or_else(
                 |_| "a master list that cannot be read".into(),
-                |next| members_of(&next),
+                |next| describe_members(&next),
             ),
         ),
         Command::Master(MasterCommand::Rejoin { name, .. }) => ("cluster.rejoin", name.clone()),
@@ -241,9 +242,10 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         Command::Secret(SecretCommand::Shared { holders }) => {
             ("ca.shared", format!("sharing {}", holders.number))
         }
-        Command::Access(AccessCommand::Create { id, name, grant, .. }) => {
-            ("token.create", format!("{name} ({id}), {}{}", grant.role, limits(grant)))
-        }
+        Command::Access(AccessCommand::Create { id, name, grant, .. }) => (
+            "token.create",
+            format!("{name} ({id}), {}{}", grant.role, describe_grant_limits(grant)),
+        ),
         // Only the id is known if the token is gone. The audit entry for its creation has the name.
         Command::Access(AccessCommand::Revoke { id }) => match index.access.get(id) {
             Some(row) => ("token.revoke", format!("{} ({id})", row.name)),
@@ -261,12 +263,12 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
 
 /// Describes what an operator's token may run and push, as a suffix for an audit entry. Returns an
 /// empty string for other roles.
-fn limits(grant: &saltern_wire::access::Grant) -> String {
+fn describe_grant_limits(grant: &saltern_wire::access::Grant) -> String {
     if grant.role != Role::Operator {
         return String::new();
     }
 
-    let runs = format!("{} on {}", grant.runnable().join(", "), grant.targets.join(", "));
+    let runs = format!("{} on {}", grant.allowed_functions().join(", "), grant.targets.join(", "));
     match (grant.targets.is_empty(), grant.push.join(", ")) {
         (_, pushes) if pushes.is_empty() => format!(": {runs}"),
         (true, pushes) => format!(": push to {pushes}"),
@@ -275,7 +277,7 @@ fn limits(grant: &saltern_wire::access::Grant) -> String {
 }
 
 /// Describes minion keys for the audit log, naming at most [`KEYS_NAMED_MAX`] of them.
-fn keys_of(keys: &[(MinionId, Fingerprint)]) -> String {
+fn describe_keys(keys: &[(MinionId, Fingerprint)]) -> String {
     let name =
         |(minion, key): &(MinionId, Fingerprint)| format!("{minion} ({:.16})", key.to_string());
     let named: Vec<String> = keys.iter().take(KEYS_NAMED_MAX).map(name).collect();
@@ -286,8 +288,8 @@ fn keys_of(keys: &[(MinionId, Fingerprint)]) -> String {
     }
 }
 
-fn job_of(job: &Signed<Job>) -> String {
-    match job.peek() {
+fn describe_job(job: &Signed<Job>) -> String {
+    match job.decode_unverified() {
         Ok(job) => format!(
             "{} on {} {:?} ({} minions), {}",
             job.function,
@@ -300,7 +302,7 @@ fn job_of(job: &Signed<Job>) -> String {
     }
 }
 
-fn members_of(master_list: &MasterList) -> String {
+fn describe_members(master_list: &MasterList) -> String {
     let name = |record: &MasterRecord| match record.role {
         master::Role::Voter => record.name.clone(),
         master::Role::Learner => format!("{} (learner)", record.name),

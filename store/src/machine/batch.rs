@@ -28,15 +28,15 @@
 //! A job that was sent to all its minions at once cannot be paused, because no minions are queued.
 
 use super::job::{self, Involvement};
-use super::{Stop, Tx};
+use super::{ApplyError, Transaction};
 use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
 use crate::index::OpenJob;
 use crate::table::job::{self as table, ProgressRow};
 use crate::table::overlay::Overlay;
-use crate::table::timeline::{self, Due};
+use crate::table::timeline::{self, TimerKind};
 use roaring::RoaringBitmap;
-use saltern_wire::batch::{BatchPolicy, EndReason, JobStatus, WAIT_MS_MAX, WHOLE_MS};
+use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy, EndReason, JobStatus, WAIT_MS_MAX};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
@@ -44,32 +44,32 @@ use std::time::Duration;
 
 /// The maximum number of a job's minions that one command gives a slot, skips or marks as killed.
 /// Each of them costs two rows and a part of an effect.
-const STEP_MAX: usize = 4096;
+const MINIONS_PER_STEP_MAX: usize = 4096;
 
 /// The gap between two log entries from which the log counts as having stalled. While a job is
 /// open, the leader normally proposes a tick every second.
-const STOOD_STILL: Duration = Duration::from_secs(5);
+const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// Restarts the timeout of every offered batch slot if the log has stalled since `before`, the time
 /// of the previous command.
 ///
 /// Minions cannot claim their slots while there is no leader or no quorum, so they get the full
 /// time again. This writes one progress row per offered slot, once after an outage.
-pub(super) fn handle_passed(tx: &mut Tx<'_>, before: LogicalTime) {
+pub(super) fn restart_slot_timeouts_after_stall(tx: &mut Transaction<'_>, before: LogicalTime) {
     let time = tx.time;
-    if time.since(before) < STOOD_STILL {
+    if time.since(before) < STALL_THRESHOLD {
         return;
     }
 
     for (jid, open) in &mut tx.index.open {
         let Some(batch) = &mut open.batch else { continue };
-        let new_deadline = batch.turn_ends(time, open.expires);
-        for (ordinal, deadline) in &mut batch.turns {
-            let subject = table::place_subject(*jid, Ordinal(*ordinal));
-            timeline::delete(&mut tx.over, Due::Turn, *deadline, &subject);
-            timeline::put(&mut tx.over, Due::Turn, new_deadline, &subject);
+        let new_deadline = batch.slot_deadline(time, open.expires);
+        for (ordinal, deadline) in &mut batch.slot_deadlines {
+            let subject = table::slot_subject(*jid, Ordinal(*ordinal));
+            timeline::delete(&mut tx.overlay, TimerKind::SlotTimeout, *deadline, &subject);
+            timeline::put(&mut tx.overlay, TimerKind::SlotTimeout, new_deadline, &subject);
             let row = ProgressRow { progress: Progress::Waiting, since: time };
-            table::put_progress(&mut tx.over, *jid, Ordinal(*ordinal), row);
+            table::put_progress(&mut tx.overlay, *jid, Ordinal(*ordinal), row);
             *deadline = new_deadline;
         }
     }
@@ -79,7 +79,7 @@ pub(super) fn handle_passed(tx: &mut Tx<'_>, before: LogicalTime) {
 ///
 /// Fails with `Invalid` if the batch size, the wait between minions or the slot timeout is out of
 /// range.
-pub(super) fn check(policy: &BatchPolicy) -> Result<(), CommandError> {
+pub(super) fn check_policy(policy: &BatchPolicy) -> Result<(), CommandError> {
     if !policy.size.is_valid() {
         return Err(CommandError::Invalid(format!("{:?} is no size of a batch", policy.size)));
     }
@@ -91,10 +91,10 @@ pub(super) fn check(policy: &BatchPolicy) -> Result<(), CommandError> {
         )));
     }
 
-    if policy.slot_timeout_ms == 0 || policy.slot_timeout_ms > WHOLE_MS {
+    if policy.slot_timeout_ms == 0 || policy.slot_timeout_ms > BATCH_DURATION_MS_MAX {
         let timeout = policy.slot_timeout_ms;
         return Err(CommandError::Invalid(format!(
-            "a turn of {timeout} ms: it must have 1 to {WHOLE_MS} (7 days)"
+            "a turn of {timeout} ms: it must have 1 to {BATCH_DURATION_MS_MAX} (7 days)"
         )));
     }
 
@@ -107,13 +107,13 @@ pub(super) fn check(policy: &BatchPolicy) -> Result<(), CommandError> {
 /// Does nothing if the job already has work deferred to the next tick.
 ///
 /// Fails only on a storage error.
-pub(super) fn go_on(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreError> {
+pub(super) fn advance(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), StoreError> {
     let Some(open) = tx.index.open.get(&jid) else { return Ok(()) };
-    match open.stand.end_reason {
-        _ if open.more.is_some() => Ok(()),
-        Some(end_reason) => wind_up(tx, jid, end_reason),
+    match open.status.end_reason {
+        _ if open.deferred_at.is_some() => Ok(()),
+        Some(end_reason) => settle_unstarted_minions(tx, jid, end_reason),
         None => {
-            fill(tx, jid);
+            offer_free_slots(tx, jid);
             Ok(())
         }
     }
@@ -121,44 +121,45 @@ pub(super) fn go_on(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreError> {
 
 /// Offers the free slots of a batch to the next queued minions. Does nothing if the job is not a
 /// batch, is paused or has expired.
-fn fill(tx: &mut Tx<'_>, jid: JobId) {
+fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
     let time = tx.time;
     let Some(open) = tx.index.open.get_mut(&jid) else { return };
     let expires = open.expires;
     let running = open.running();
-    if open.stand.paused || time >= expires {
+    if open.status.paused || time >= expires {
         return;
     }
     let Some(batch) = &mut open.batch else { return };
 
     // A slot stays taken during its cooldown, after its minion has finished.
-    let free_slots = batch.width.saturating_sub(running + batch.rests.len() as u64);
+    let free_slots = batch.size.saturating_sub(running + batch.cooldowns.len() as u64);
     let free_slots = cast::saturating::<usize>(free_slots);
-    let minions: RoaringBitmap = open.held.iter().take(free_slots.min(STEP_MAX)).collect();
+    let minions: RoaringBitmap =
+        open.queued.iter().take(free_slots.min(MINIONS_PER_STEP_MAX)).collect();
     if minions.is_empty() {
         return;
     }
 
     // Give each of these minions a deadline for accepting the job.
-    let deadline = batch.turn_ends(time, expires);
+    let deadline = batch.slot_deadline(time, expires);
     for ordinal in &minions {
-        batch.turns.insert(ordinal, deadline);
+        batch.slot_deadlines.insert(ordinal, deadline);
         timeline::put(
-            &mut tx.over,
-            Due::Turn,
+            &mut tx.overlay,
+            TimerKind::SlotTimeout,
             deadline,
-            &table::place_subject(jid, Ordinal(ordinal)),
+            &table::slot_subject(jid, Ordinal(ordinal)),
         );
         let row = ProgressRow { progress: Progress::Waiting, since: time };
-        table::put_progress(&mut tx.over, jid, Ordinal(ordinal), row);
+        table::put_progress(&mut tx.overlay, jid, Ordinal(ordinal), row);
     }
 
-    open.held -= &minions;
+    open.queued -= &minions;
     open.waiting |= &minions;
 
     // If the step limit left slots unused, the next tick offers them.
-    if free_slots > STEP_MAX && !open.held.is_empty() {
-        tell_tick(&mut tx.over, open, jid, time);
+    if free_slots > MINIONS_PER_STEP_MAX && !open.queued.is_empty() {
+        defer_to_next_tick(&mut tx.overlay, open, jid, time);
     }
 
     tx.effects.push(Effect::Released { jid, ordinals: minions });
@@ -168,41 +169,57 @@ fn fill(tx: &mut Tx<'_>, jid: JobId) {
 /// queued minions are skipped. After a kill, queued and waiting minions are marked as killed.
 ///
 /// Any minions beyond [`MINIONS_PER_STEP_MAX`] are left for the next tick.
-fn wind_up(tx: &mut Tx<'_>, jid: JobId, end_reason: EndReason) -> Result<(), StoreError> {
+fn settle_unstarted_minions(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+    end_reason: EndReason,
+) -> Result<(), StoreError> {
     let time = tx.time;
     let Some(open) = tx.index.open.get_mut(&jid) else { return Ok(()) };
     let (minions, progress) = match end_reason {
-        EndReason::Failhard => (open.held.clone(), Progress::Skipped),
-        EndReason::Killed => (&open.held | &open.waiting, Progress::Killed),
+        EndReason::Failhard => (open.queued.clone(), Progress::Skipped),
+        EndReason::Killed => (&open.queued | &open.waiting, Progress::Killed),
     };
-    if minions.len() > STEP_MAX as u64 {
-        tell_tick(&mut tx.over, open, jid, time);
+    if minions.len() > MINIONS_PER_STEP_MAX as u64 {
+        defer_to_next_tick(&mut tx.overlay, open, jid, time);
     }
 
-    for ordinal in minions.iter().take(STEP_MAX) {
+    for ordinal in minions.iter().take(MINIONS_PER_STEP_MAX) {
         job::settle(tx, jid, Ordinal(ordinal), progress)?;
     }
     Ok(())
 }
 
 /// Schedules the job's remaining work for the next tick.
-fn tell_tick(overlay: &mut Overlay, open: &mut OpenJob, jid: JobId, time: LogicalTime) {
-    open.more = Some(time);
-    timeline::put(overlay, Due::More, time, &jid.to_bytes());
+fn defer_to_next_tick(overlay: &mut Overlay, open: &mut OpenJob, jid: JobId, time: LogicalTime) {
+    open.deferred_at = Some(time);
+    timeline::put(overlay, TimerKind::DeferredStep, time, &jid.to_bytes());
 }
 
 /// Cancels the timeout of a minion's batch slot, because the minion has accepted the job or is
 /// being settled.
-pub(super) fn end_turn(overlay: &mut Overlay, open: &mut OpenJob, jid: JobId, ordinal: Ordinal) {
-    if let Some(deadline) = open.batch.as_mut().and_then(|batch| batch.turns.remove(&ordinal.0)) {
-        timeline::delete(overlay, Due::Turn, deadline, &table::place_subject(jid, ordinal));
+pub(super) fn cancel_slot_timeout(
+    overlay: &mut Overlay,
+    open: &mut OpenJob,
+    jid: JobId,
+    ordinal: Ordinal,
+) {
+    if let Some(deadline) =
+        open.batch.as_mut().and_then(|batch| batch.slot_deadlines.remove(&ordinal.0))
+    {
+        timeline::delete(
+            overlay,
+            TimerKind::SlotTimeout,
+            deadline,
+            &table::slot_subject(jid, ordinal),
+        );
     }
 }
 
 /// Removes a minion from the job's queued, waiting and accepted sets, because the job no longer
 /// waits for it. If the minion had a batch slot and others are still queued, the slot's cooldown
 /// starts.
-pub(super) fn leave(
+pub(super) fn remove_minion(
     overlay: &mut Overlay,
     open: &mut OpenJob,
     jid: JobId,
@@ -210,42 +227,45 @@ pub(super) fn leave(
     time: LogicalTime,
 ) {
     let had_slot = open.waiting.remove(ordinal.0) | open.accepted.remove(ordinal.0);
-    open.held.remove(ordinal.0);
-    end_turn(overlay, open, jid, ordinal);
+    open.queued.remove(ordinal.0);
+    cancel_slot_timeout(overlay, open, jid, ordinal);
 
     // A cooldown only matters if the minion had a slot that another minion is queued for.
-    if !had_slot || open.held.is_empty() {
+    if !had_slot || open.queued.is_empty() {
         return;
     }
     let Some(batch) = &mut open.batch else { return };
-    if batch.policy.wait_ms > 0 && open.stand.end_reason.is_none() {
+    if batch.policy.wait_ms > 0 && open.status.end_reason.is_none() {
         let until = time.plus(Duration::from_millis(batch.policy.wait_ms));
-        batch.rests.insert(ordinal.0, until);
-        timeline::put(overlay, Due::Rest, until, &table::place_subject(jid, ordinal));
+        batch.cooldowns.insert(ordinal.0, until);
+        timeline::put(overlay, TimerKind::SlotCooldown, until, &table::slot_subject(jid, ordinal));
     }
 }
 
 /// Deletes a finished job's timers: its deferred work, slot timeouts and slot cooldowns.
-pub(super) fn forget(overlay: &mut Overlay, open: &OpenJob, jid: JobId) {
-    if let Some(deferred_at) = open.more {
-        timeline::delete(overlay, Due::More, deferred_at, &jid.to_bytes());
+pub(super) fn cancel_timers(overlay: &mut Overlay, open: &OpenJob, jid: JobId) {
+    if let Some(deferred_at) = open.deferred_at {
+        timeline::delete(overlay, TimerKind::DeferredStep, deferred_at, &jid.to_bytes());
     }
     let Some(batch) = &open.batch else { return };
-    for (due, deadlines) in [(Due::Turn, &batch.turns), (Due::Rest, &batch.rests)] {
+    for (due, deadlines) in [
+        (TimerKind::SlotTimeout, &batch.slot_deadlines),
+        (TimerKind::SlotCooldown, &batch.cooldowns),
+    ] {
         for (ordinal, time) in deadlines {
-            timeline::delete(overlay, due, *time, &table::place_subject(jid, Ordinal(*ordinal)));
+            timeline::delete(overlay, due, *time, &table::slot_subject(jid, Ordinal(*ordinal)));
         }
     }
 }
 
 /// Handles a minion's failure. If the job is a batch with `failhard` and still has queued minions,
 /// it is marked as ended, so that those minions are skipped.
-pub(super) fn note_failure(tx: &mut Tx<'_>, jid: JobId) {
+pub(super) fn handle_minion_failure(tx: &mut Transaction<'_>, jid: JobId) {
     let Some(open) = tx.index.open.get(&jid) else { return };
     let failhard = open.batch.as_ref().is_some_and(|batch| batch.policy.failhard);
-    if failhard && open.stand.end_reason.is_none() && !open.held.is_empty() {
-        let status = JobStatus { end_reason: Some(EndReason::Failhard), ..open.stand };
-        put_stand(tx, jid, status, None);
+    if failhard && open.status.end_reason.is_none() && !open.queued.is_empty() {
+        let status = JobStatus { end_reason: Some(EndReason::Failhard), ..open.status };
+        set_status(tx, jid, status, None);
     }
 }
 
@@ -253,32 +273,37 @@ pub(super) fn note_failure(tx: &mut Tx<'_>, jid: JobId) {
 ///
 /// That minion may still be running the job, but will never return. Only an operator can find out,
 /// so the slot is not given to another minion until the operator resumes the batch.
-pub(super) fn pause_if_running(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal) {
+pub(super) fn pause_if_running(tx: &mut Transaction<'_>, jid: JobId, ordinal: Ordinal) {
     let Some(open) = tx.index.open.get(&jid) else { return };
 
     let gives_out_slots =
-        !open.held.is_empty() && !open.stand.paused && open.stand.end_reason.is_none();
+        !open.queued.is_empty() && !open.status.paused && open.status.end_reason.is_none();
     if gives_out_slots && open.has_confirmed_slot(ordinal) {
-        let status = JobStatus { paused: true, ..open.stand };
-        put_stand(tx, jid, status, None);
+        let status = JobStatus { paused: true, ..open.status };
+        set_status(tx, jid, status, None);
     }
 }
 
 /// Stores an open job's new status (paused or ended) and emits an effect for it. `by` names the
 /// user who changed it, if any.
-fn put_stand(tx: &mut Tx<'_>, jid: JobId, status: JobStatus, by: Option<&str>) {
+fn set_status(tx: &mut Transaction<'_>, jid: JobId, status: JobStatus, by: Option<&str>) {
     let Some(open) = tx.index.open.get_mut(&jid) else { return };
-    open.stand = status;
-    table::put_stand(&mut tx.over, jid, status);
-    tx.effects.push(Effect::JobStands { jid, stand: status, by: by.map(str::to_owned) });
+    open.status = status;
+    table::put_status(&mut tx.overlay, jid, status);
+    tx.effects.push(Effect::JobStatusChanged { jid, status, by: by.map(str::to_owned) });
 }
 
 /// Pauses or resumes a batch on behalf of the user `by`.
 ///
 /// Fails with `NotFound` if the job does not exist, and with `Conflict` if it is not a batch or has
 /// already ended.
-pub(super) fn pause(tx: &mut Tx<'_>, jid: JobId, paused: bool, by: &str) -> Result<Reply, Stop> {
-    let open = held(tx, jid)?;
+pub(super) fn set_paused(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+    paused: bool,
+    by: &str,
+) -> Result<Reply, ApplyError> {
+    let open = require_open_job(tx, jid)?;
     if open.batch.is_none() {
         return Err(CommandError::Conflict(format!(
             "the job {jid} went to all of its minions at once, so there is nothing to hold back; \
@@ -287,17 +312,17 @@ pub(super) fn pause(tx: &mut Tx<'_>, jid: JobId, paused: bool, by: &str) -> Resu
         .into());
     }
 
-    if open.stand.end_reason.is_some() {
+    if open.status.end_reason.is_some() {
         return Err(CommandError::Conflict(format!(
             "the job {jid} goes to no further minion: it was ended"
         ))
         .into());
     }
 
-    let status = JobStatus { paused, ..open.stand };
-    if status != open.stand {
-        put_stand(tx, jid, status, Some(by));
-        go_on(tx, jid)?;
+    let status = JobStatus { paused, ..open.status };
+    if status != open.status {
+        set_status(tx, jid, status, Some(by));
+        advance(tx, jid)?;
     }
 
     Ok(Reply::Done)
@@ -306,11 +331,11 @@ pub(super) fn pause(tx: &mut Tx<'_>, jid: JobId, paused: bool, by: &str) -> Resu
 /// Kills an open job on behalf of the user `by`, so that no further minion starts it.
 ///
 /// Fails with `NotFound` if the job does not exist, and with `Conflict` if it has finished.
-pub(super) fn end(tx: &mut Tx<'_>, jid: JobId, by: &str) -> Result<Reply, Stop> {
-    let open = held(tx, jid)?;
+pub(super) fn kill(tx: &mut Transaction<'_>, jid: JobId, by: &str) -> Result<Reply, ApplyError> {
+    let open = require_open_job(tx, jid)?;
     let status = JobStatus { paused: false, end_reason: Some(EndReason::Killed) };
-    if status != open.stand {
-        put_stand(tx, jid, status, Some(by));
+    if status != open.status {
+        set_status(tx, jid, status, Some(by));
         job::close_if_done(tx, jid)?;
     }
     Ok(Reply::Done)
@@ -321,11 +346,11 @@ pub(super) fn end(tx: &mut Tx<'_>, jid: JobId, by: &str) -> Result<Reply, Stop> 
 ///
 /// The remaining minions are settled by later ticks, because a token may have thousands of open
 /// jobs.
-pub(super) fn revoke(tx: &mut Tx<'_>, jid: JobId, by: &str) {
+pub(super) fn kill_for_revoked_token(tx: &mut Transaction<'_>, jid: JobId, by: &str) {
     let time = tx.time;
-    put_stand(tx, jid, JobStatus { paused: false, end_reason: Some(EndReason::Killed) }, Some(by));
-    if let Some(open) = tx.index.open.get_mut(&jid).filter(|open| open.more.is_none()) {
-        tell_tick(&mut tx.over, open, jid, time);
+    set_status(tx, jid, JobStatus { paused: false, end_reason: Some(EndReason::Killed) }, Some(by));
+    if let Some(open) = tx.index.open.get_mut(&jid).filter(|open| open.deferred_at.is_none()) {
+        defer_to_next_tick(&mut tx.overlay, open, jid, time);
     }
 }
 
@@ -333,22 +358,28 @@ pub(super) fn revoke(tx: &mut Tx<'_>, jid: JobId, by: &str) {
 /// settle. `subject` is the jid, as stored in the timeline.
 ///
 /// Fails if `subject` is malformed.
-pub(super) fn owing(tx: &Tx<'_>, subject: &[u8]) -> Result<usize, StoreError> {
+pub(super) fn deferred_step_cost(
+    tx: &Transaction<'_>,
+    subject: &[u8],
+) -> Result<usize, StoreError> {
     let open = tx.index.open.get(&table::parse_jid(subject)?);
-    let left = open.map_or(0, |open| open.held.len() + open.waiting.len());
-    Ok(cast::saturating::<usize>(left).clamp(1, STEP_MAX))
+    let left = open.map_or(0, |open| open.queued.len() + open.waiting.len());
+    Ok(cast::saturating::<usize>(left).clamp(1, MINIONS_PER_STEP_MAX))
 }
 
 /// Returns the open job `jid`, for a command that changes it.
 ///
 /// Fails with `NotFound` if the job does not exist, and with `Conflict` if it has finished.
-fn held<'a>(tx: &'a mut Tx<'_>, jid: JobId) -> Result<&'a OpenJob, Stop> {
+fn require_open_job<'a>(
+    tx: &'a mut Transaction<'_>,
+    jid: JobId,
+) -> Result<&'a OpenJob, ApplyError> {
     if !tx.index.open.contains_key(&jid) {
-        return Err(match job::standing(tx, jid, Ordinal(0))? {
+        return Err(match job::involvement_of(tx, jid, Ordinal(0))? {
             Involvement::NoJob => CommandError::NotFound(format!(
                 "there is no job {jid}: it was never opened, or its record has been purged"
             )),
-            Involvement::Untargeted | Involvement::Owing | Involvement::Settled => {
+            Involvement::Untargeted | Involvement::Outstanding | Involvement::Settled => {
                 CommandError::Conflict(format!("the job {jid} has ended on every minion"))
             }
         }
@@ -367,18 +398,18 @@ fn held<'a>(tx: &'a mut Tx<'_>, jid: JobId) -> Result<&'a OpenJob, Stop> {
 /// `deadline` is still the slot's deadline.
 ///
 /// Fails on a storage error or if `subject` is malformed.
-pub(super) fn pass(
-    tx: &mut Tx<'_>,
+pub(super) fn expire_slot(
+    tx: &mut Transaction<'_>,
     deadline: LogicalTime,
     subject: &[u8],
 ) -> Result<(), StoreError> {
-    let (jid, ordinal) = table::parse_place(subject)?;
+    let (jid, ordinal) = table::parse_slot_subject(subject)?;
     let current_deadline = tx
         .index
         .open
         .get(&jid)
         .and_then(|open| open.batch.as_ref())
-        .and_then(|batch| batch.turns.get(&ordinal.0));
+        .and_then(|batch| batch.slot_deadlines.get(&ordinal.0));
     if current_deadline == Some(&deadline) {
         job::settle(tx, jid, ordinal, Progress::Expired)?;
         job::close_if_done(tx, jid)?;
@@ -390,18 +421,18 @@ pub(super) fn pass(
 /// is the timeline's encoding of the jid and the minion that had the slot.
 ///
 /// Fails on a storage error or if `subject` is malformed.
-pub(super) fn rested(
-    tx: &mut Tx<'_>,
+pub(super) fn end_cooldown(
+    tx: &mut Transaction<'_>,
     until: LogicalTime,
     subject: &[u8],
 ) -> Result<(), StoreError> {
-    let (jid, ordinal) = table::parse_place(subject)?;
+    let (jid, ordinal) = table::parse_slot_subject(subject)?;
     let Some(batch) = tx.index.open.get_mut(&jid).and_then(|open| open.batch.as_mut()) else {
         return Ok(());
     };
-    if batch.rests.get(&ordinal.0) == Some(&until) {
-        batch.rests.remove(&ordinal.0);
-        go_on(tx, jid)?;
+    if batch.cooldowns.get(&ordinal.0) == Some(&until) {
+        batch.cooldowns.remove(&ordinal.0);
+        advance(tx, jid)?;
     }
     Ok(())
 }
@@ -410,9 +441,12 @@ pub(super) fn rested(
 /// stored in the timeline.
 ///
 /// Fails on a storage error or if `subject` is malformed.
-pub(super) fn more(tx: &mut Tx<'_>, subject: &[u8]) -> Result<(), StoreError> {
+pub(super) fn run_deferred_step(
+    tx: &mut Transaction<'_>,
+    subject: &[u8],
+) -> Result<(), StoreError> {
     let jid = table::parse_jid(subject)?;
     let Some(open) = tx.index.open.get_mut(&jid) else { return Ok(()) };
-    open.more = None;
+    open.deferred_at = None;
     job::close_if_done(tx, jid)
 }

@@ -13,7 +13,7 @@
 //! - Of the deployments that a minion has not accepted, only the newest of each scope stays
 //!   pending.
 
-use super::{Tx, job};
+use super::{Transaction, job};
 use crate::command::Effect;
 use crate::error::StoreError;
 use roaring::RoaringBitmap;
@@ -24,7 +24,7 @@ use saltern_wire::{JobId, Ordinal};
 /// of its minions that has not accepted them yet. Does nothing if the job is not a deployment.
 ///
 /// Fails only on a storage error.
-pub(super) fn supersede(tx: &mut Tx<'_>, newest: JobId) -> Result<(), StoreError> {
+pub(super) fn supersede(tx: &mut Transaction<'_>, newest: JobId) -> Result<(), StoreError> {
     let Some(new) = tx.index.open.get(&newest).filter(|new| new.scope.is_some()) else {
         return Ok(());
     };
@@ -33,7 +33,7 @@ pub(super) fn supersede(tx: &mut Tx<'_>, newest: JobId) -> Result<(), StoreError
     let older =
         tx.index.open.iter().filter(|(jid, open)| **jid != newest && open.scope == new.scope);
     let older: Vec<_> =
-        older.map(|(jid, open)| (*jid, (&open.held | &open.waiting) & &new.expected)).collect();
+        older.map(|(jid, open)| (*jid, (&open.queued | &open.waiting) & &new.expected)).collect();
     for (jid, ordinals) in &older {
         for number in ordinals {
             job::settle(tx, *jid, Ordinal(number), Progress::Superseded)?;
@@ -44,13 +44,13 @@ pub(super) fn supersede(tx: &mut Tx<'_>, newest: JobId) -> Result<(), StoreError
         job::close_if_done(tx, *jid)?;
     }
 
-    release(tx);
+    offer_next_deployments(tx);
     Ok(())
 }
 
 /// Offers each minion its oldest pending deployment, if that is still queued. Writes one progress
 /// row for each such offer.
-pub(super) fn release(tx: &mut Tx<'_>) {
+pub(super) fn offer_next_deployments(tx: &mut Transaction<'_>) {
     let mut deployments: Vec<_> =
         tx.index.open.iter_mut().filter(|(_, open)| open.scope.is_some()).collect();
     deployments.sort_by_key(|(_, open)| open.opened);
@@ -59,10 +59,10 @@ pub(super) fn release(tx: &mut Tx<'_>) {
     let mut busy = RoaringBitmap::new();
     let mut released = Vec::new();
     for (jid, open) in deployments {
-        let free = &open.held - &busy;
-        busy |= &open.held | &open.waiting | &open.accepted;
+        let free = &open.queued - &busy;
+        busy |= &open.queued | &open.waiting | &open.accepted;
         if !free.is_empty() && !open.is_killed() {
-            open.held -= &free;
+            open.queued -= &free;
             open.waiting |= &free;
             released.push((*jid, free));
         }

@@ -6,15 +6,16 @@
 //! from another key nor undo a rejection.
 
 use super::access::TTL_MS_MAX;
-use super::{Stop, Tx, key};
+use super::{ApplyError, Transaction, key};
 use crate::command::CommandError;
 use crate::error::StoreError;
 use crate::table::enrolment as table;
-use crate::table::timeline::{self, Due};
+use crate::table::timeline::{self, TimerKind};
 use saltern_wire::MinionId;
 use saltern_wire::access::TokenId;
 use saltern_wire::enrolment::{
-    Enrolment, EnrolmentCommand, EnrolmentRequest, Proof, SECRETS_PER_REQUEST_MAX, id_of,
+    Enrolment, EnrolmentCommand, EnrolmentProof, EnrolmentRequest, SECRETS_PER_REQUEST_MAX,
+    secret_id_of,
 };
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::limits::{MINION_ID_BYTES_MAX, NAME_BYTES_MAX};
@@ -29,11 +30,11 @@ const ENROLMENTS_MAX: usize = 10_000;
 /// Fails if a new secret exceeds a limit, if a redeemed secret does not admit the minion, or if the
 /// secret to revoke does not exist.
 pub(super) fn apply(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     command: &EnrolmentCommand,
-) -> Result<Option<KeyRecord>, Stop> {
+) -> Result<Option<KeyRecord>, ApplyError> {
     match command {
-        EnrolmentCommand::Allow(request) => allow(tx, request).map(|()| None),
+        EnrolmentCommand::Allow(request) => add_enrolments(tx, request).map(|()| None),
         EnrolmentCommand::Redeem(minion, proof) => redeem(tx, minion, proof),
         EnrolmentCommand::Revoke(id) => {
             let not_found = || {
@@ -41,7 +42,7 @@ pub(super) fn apply(
                     "there is no enrolment {id}: `saltern enrolment list` shows those there are"
                 )
             };
-            forget(tx, *id)?.ok_or_else(|| CommandError::NotFound(not_found()))?;
+            delete_enrolment(tx, *id)?.ok_or_else(|| CommandError::NotFound(not_found()))?;
             Ok(None)
         }
     }
@@ -56,7 +57,7 @@ pub(super) fn describe(command: &EnrolmentCommand) -> (&'static str, String) {
                 Some(grain) => format!("{} values of the grain {grain}", keys.len()),
                 None => keys
                     .iter()
-                    .map(|key| format!("token {}", id_of(key)))
+                    .map(|key| format!("token {}", secret_id_of(key)))
                     .collect::<Vec<_>>()
                     .join(", "),
             };
@@ -71,11 +72,14 @@ pub(super) fn describe(command: &EnrolmentCommand) -> (&'static str, String) {
 /// exist.
 ///
 /// Fails if the secret's row cannot be read.
-pub(super) fn forget(tx: &mut Tx<'_>, id: TokenId) -> Result<Option<Enrolment>, StoreError> {
-    let Some(enrolment) = table::get(&tx.over, id)? else { return Ok(None) };
-    table::delete(&mut tx.over, id);
+pub(super) fn delete_enrolment(
+    tx: &mut Transaction<'_>,
+    id: TokenId,
+) -> Result<Option<Enrolment>, StoreError> {
+    let Some(enrolment) = table::get(&tx.overlay, id)? else { return Ok(None) };
+    table::delete(&mut tx.overlay, id);
     if let Some(expires) = enrolment.expires {
-        timeline::delete(&mut tx.over, Due::Enrolment, expires, &id.0);
+        timeline::delete(&mut tx.overlay, TimerKind::Enrolment, expires, &id.0);
     }
     Ok(Some(enrolment))
 }
@@ -84,16 +88,16 @@ pub(super) fn forget(tx: &mut Tx<'_>, id: TokenId) -> Result<Option<Enrolment>, 
 /// have missed their use or revocation.
 ///
 /// Fails if the secrets cannot be read.
-pub(super) fn forget_all(tx: &mut Tx<'_>) -> Result<(), StoreError> {
-    for enrolment in table::all(&tx.over)? {
-        forget(tx, enrolment.id)?;
+pub(super) fn delete_all_enrolments(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
+    for enrolment in table::all(&tx.overlay)? {
+        delete_enrolment(tx, enrolment.id)?;
     }
     Ok(())
 }
 
 /// Stores the enrolment secrets in `request`, replacing existing secrets with the same ids. Fails
 /// with `Invalid` if the request exceeds a limit.
-fn allow(tx: &mut Tx<'_>, request: &EnrolmentRequest) -> Result<(), Stop> {
+fn add_enrolments(tx: &mut Transaction<'_>, request: &EnrolmentRequest) -> Result<(), ApplyError> {
     let EnrolmentRequest { keys, grain, minions, uses, ttl_ms } = request;
 
     // Each row is a description, a value and a maximum. The value must be from 1 to the maximum.
@@ -101,7 +105,7 @@ fn allow(tx: &mut Tx<'_>, request: &EnrolmentRequest) -> Result<(), Stop> {
         ("secrets", keys.len() as u64, SECRETS_PER_REQUEST_MAX as u64),
         (
             "secrets with those before it",
-            (table::all(&tx.over)?.len() + keys.len()) as u64,
+            (table::all(&tx.overlay)?.len() + keys.len()) as u64,
             ENROLMENTS_MAX as u64,
         ),
         ("bytes in its glob of minions", minions.len() as u64, MINION_ID_BYTES_MAX as u64),
@@ -125,13 +129,16 @@ fn allow(tx: &mut Tx<'_>, request: &EnrolmentRequest) -> Result<(), Stop> {
 
     let expires = ttl_ms.map(|ttl_ms| tx.time.plus(Duration::from_millis(ttl_ms)));
     for key in keys {
-        let id = id_of(key);
+        let id = secret_id_of(key);
         let grain = grain.clone();
         let minions = minions.clone();
-        forget(tx, id)?;
-        table::put(&mut tx.over, Enrolment { id, key: *key, grain, minions, uses: *uses, expires });
+        delete_enrolment(tx, id)?;
+        table::put(
+            &mut tx.overlay,
+            Enrolment { id, key: *key, grain, minions, uses: *uses, expires },
+        );
         if let Some(expires) = expires {
-            timeline::put(&mut tx.over, Due::Enrolment, expires, &id.0);
+            timeline::put(&mut tx.overlay, TimerKind::Enrolment, expires, &id.0);
         }
     }
 
@@ -140,7 +147,11 @@ fn allow(tx: &mut Tx<'_>, request: &EnrolmentRequest) -> Result<(), Stop> {
 
 /// Accepts the pending key of `minion` if `proof` shows that the minion has a valid enrolment
 /// secret, and counts one use of that secret. Fails with `CommandError::Token` otherwise.
-fn redeem(tx: &mut Tx<'_>, minion: &MinionId, proof: &Proof) -> Result<Option<KeyRecord>, Stop> {
+fn redeem(
+    tx: &mut Transaction<'_>,
+    minion: &MinionId,
+    proof: &EnrolmentProof,
+) -> Result<Option<KeyRecord>, ApplyError> {
     let pending_key = tx
         .index
         .keys
@@ -148,7 +159,7 @@ fn redeem(tx: &mut Tx<'_>, minion: &MinionId, proof: &Proof) -> Result<Option<Ke
         .filter(|record| record.state == KeyState::Pending)
         .map(|record| record.public_key);
 
-    let found = table::get(&tx.over, proof.id)?.zip(pending_key);
+    let found = table::get(&tx.overlay, proof.id)?.zip(pending_key);
     let Some((enrolment, key)) =
         found.filter(|(enrolment, key)| enrolment.admits(minion, key, proof, tx.time))
     else {
@@ -165,8 +176,8 @@ fn redeem(tx: &mut Tx<'_>, minion: &MinionId, proof: &Proof) -> Result<Option<Ke
 
     // The last use deletes the secret. A secret without a count has unlimited uses.
     match enrolment.uses {
-        Some(..=1) => drop(forget(tx, enrolment.id)?),
-        Some(uses) => table::put(&mut tx.over, Enrolment { uses: Some(uses - 1), ..enrolment }),
+        Some(..=1) => drop(delete_enrolment(tx, enrolment.id)?),
+        Some(uses) => table::put(&mut tx.overlay, Enrolment { uses: Some(uses - 1), ..enrolment }),
         None => {}
     }
 

@@ -10,14 +10,14 @@
 //! - A token may add an environment only while it has added fewer than are still free. The last
 //!   environments are reserved for admins (ADR 50).
 
-use super::{Stop, Tx};
+use super::{ApplyError, Transaction};
 use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::table::environment::{self, EnvironmentRow};
 use crate::table::master;
 use saltern_wire::access::{Actor, Denied, Grant, Role};
-use saltern_wire::audit::words;
+use saltern_wire::audit::truncate_audit_text;
 use saltern_wire::environment::{
     Advance, ENVIRONMENTS_MAX, FileRevision, FilesCommand, REVISIONS_KEPT, SOURCE_NAME_BYTES_MAX,
     SOURCES_MAX, Source,
@@ -36,13 +36,14 @@ const ENVIRONMENTS_RESERVED: usize = 16;
 /// Fails if the environment has changed concurrently, if a limit is exceeded, or if the new
 /// revision's content may no longer be stored on its masters.
 pub(super) fn apply(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     command: &FilesCommand,
     actor: Option<&Actor>,
-) -> Result<Reply, Stop> {
+) -> Result<Reply, ApplyError> {
     match command {
         FilesCommand::Advance { advance, holders, held_until } => {
-            let mut row = unmoved(tx.index, advance.tree, &advance.environment, advance.previous)?;
+            let mut row =
+                require_unchanged(tx.index, advance.tree, &advance.environment, advance.previous)?;
             check_limits(tx.index, advance)?;
 
             // A new environment counts against its creator's share, unless the creator is an admin.
@@ -55,22 +56,25 @@ pub(super) fn apply(
             check_holders(tx, advance.commit, holders, *held_until)?;
             let revision = FileRevision {
                 commit: advance.commit,
-                version: tx.entry,
+                version: tx.log_index,
                 time: tx.time,
-                by: actor.map_or_else(|| format!("master {}", tx.by), |actor| words(&actor.name)),
-                subject: words(&advance.subject),
+                by: actor.map_or_else(
+                    || format!("master {}", tx.proposer),
+                    |actor| truncate_audit_text(&actor.name),
+                ),
+                subject: truncate_audit_text(&advance.subject),
                 forced: advance.forced,
                 sources: advance.sources.clone(),
             };
 
             row.revisions.insert(0, revision);
-            announce(tx, EnvironmentRow { removed: false, ..row });
+            store_and_announce(tx, EnvironmentRow { removed: false, ..row });
         }
         FilesCommand::Remove { tree, environment, previous } => {
-            let row = unmoved(tx.index, *tree, environment, Some(*previous))?;
-            announce(tx, EnvironmentRow { removed: true, ..row });
+            let row = require_unchanged(tx.index, *tree, environment, Some(*previous))?;
+            store_and_announce(tx, EnvironmentRow { removed: true, ..row });
         }
-        FilesCommand::Forget { lost } => forget(tx, lost),
+        FilesCommand::Forget { lost } => drop_lost_revisions(tx, lost),
     }
 
     prune(tx)?;
@@ -81,7 +85,7 @@ pub(super) fn apply(
 /// Ticks call this too, because jobs finish over time.
 ///
 /// Fails only on a storage error.
-pub(super) fn prune(tx: &mut Tx<'_>) -> Result<(), StoreError> {
+pub(super) fn prune(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     let retained_count = |row: &EnvironmentRow| if row.removed { 0 } else { REVISIONS_KEPT };
     let over_limit: Vec<_> = tx
         .index
@@ -94,7 +98,7 @@ pub(super) fn prune(tx: &mut Tx<'_>) -> Result<(), StoreError> {
         return Ok(());
     }
 
-    let in_use = named_by_open_work(tx)?;
+    let in_use = revisions_in_use(tx)?;
     for mut row in over_limit {
         let count_before = row.revisions.len();
 
@@ -108,7 +112,7 @@ pub(super) fn prune(tx: &mut Tx<'_>) -> Result<(), StoreError> {
         }
 
         if row.revisions.len() < count_before {
-            environment::put(&mut tx.over, &mut tx.index.environments, row);
+            environment::put(&mut tx.overlay, &mut tx.index.environments, row);
         }
     }
 
@@ -116,7 +120,7 @@ pub(super) fn prune(tx: &mut Tx<'_>) -> Result<(), StoreError> {
 }
 
 /// Returns the revisions that open jobs refer to. These must stay usable regardless of their age.
-fn named_by_open_work(tx: &Tx<'_>) -> Result<BTreeSet<ObjectId>, StoreError> {
+fn revisions_in_use(tx: &Transaction<'_>) -> Result<BTreeSet<ObjectId>, StoreError> {
     Ok(tx.index.open.values().flat_map(|open| &open.revisions).copied().collect())
 }
 
@@ -149,7 +153,7 @@ pub(super) fn require_usable(index: &Index, revisions: &Revisions) -> Result<(),
 /// Removing an environment counts as a force push, because it rewrites history.
 ///
 /// Fails if the permission is missing.
-pub(super) fn permit(
+pub(super) fn authorize(
     granted: &Grant,
     actor_name: &str,
     command: &FilesCommand,
@@ -215,7 +219,7 @@ fn describe_advance(index: &Index, advance: &Advance) -> String {
 ///
 /// Fails with `Conflict` unless the environment's current revision has the version `previous`.
 /// `None` means that the environment is expected not to exist.
-fn unmoved(
+fn require_unchanged(
     index: &Index,
     tree: TreeKind,
     name: &Environment,
@@ -315,11 +319,11 @@ fn check_share(
 /// A proposal can be delayed for any length of time. This fails if `held_until` has passed, because
 /// the holders may have deleted the commit since. It also fails if a holder has left the cluster.
 fn check_holders(
-    tx: &Tx<'_>,
+    tx: &Transaction<'_>,
     commit: ObjectId,
     holders: &[MasterId],
     held_until: LogicalTime,
-) -> Result<(), Stop> {
+) -> Result<(), ApplyError> {
     let refuse = |cause: String| {
         CommandError::Limit(format!(
             "the revision {} was not made current, because {cause}: push again",
@@ -332,7 +336,7 @@ fn check_holders(
     }
 
     for holder in holders {
-        if !master::is_known(&tx.over, *holder)? {
+        if !master::is_known(&tx.overlay, *holder)? {
             return Err(
                 refuse(format!("master {holder}, which had a copy, left the cluster")).into()
             );
@@ -343,20 +347,20 @@ fn check_holders(
 }
 
 /// Removes the `lost` revisions from every environment that lists them.
-fn forget(tx: &mut Tx<'_>, lost: &[(TreeKind, ObjectId)]) {
+fn drop_lost_revisions(tx: &mut Transaction<'_>, lost: &[(TreeKind, ObjectId)]) {
     let lost: BTreeSet<_> = lost.iter().copied().collect();
     for ((tree, _), mut row) in tx.index.environments.clone() {
         let before = row.revisions.len();
         row.revisions.retain(|revision| !lost.contains(&(tree, revision.commit)));
         if row.revisions.len() < before {
-            announce(tx, row);
+            store_and_announce(tx, row);
         }
     }
 }
 
 /// Stores an environment's row, and emits an effect with its current revision.
-fn announce(tx: &mut Tx<'_>, row: EnvironmentRow) {
+fn store_and_announce(tx: &mut Transaction<'_>, row: EnvironmentRow) {
     let commit = row.current().map(|current| current.commit);
     tx.effects.push(Effect::Files { tree: row.tree, environment: row.name.clone(), commit });
-    environment::put(&mut tx.over, &mut tx.index.environments, row);
+    environment::put(&mut tx.overlay, &mut tx.index.environments, row);
 }

@@ -8,7 +8,7 @@
 //! The cost depends on the amount of open work, not on the amount of stored data. It is paid once
 //! per generation.
 
-use super::{Stop, Tx, job, master as masters};
+use super::{ApplyError, Transaction, job, master as masters};
 use crate::command::CommandError;
 use crate::error::StoreError;
 use crate::table::master::{self, MasterRow};
@@ -34,13 +34,13 @@ const IDS_SKIPPED: u64 = 1000;
 /// Fails unless the list is signed by that CA, has a higher generation and has exactly one master.
 /// If the cluster id changes, the list must also name the former cluster as its predecessor.
 pub(super) fn apply(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     cluster: ClusterId,
     ca: CaRow,
     master_list: &Signed<MasterList>,
-) -> Result<(), Stop> {
-    let current = masters::held(tx)?;
-    let next = masters::read(master_list, &ca.public_key, cluster)?;
+) -> Result<(), ApplyError> {
+    let current = masters::current_master_list(tx)?;
+    let next = masters::verify_master_list(master_list, &ca.public_key, cluster)?;
     if next.generation <= current.generation {
         return Err(CommandError::Conflict(format!(
             "the master list has generation {}, it must be above {}",
@@ -67,17 +67,17 @@ pub(super) fn apply(
 
     // Cancel the open jobs, and delete the secrets with which masters and minions could join.
     cancel_jobs(tx)?;
-    drop_tokens(tx)?;
-    super::enrolment::forget_all(tx)?;
+    delete_join_tokens(tx)?;
+    super::enrolment::delete_all_enrolments(tx)?;
     if cluster != ca.cluster {
         // The backup may be older than a token's revocation, so the operator must issue new API
         // tokens.
-        super::access::drop_all(tx);
+        super::access::delete_all_tokens(tx);
     }
 
     // Replace all masters with the new one.
-    for (id, _) in master::all(&tx.over)? {
-        master::delete(&mut tx.over, id);
+    for (id, _) in master::all(&tx.overlay)? {
+        master::delete(&mut tx.overlay, id);
     }
 
     let row = MasterRow {
@@ -88,16 +88,16 @@ pub(super) fn apply(
         token: None,
     };
 
-    master::put(&mut tx.over, first_master.id, &row);
+    master::put(&mut tx.overlay, first_master.id, &row);
     let next_id =
         tx.index.next_master.max(first_master.id.0.saturating_add(1)).saturating_add(IDS_SKIPPED);
     masters::put_next_master(tx, next_id);
 
     // The new master alone holds the CA's key.
-    super::secret::hold_alone(tx, first_master.id, ca.public_key)?;
-    super::secret::forget_drawn(tx)?;
+    super::secret::set_sole_ca_holder(tx, first_master.id, ca.public_key)?;
+    super::secret::discard_next_secret(tx)?;
     let row = CaRow { cluster, ..ca };
-    meta::put_ca(&mut tx.over, &row);
+    meta::put_ca(&mut tx.overlay, &row);
     tx.index.ca = Some(row);
     masters::put_master_list(tx, master_list);
     Ok(())
@@ -111,14 +111,14 @@ pub(crate) fn fresh_id(next_master: u64) -> MasterId {
 
 /// Cancels all open jobs, because no master will offer them any more. A return that is already on
 /// its way is still recorded when it arrives.
-fn cancel_jobs(tx: &mut Tx<'_>) -> Result<(), StoreError> {
+fn cancel_jobs(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     let open: Vec<JobId> = tx.index.open.keys().copied().collect();
     for jid in open {
         let outstanding = tx
             .index
             .open
             .get(&jid)
-            .map(|open| &(&open.waiting | &open.accepted) | &open.held)
+            .map(|open| &(&open.waiting | &open.accepted) | &open.queued)
             .unwrap_or_default();
         for ordinal in &outstanding {
             job::settle(tx, jid, Ordinal(ordinal), Progress::Cancelled)?;
@@ -130,9 +130,9 @@ fn cancel_jobs(tx: &mut Tx<'_>) -> Result<(), StoreError> {
 }
 
 /// Deletes all join tokens.
-fn drop_tokens(tx: &mut Tx<'_>) -> Result<(), StoreError> {
-    for (hash, expires) in master::all_tokens(&tx.over)? {
-        masters::forget_token(tx, expires, &hash);
+fn delete_join_tokens(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
+    for (hash, expires) in master::all_tokens(&tx.overlay)? {
+        masters::delete_join_token(tx, expires, &hash);
     }
     Ok(())
 }

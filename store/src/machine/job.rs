@@ -15,13 +15,13 @@
 //! table gives the state. Without a row it is waiting, or queued in a batch or deployment.
 //! `Index::open` mirrors the states in which a return is outstanding.
 
-use super::{Stop, Tx, batch, deployment};
+use super::{ApplyError, Transaction, batch, deployment};
 use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
 use crate::index::{BatchProgress, OpenJob};
-use crate::shares::Full;
-use crate::table::job::{self, EndRow, JobRow, ProgressRow};
-use crate::table::timeline::{self, Due};
+use crate::shares::FairLimitError;
+use crate::table::job::{self, JobEndRow, JobRow, ProgressRow};
+use crate::table::timeline::{self, TimerKind};
 use crate::table::{master, meta};
 use roaring::RoaringBitmap;
 use saltern_wire::access::TokenId;
@@ -40,14 +40,14 @@ use std::sync::Arc;
 /// Fails if the job or its batch policy is invalid, if no accepted minion is targeted, or if too
 /// many jobs are open.
 pub(super) fn open(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     job: &Signed<Job>,
     batch_policy: Option<BatchPolicy>,
     token: Option<TokenId>,
-) -> Result<Reply, Stop> {
-    let decoded_job = check(tx, job)?;
+) -> Result<Reply, ApplyError> {
+    let decoded_job = validate_job(tx, job)?;
     if let Some(batch_policy) = &batch_policy {
-        batch::check(batch_policy)?;
+        batch::check_policy(batch_policy)?;
     }
 
     // Minions wait for a batch slot only if the signed job is marked as batched.
@@ -79,15 +79,15 @@ pub(super) fn open(
 
     // Enforce the limit on open jobs, and this token's share of it.
     let max = tx.index.settings.open_jobs_max;
-    tx.index.open_by.check(token.as_ref(), max).map_err(|full| {
+    tx.index.open_jobs_by_token.check(token.as_ref(), max).map_err(|full| {
         CommandError::Limit(match full {
-            Full::All => {
+            FairLimitError::AllTaken => {
                 format!(
                     "{max} jobs are open, which is the setting open_jobs_max; \
                      wait for some of them to end"
                 )
             }
-            Full::Own(own) => format!(
+            FairLimitError::ShareExhausted(own) => format!(
                 "{own} jobs of this token are open, and no more places than that are left for all \
                  others (the setting open_jobs_max is {max}); \
                  wait for some of them to end, or end some"
@@ -99,27 +99,27 @@ pub(super) fn open(
     let row = JobRow {
         job: job.clone(),
         opened: tx.time,
-        revision: tx.entry,
+        revision: tx.log_index,
         expected,
         batch_policy,
         token,
         scope,
     };
 
-    job::put(&mut tx.over, jid, &row);
+    job::put(&mut tx.overlay, jid, &row);
     let expires = decoded_job.expires();
-    timeline::put(&mut tx.over, Due::Acceptance, expires, &jid.to_bytes());
+    timeline::put(&mut tx.overlay, TimerKind::AcceptDeadline, expires, &jid.to_bytes());
     if tx.index.newest_job.is_none_or(|newest| newest < jid) {
         tx.index.newest_job = Some(jid);
-        meta::put_bytes(&mut tx.over, meta::NEWEST_JOB, &jid.to_bytes());
+        meta::put_bytes(&mut tx.overlay, meta::NEWEST_JOB, &jid.to_bytes());
     }
 
     // Track the job in memory. The minions of a batch or deployment start out queued.
-    let minions = names(tx, &row.expected);
+    let minions = minion_ids(tx, &row.expected);
     let empty_set = RoaringBitmap::new;
     let batch = batch_policy
         .map(|batch_policy| Box::new(BatchProgress::new(batch_policy, row.expected.len())));
-    let (waiting, held) = if row.holds() {
+    let (waiting, held) = if row.queues_minions() {
         (empty_set(), row.expected.clone())
     } else {
         (row.expected.clone(), empty_set())
@@ -130,23 +130,23 @@ pub(super) fn open(
         expires,
         revisions: OpenJob::revisions_of(&decoded_job),
         waiting,
-        held,
+        queued: held,
         expected: row.expected,
         accepted: empty_set(),
         partial: empty_set(),
         returned: 0,
-        stand: JobStatus::default(),
-        more: None,
+        status: JobStatus::default(),
+        deferred_at: None,
         batch,
         scope: row.scope,
     };
 
     tx.index.put_open(jid, open);
-    tx.closed.remove(&jid);
+    tx.closed_jobs.remove(&jid);
     tx.effects.push(Effect::JobOpened { job: job.clone(), jid });
 
     // Offer the first slots of a batch, or let a deployment replace older ones.
-    batch::go_on(tx, jid)?;
+    batch::advance(tx, jid)?;
     deployment::supersede(tx, jid)?;
     Ok(Reply::Opened { jid, minions })
 }
@@ -155,7 +155,7 @@ pub(super) fn open(
 ///
 /// Fails if the job is too large or malformed, belongs to another cluster, comes from a removed
 /// master, reuses a jid, or refers to a revision of files that is no longer usable.
-fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
+fn validate_job(tx: &Transaction<'_>, job: &Signed<Job>) -> Result<Job, ApplyError> {
     if job.len() > JOB_BYTES_MAX {
         return Err(CommandError::Limit(format!(
             "the job has {} bytes, the limit is {JOB_BYTES_MAX}",
@@ -165,7 +165,7 @@ fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
     }
 
     let decoded_job = job
-        .peek()
+        .decode_unverified()
         .map_err(|error| CommandError::Invalid(format!("the job cannot be read: {error}")))?;
     if let Some(ca) = &tx.index.ca
         && ca.cluster != decoded_job.cluster
@@ -179,7 +179,7 @@ fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
 
     // Reject a job from a removed master, because minions would not trust it.
     let is_bootstrapped = tx.index.ca.is_some();
-    if is_bootstrapped && !master::is_known(&tx.over, decoded_job.master)? {
+    if is_bootstrapped && !master::is_known(&tx.overlay, decoded_job.master)? {
         return Err(CommandError::Limit(format!(
             "the master {}, which took the job {}, is not one of the cluster (any more): \
              ask another one",
@@ -197,7 +197,7 @@ fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
     }
 
     if tx.index.open.contains_key(&decoded_job.jid)
-        || job::get(&tx.over, decoded_job.jid)?.is_some()
+        || job::get(&tx.overlay, decoded_job.jid)?.is_some()
     {
         return Err(CommandError::Conflict(format!(
             "there is a job {} already; submit it again",
@@ -215,7 +215,10 @@ fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
 
 /// Records that minions have accepted jobs. Ignores each pair in `accepted` whose job is not open
 /// or whose minion is not waiting for it. Never fails.
-pub(super) fn accept(tx: &mut Tx<'_>, accepted: &[(JobId, Ordinal)]) -> Result<Reply, Stop> {
+pub(super) fn accept(
+    tx: &mut Transaction<'_>,
+    accepted: &[(JobId, Ordinal)],
+) -> Result<Reply, ApplyError> {
     let mut changed = Vec::new();
     for (jid, ordinal) in accepted {
         let Some(open) = tx.index.open.get_mut(jid) else { continue };
@@ -224,9 +227,9 @@ pub(super) fn accept(tx: &mut Tx<'_>, accepted: &[(JobId, Ordinal)]) -> Result<R
         }
 
         open.accepted.insert(ordinal.0);
-        batch::end_turn(&mut tx.over, open, *jid, *ordinal);
+        batch::cancel_slot_timeout(&mut tx.overlay, open, *jid, *ordinal);
         let row = ProgressRow { progress: Progress::Accepted, since: tx.time };
-        job::put_progress(&mut tx.over, *jid, *ordinal, row);
+        job::put_progress(&mut tx.overlay, *jid, *ordinal, row);
         changed.push((*jid, *ordinal));
     }
 
@@ -241,12 +244,15 @@ pub(super) fn accept(tx: &mut Tx<'_>, accepted: &[(JobId, Ordinal)]) -> Result<R
 /// more, because its key or its journal of jobs is gone.
 ///
 /// Fails only on a storage error.
-pub(super) fn lose(tx: &mut Tx<'_>, ordinal: Ordinal) -> Result<(), StoreError> {
+pub(super) fn mark_unreachable(
+    tx: &mut Transaction<'_>,
+    ordinal: Ordinal,
+) -> Result<(), StoreError> {
     let outstanding_jobs: Vec<JobId> = tx
         .index
         .open
         .iter()
-        .filter(|(_, open)| open.is_owed_by(ordinal))
+        .filter(|(_, open)| open.expects_return_from(ordinal))
         .map(|(jid, _)| *jid)
         .collect();
     for jid in outstanding_jobs {
@@ -260,26 +266,31 @@ pub(super) fn lose(tx: &mut Tx<'_>, ordinal: Ordinal) -> Result<(), StoreError> 
 /// Stops waiting for a minion's return, and records `progress` (such as expired or killed) as its
 /// state in the job. Does nothing if the job is not open. Never fails.
 pub(super) fn settle(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     jid: JobId,
     ordinal: Ordinal,
     progress: Progress,
 ) -> Result<(), StoreError> {
     let Some(open) = tx.index.open.get_mut(&jid) else { return Ok(()) };
-    batch::leave(&mut tx.over, open, jid, ordinal, tx.time);
+    batch::remove_minion(&mut tx.overlay, open, jid, ordinal, tx.time);
     put_progress(tx, jid, ordinal, progress);
     tx.effects.push(Effect::Settled { jid, ordinal, progress });
     Ok(())
 }
 
 /// Returns whether the job is open and still waits for a return from the minion `ordinal`.
-pub(super) fn is_owed(tx: &Tx<'_>, jid: JobId, ordinal: Ordinal) -> bool {
-    tx.index.open.get(&jid).is_some_and(|open| open.is_owed_by(ordinal))
+pub(super) fn awaits_return(tx: &Transaction<'_>, jid: JobId, ordinal: Ordinal) -> bool {
+    tx.index.open.get(&jid).is_some_and(|open| open.expects_return_from(ordinal))
 }
 
 /// Stores the progress of the minion `ordinal` in a job, stamped with the current logical time.
-pub(super) fn put_progress(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, progress: Progress) {
-    job::put_progress(&mut tx.over, jid, ordinal, ProgressRow { progress, since: tx.time });
+pub(super) fn put_progress(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+    ordinal: Ordinal,
+    progress: Progress,
+) {
+    job::put_progress(&mut tx.overlay, jid, ordinal, ProgressRow { progress, since: tx.time });
 }
 
 /// Records `progress` as the result of a minion's first return, and counts that return.
@@ -289,24 +300,24 @@ pub(super) fn put_progress(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, progre
 ///
 /// Fails if the row of a closed job cannot be read.
 pub(super) fn put_result(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     jid: JobId,
     ordinal: Ordinal,
     progress: Progress,
 ) -> Result<(), StoreError> {
     put_progress(tx, jid, ordinal, progress);
     if let Some(open) = tx.index.open.get_mut(&jid) {
-        batch::leave(&mut tx.over, open, jid, ordinal, tx.time);
+        batch::remove_minion(&mut tx.overlay, open, jid, ordinal, tx.time);
         open.returned += 1;
         if progress != Progress::Returned {
-            batch::note_failure(tx, jid);
+            batch::handle_minion_failure(tx, jid);
         }
         return Ok(());
     }
 
     // This is a late return for a closed job.
-    if let Some(end) = job::end(&tx.over, jid)? {
-        job::put_end(&mut tx.over, jid, EndRow { returned: end.returned + 1, ..end });
+    if let Some(end) = job::get_end(&tx.overlay, jid)? {
+        job::put_end(&mut tx.overlay, jid, JobEndRow { returned: end.returned + 1, ..end });
     }
     Ok(())
 }
@@ -315,10 +326,10 @@ pub(super) fn put_result(
 /// Advancing offers the freed batch slot, or the minion's next deployment.
 ///
 /// Fails only on a storage error.
-pub(super) fn close_if_done(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreError> {
-    batch::go_on(tx, jid)?;
+pub(super) fn close_if_done(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), StoreError> {
+    batch::advance(tx, jid)?;
     if tx.index.open.get(&jid).is_some_and(|open| open.scope.is_some()) {
-        deployment::release(tx);
+        deployment::offer_next_deployments(tx);
     }
 
     if !tx.index.open.get(&jid).is_some_and(OpenJob::is_done) {
@@ -328,14 +339,14 @@ pub(super) fn close_if_done(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreErro
     // Close the job: record its end, cancel its timers and start its retention period.
     let Some(open) = tx.index.remove_open(jid) else { return Ok(()) };
     job::put_end(
-        &mut tx.over,
+        &mut tx.overlay,
         jid,
-        EndRow { done: tx.time, returned: open.returned, ending: open.stand.end_reason },
+        JobEndRow { done: tx.time, returned: open.returned, ending: open.status.end_reason },
     );
-    timeline::delete(&mut tx.over, Due::Acceptance, open.expires, &jid.to_bytes());
-    batch::forget(&mut tx.over, &open, jid);
-    timeline::put(&mut tx.over, Due::Retention, tx.time, &jid.to_bytes());
-    tx.closed.insert(jid, Some(Arc::new(open.expected)));
+    timeline::delete(&mut tx.overlay, TimerKind::AcceptDeadline, open.expires, &jid.to_bytes());
+    batch::cancel_timers(&mut tx.overlay, &open, jid);
+    timeline::put(&mut tx.overlay, TimerKind::Retention, tx.time, &jid.to_bytes());
+    tx.closed_jobs.insert(jid, Some(Arc::new(open.expected)));
     tx.effects.push(Effect::JobDone { jid });
     Ok(())
 }
@@ -344,25 +355,33 @@ pub(super) fn close_if_done(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreErro
 /// tables.
 ///
 /// Fails if the job's row cannot be read.
-pub(super) fn expected(tx: &Tx<'_>, jid: JobId) -> Result<Option<Arc<RoaringBitmap>>, StoreError> {
+pub(super) fn targeted_minions(
+    tx: &Transaction<'_>,
+    jid: JobId,
+) -> Result<Option<Arc<RoaringBitmap>>, StoreError> {
     if let Some(open) = tx.index.open.get(&jid) {
         return Ok(Some(Arc::new(open.expected.clone())));
     }
-    if let Some(known) = tx.closed.get(&jid) {
+    if let Some(known) = tx.closed_jobs.get(&jid) {
         return Ok(known.clone());
     }
-    Ok(job::get(&tx.over, jid)?.map(|row| Arc::new(row.expected)))
+    Ok(job::get(&tx.overlay, jid)?.map(|row| Arc::new(row.expected)))
 }
 
 /// Returns whether an incomplete multi-part return of the minion `ordinal` may be stored for the
 /// job. The result is exact for an open job, and always `true` for any other job.
-pub(super) fn may_be_partial(tx: &Tx<'_>, jid: JobId, ordinal: Ordinal) -> bool {
+pub(super) fn may_be_partial(tx: &Transaction<'_>, jid: JobId, ordinal: Ordinal) -> bool {
     tx.index.open.get(&jid).is_none_or(|open| open.partial.contains(ordinal.0))
 }
 
 /// Records whether an incomplete multi-part return of the minion `ordinal` is stored for the job.
 /// Does nothing if the job is not open.
-pub(super) fn note_partial(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, is_partial: bool) {
+pub(super) fn set_partial(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+    ordinal: Ordinal,
+    is_partial: bool,
+) {
     let Some(open) = tx.index.open.get_mut(&jid) else { return };
     if is_partial {
         open.partial.insert(ordinal.0);
@@ -379,7 +398,7 @@ pub(super) enum Involvement {
     /// The job does not target the minion.
     Untargeted,
     /// The job still waits for the minion, so no return of the minion is stored yet.
-    Owing,
+    Outstanding,
     /// The job targets the minion but no longer waits for it. The minion may or may not have
     /// returned.
     Settled,
@@ -388,20 +407,20 @@ pub(super) enum Involvement {
 /// Returns how the minion `ordinal` is involved in the job `jid`.
 ///
 /// Fails if the job's row cannot be read.
-pub(super) fn standing(
-    tx: &mut Tx<'_>,
+pub(super) fn involvement_of(
+    tx: &mut Transaction<'_>,
     jid: JobId,
     ordinal: Ordinal,
 ) -> Result<Involvement, StoreError> {
     if let Some(open) = tx.index.open.get(&jid) {
-        return Ok(match (open.is_owed_by(ordinal), open.expected.contains(ordinal.0)) {
-            (true, _) => Involvement::Owing,
+        return Ok(match (open.expects_return_from(ordinal), open.expected.contains(ordinal.0)) {
+            (true, _) => Involvement::Outstanding,
             (false, true) => Involvement::Settled,
             (false, false) => Involvement::Untargeted,
         });
     }
 
-    let expected = expected(tx, jid)?;
+    let expected = targeted_minions(tx, jid)?;
     let involvement = match &expected {
         None => Involvement::NoJob,
         Some(expected) if expected.contains(ordinal.0) => Involvement::Settled,
@@ -410,13 +429,14 @@ pub(super) fn standing(
 
     // Late returns often arrive together for one job, so cache its targets to read its row only
     // once.
-    tx.closed.insert(jid, expected);
+    tx.closed_jobs.insert(jid, expected);
     Ok(involvement)
 }
 
 /// Returns the sorted ids of the minions with these `ordinals`.
-pub(super) fn names(tx: &Tx<'_>, ordinals: &RoaringBitmap) -> Vec<MinionId> {
-    let mut names: Vec<_> = ordinals.iter().filter_map(|number| tx.name(Ordinal(number))).collect();
+pub(super) fn minion_ids(tx: &Transaction<'_>, ordinals: &RoaringBitmap) -> Vec<MinionId> {
+    let mut names: Vec<_> =
+        ordinals.iter().filter_map(|number| tx.minion_id(Ordinal(number))).collect();
     names.sort_unstable();
     names
 }

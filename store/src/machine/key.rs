@@ -15,13 +15,13 @@
 //! - When a minion's key stops being accepted, the same log entry marks the minion as unreachable
 //!   in all jobs that wait for it.
 
-use super::{Stop, Tx, job};
+use super::{ApplyError, Transaction, job};
 use crate::command::{CommandError, Effect, KeyCommand, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
-use crate::shares::Full;
+use crate::shares::FairLimitError;
 use crate::table::minion::MinionRow;
-use crate::table::timeline::{self, Due};
+use crate::table::timeline::{self, TimerKind};
 use crate::table::{facts, key, meta, mine, minion};
 use saltern_wire::crypto::{Fingerprint, PublicKey};
 use saltern_wire::key::{KeyRecord, KeyState};
@@ -35,7 +35,7 @@ const AUTO_ACCEPT: &str = "auto_accept";
 ///
 /// Fails if there are too many pending or denied keys, if an enrolment command is rejected, or on a
 /// storage error.
-pub(super) fn apply(tx: &mut Tx<'_>, command: &KeyCommand) -> Result<Reply, Stop> {
+pub(super) fn apply(tx: &mut Transaction<'_>, command: &KeyCommand) -> Result<Reply, ApplyError> {
     let mut changed = Vec::new();
     match command {
         KeyCommand::Submit { minion, public_key, source } => {
@@ -71,11 +71,11 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &KeyCommand) -> Result<Reply, Stop
 /// minion id. Returns the new record, or `None` if the key was already known. Fails if there are
 /// too many pending or denied keys.
 fn submit(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     minion: &MinionId,
     public_key: PublicKey,
     source: Option<String>,
-) -> Result<Option<KeyRecord>, Stop> {
+) -> Result<Option<KeyRecord>, ApplyError> {
     let mut record = KeyRecord {
         minion: minion.clone(),
         public_key,
@@ -96,7 +96,7 @@ fn submit(
 
     if tx.index.settings.auto_accept {
         take_denied(tx, minion, &record.fingerprint())?;
-        decide(tx, &mut record, KeyState::Accepted, AUTO_ACCEPT)?;
+        set_key_state(tx, &mut record, KeyState::Accepted, AUTO_ACCEPT)?;
         return Ok(Some(record));
     }
 
@@ -114,13 +114,13 @@ pub(crate) fn check_pending(index: &Index, source: Option<&String>) -> Result<()
     let max = index.settings.pending_keys_max;
     index.pending.check(source, max).map_err(|full| {
         CommandError::Limit(match full {
-            Full::All => {
+            FairLimitError::AllTaken => {
                 format!(
                     "{max} keys are pending, which is the setting pending_keys_max; \
                      accept, reject or delete some"
                 )
             }
-            Full::Own(own) => format!(
+            FairLimitError::ShareExhausted(own) => format!(
                 "{own} keys from the same address are pending, \
                  and no more places than that are left for all others (the setting \
                  pending_keys_max is {max}); accept, reject or delete some"
@@ -131,8 +131,8 @@ pub(crate) fn check_pending(index: &Index, source: Option<&String>) -> Result<()
 
 /// Stores `record` as a denied key, because its minion id belongs to another key. Returns `None` if
 /// the key is already denied. Fails if the id has too many denied keys.
-fn deny(tx: &mut Tx<'_>, mut record: KeyRecord) -> Result<Option<KeyRecord>, Stop> {
-    let existing = key::denied_of(&tx.over, &record.minion)?;
+fn deny(tx: &mut Transaction<'_>, mut record: KeyRecord) -> Result<Option<KeyRecord>, ApplyError> {
+    let existing = key::denied_of(&tx.overlay, &record.minion)?;
     if existing.iter().any(|denied| denied.public_key == record.public_key) {
         return Ok(None);
     }
@@ -156,7 +156,11 @@ fn deny(tx: &mut Tx<'_>, mut record: KeyRecord) -> Result<Option<KeyRecord>, Sto
 /// jobs still target its minion and wait for it.
 ///
 /// Returns the updated record, or `None` if the key is not accepted or is already flagged.
-fn mark_cloned(tx: &mut Tx<'_>, minion: &MinionId, public_key: &PublicKey) -> Option<KeyRecord> {
+fn mark_cloned(
+    tx: &mut Transaction<'_>,
+    minion: &MinionId,
+    public_key: &PublicKey,
+) -> Option<KeyRecord> {
     let existing = tx.index.keys.get(minion)?;
     if existing.public_key != *public_key
         || existing.state != KeyState::Accepted
@@ -179,7 +183,7 @@ fn mark_cloned(tx: &mut Tx<'_>, minion: &MinionId, public_key: &PublicKey) -> Op
 ///
 /// Fails on a storage error or if no ordinal is left.
 pub(super) fn accept(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     minion: &MinionId,
     fingerprint: &Fingerprint,
     by: &str,
@@ -191,7 +195,7 @@ pub(super) fn accept(
         if record.state == KeyState::Accepted && record.cloned.is_none() {
             return Ok(None);
         }
-        decide(tx, &mut record, KeyState::Accepted, by)?;
+        set_key_state(tx, &mut record, KeyState::Accepted, by)?;
         return Ok(Some(record));
     }
 
@@ -207,17 +211,17 @@ pub(super) fn accept(
         displaced.decided_by = Some(by.into());
         put_denied(tx, &displaced);
         tx.effects.push(Effect::Key { record: Box::new(displaced.clone()), deleted: false });
-        forget_minion(tx, ordinal)?;
+        delete_minion_data(tx, ordinal)?;
     }
 
-    decide(tx, &mut record, KeyState::Accepted, by)?;
+    set_key_state(tx, &mut record, KeyState::Accepted, by)?;
     Ok(Some(record))
 }
 
 /// Rejects the pending or accepted key of `minion` that has this `fingerprint`. Open jobs stop
 /// waiting for the minion. Returns the rejected key, or `None` if nothing changed.
 fn reject(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     minion: &MinionId,
     fingerprint: &Fingerprint,
     by: &str,
@@ -230,9 +234,9 @@ fn reject(
         return Ok(None);
     };
 
-    decide(tx, &mut record, KeyState::Rejected, by)?;
+    set_key_state(tx, &mut record, KeyState::Rejected, by)?;
     if let Some(ordinal) = record.ordinal {
-        job::lose(tx, ordinal)?;
+        job::mark_unreachable(tx, ordinal)?;
     }
     Ok(Some(record))
 }
@@ -240,7 +244,7 @@ fn reject(
 /// Deletes the key of `minion` that has this `fingerprint`, in any state, along with the minion's
 /// data. Returns the deleted key, or `None` if there is no such key.
 fn delete(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     minion: &MinionId,
     fingerprint: &Fingerprint,
 ) -> Result<Option<KeyRecord>, StoreError> {
@@ -262,12 +266,12 @@ fn delete(
     };
 
     tx.effects.push(Effect::Key { record: Box::new(record.clone()), deleted: true });
-    forget_minion(tx, record.ordinal)?;
+    delete_minion_data(tx, record.ordinal)?;
     Ok(Some(record))
 }
 
 /// Deletes a pending key that has expired. `subject` is the minion id, as stored in the timeline.
-pub(super) fn expire_pending(tx: &mut Tx<'_>, subject: &[u8]) {
+pub(super) fn expire_pending(tx: &mut Transaction<'_>, subject: &[u8]) {
     let minion = String::from_utf8_lossy(subject).parse::<MinionId>().ok();
     let existing = minion.and_then(|minion| tx.index.keys.get(&minion).cloned());
     let Some(record) = existing.filter(|existing| existing.state == KeyState::Pending) else {
@@ -281,8 +285,8 @@ pub(super) fn expire_pending(tx: &mut Tx<'_>, subject: &[u8]) {
 /// the timeline.
 ///
 /// Fails if the key's row cannot be read.
-pub(super) fn expire_denied(tx: &mut Tx<'_>, subject: &[u8]) -> Result<(), StoreError> {
-    let Some(record) = key::denied_at(&tx.over, subject)? else { return Ok(()) };
+pub(super) fn expire_denied(tx: &mut Transaction<'_>, subject: &[u8]) -> Result<(), StoreError> {
+    let Some(record) = key::denied_at(&tx.overlay, subject)? else { return Ok(()) };
     take_denied(tx, &record.minion, &record.fingerprint())?;
     tx.effects.push(Effect::Key { record: Box::new(record), deleted: true });
     Ok(())
@@ -290,21 +294,21 @@ pub(super) fn expire_denied(tx: &mut Tx<'_>, subject: &[u8]) -> Result<(), Store
 
 /// Changes a key to `state` on behalf of `by`, stores it and emits an effect. A key that is
 /// accepted for the first time gets an ordinal.
-fn decide(
-    tx: &mut Tx<'_>,
+fn set_key_state(
+    tx: &mut Transaction<'_>,
     record: &mut KeyRecord,
     state: KeyState,
     by: &str,
 ) -> Result<(), StoreError> {
     if state == KeyState::Accepted && record.ordinal.is_none() {
-        record.ordinal = Some(number(tx, &record.minion)?);
+        record.ordinal = Some(assign_ordinal(tx, &record.minion)?);
     }
 
     // A key that is no longer pending does not expire.
     if record.state == KeyState::Pending {
         timeline::delete(
-            &mut tx.over,
-            Due::PendingKey,
+            &mut tx.overlay,
+            TimerKind::PendingKey,
             record.submitted,
             record.minion.as_str().as_bytes(),
         );
@@ -320,7 +324,7 @@ fn decide(
 }
 
 /// Assigns the next unused ordinal to `minion`, permanently.
-fn number(tx: &mut Tx<'_>, minion: &MinionId) -> Result<Ordinal, StoreError> {
+fn assign_ordinal(tx: &mut Transaction<'_>, minion: &MinionId) -> Result<Ordinal, StoreError> {
     let ordinal = Ordinal(tx.index.next_ordinal);
 
     // Four billion accepted keys will never be reached, but the counter must not wrap around
@@ -328,20 +332,20 @@ fn number(tx: &mut Tx<'_>, minion: &MinionId) -> Result<Ordinal, StoreError> {
     let next = tx.index.next_ordinal.checked_add(1);
     tx.index.next_ordinal =
         next.ok_or_else(|| StoreError::corrupt("the counter next_ordinal", "it is used up"))?;
-    meta::put_number(&mut tx.over, meta::NEXT_ORDINAL, u64::from(tx.index.next_ordinal));
-    minion::put(&mut tx.over, ordinal, &MinionRow { minion: minion.clone(), numbered: tx.time });
+    meta::put_number(&mut tx.overlay, meta::NEXT_ORDINAL, u64::from(tx.index.next_ordinal));
+    minion::put(&mut tx.overlay, ordinal, &MinionRow { minion: minion.clone(), numbered: tx.time });
     tx.index.names.insert(ordinal, minion.clone());
     Ok(ordinal)
 }
 
 /// Stores a key that is not denied, in the table and in the index. Schedules its expiry if it is
 /// pending.
-fn put(tx: &mut Tx<'_>, record: &KeyRecord) {
-    key::put(&mut tx.over, record);
+fn put(tx: &mut Transaction<'_>, record: &KeyRecord) {
+    key::put(&mut tx.overlay, record);
     if record.state == KeyState::Pending {
         timeline::put(
-            &mut tx.over,
-            Due::PendingKey,
+            &mut tx.overlay,
+            TimerKind::PendingKey,
             record.submitted,
             record.minion.as_str().as_bytes(),
         );
@@ -350,12 +354,12 @@ fn put(tx: &mut Tx<'_>, record: &KeyRecord) {
 }
 
 /// Removes a key that is not denied from the table and the index, along with its expiry timer.
-fn remove(tx: &mut Tx<'_>, record: &KeyRecord) {
-    key::delete(&mut tx.over, &record.minion);
+fn remove(tx: &mut Transaction<'_>, record: &KeyRecord) {
+    key::delete(&mut tx.overlay, &record.minion);
     if record.state == KeyState::Pending {
         timeline::delete(
-            &mut tx.over,
-            Due::PendingKey,
+            &mut tx.overlay,
+            TimerKind::PendingKey,
             record.submitted,
             record.minion.as_str().as_bytes(),
         );
@@ -364,31 +368,34 @@ fn remove(tx: &mut Tx<'_>, record: &KeyRecord) {
 }
 
 /// Stores a denied key and schedules its expiry.
-fn put_denied(tx: &mut Tx<'_>, record: &KeyRecord) {
-    key::put_denied(&mut tx.over, record);
+fn put_denied(tx: &mut Transaction<'_>, record: &KeyRecord) {
+    key::put_denied(&mut tx.overlay, record);
     let subject = key::denied_subject(&record.minion, &record.fingerprint());
-    timeline::put(&mut tx.over, Due::DeniedKey, record.submitted, &subject);
+    timeline::put(&mut tx.overlay, TimerKind::DeniedKey, record.submitted, &subject);
 }
 
 /// Removes a denied key and its expiry timer. Returns the key, or `None` if there is no such key.
 fn take_denied(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     minion: &MinionId,
     fingerprint: &Fingerprint,
 ) -> Result<Option<KeyRecord>, StoreError> {
-    let Some(record) = key::denied(&tx.over, minion, fingerprint)? else { return Ok(None) };
-    key::delete_denied(&mut tx.over, minion, fingerprint);
+    let Some(record) = key::denied(&tx.overlay, minion, fingerprint)? else { return Ok(None) };
+    key::delete_denied(&mut tx.overlay, minion, fingerprint);
     let subject = key::denied_subject(minion, fingerprint);
-    timeline::delete(&mut tx.over, Due::DeniedKey, record.submitted, &subject);
+    timeline::delete(&mut tx.overlay, TimerKind::DeniedKey, record.submitted, &subject);
     Ok(Some(record))
 }
 
 /// Deletes the grains, labels and mine data of a minion whose key was deleted or replaced. Open
 /// jobs stop waiting for the minion. Does nothing if the key never had an ordinal.
-fn forget_minion(tx: &mut Tx<'_>, ordinal: Option<Ordinal>) -> Result<(), StoreError> {
+fn delete_minion_data(
+    tx: &mut Transaction<'_>,
+    ordinal: Option<Ordinal>,
+) -> Result<(), StoreError> {
     let Some(ordinal) = ordinal else { return Ok(()) };
-    facts::delete(&mut tx.over, ordinal);
-    crate::table::pillar::delete_labels(&mut tx.over, ordinal);
-    mine::delete(&mut tx.over, ordinal);
-    job::lose(tx, ordinal)
+    facts::delete(&mut tx.overlay, ordinal);
+    crate::table::pillar::delete_labels(&mut tx.overlay, ordinal);
+    mine::delete(&mut tx.overlay, ordinal);
+    job::mark_unreachable(tx, ordinal)
 }

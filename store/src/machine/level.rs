@@ -3,7 +3,7 @@
 //! The level never decreases. A replica whose build does not support the new level stops before it
 //! applies any later entry.
 
-use super::{Stop, Tx};
+use super::{ApplyError, Transaction};
 use crate::command::Reply;
 use crate::error::StoreError;
 use crate::level::require_known;
@@ -12,7 +12,7 @@ use crate::table::meta;
 /// Applies a command that raises the cluster's feature level to `level`.
 ///
 /// Fails, and so stops this replica, if this build does not support `level`.
-pub(super) fn apply(tx: &mut Tx<'_>, level: u32) -> Result<Reply, Stop> {
+pub(super) fn apply(tx: &mut Transaction<'_>, level: u32) -> Result<Reply, ApplyError> {
     raise(tx, level)?;
     Ok(Reply::Done)
 }
@@ -21,11 +21,11 @@ pub(super) fn apply(tx: &mut Tx<'_>, level: u32) -> Result<Reply, Stop> {
 /// cluster calls this too.
 ///
 /// Fails if this build does not support `level`.
-pub(super) fn raise(tx: &mut Tx<'_>, level: u32) -> Result<(), StoreError> {
-    require_known(&format!("log entry {}", tx.entry), level)?;
+pub(super) fn raise(tx: &mut Transaction<'_>, level: u32) -> Result<(), StoreError> {
+    require_known(&format!("log entry {}", tx.log_index), level)?;
     if level > tx.index.level {
         tx.index.level = level;
-        meta::put_number(&mut tx.over, meta::LEVEL, level.into());
+        meta::put_number(&mut tx.overlay, meta::LEVEL, level.into());
     }
     Ok(())
 }

@@ -7,12 +7,12 @@
 //! Master ids are never reused. A joining master that repeats its request gets the same id, until
 //! it has caught up and is serving. After that, no join request can change anything about it.
 
-use super::{Stop, Tx};
+use super::{ApplyError, Transaction};
 use crate::command::{CommandError, Effect, MasterCommand, Reply};
 use crate::error::StoreError;
-use crate::table::master::{self, MasterRow, TokenRow};
+use crate::table::master::{self, JoinTokenRow, MasterRow};
 use crate::table::meta::{self, CaRow};
-use crate::table::timeline::{self, Due};
+use crate::table::timeline::{self, TimerKind};
 use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::limits::{MASTERS_MAX, NAME_BYTES_MAX};
 use saltern_wire::master::{MasterList, MasterState};
@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The time for which a joining master's name stays reserved before it is in the master list.
-const NAME_HELD: Duration = Duration::from_secs(600);
+const NAME_RESERVATION: Duration = Duration::from_secs(600);
 /// The maximum number of join tokens. Each token may admit several masters.
 const TOKENS_MAX: usize = 256;
 /// The maximum lifetime of a join token, in milliseconds (30 days). The limit exists because an
@@ -34,7 +34,10 @@ const FIRST_MASTER: MasterId = MasterId(1);
 ///
 /// Fails if the command is invalid, exceeds a limit or conflicts with the current membership, or if
 /// a join token is not valid.
-pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, Stop> {
+pub(super) fn apply(
+    tx: &mut Transaction<'_>,
+    command: &MasterCommand,
+) -> Result<Reply, ApplyError> {
     match command {
         MasterCommand::Bootstrap {
             cluster,
@@ -55,7 +58,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, S
             bootstrap(tx, row, master_list)?;
             super::level::raise(tx, *level)?;
             if **settings != tx.index.settings {
-                meta::put_settings(&mut tx.over, settings);
+                meta::put_settings(&mut tx.overlay, settings);
                 tx.index.settings.clone_from(settings);
                 tx.effects.push(Effect::Settings { settings: settings.clone() });
             }
@@ -63,12 +66,12 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, S
             Ok(Reply::Done)
         }
         MasterCommand::Token { secret_hash, ttl_ms, uses } => {
-            token(tx, secret_hash, *ttl_ms, *uses)
+            create_join_token(tx, secret_hash, *ttl_ms, *uses)
         }
         MasterCommand::Join { secret_hash, name, public_key } => {
             join(tx, secret_hash, name, *public_key)
         }
-        MasterCommand::Plan { master_list } => plan(tx, master_list),
+        MasterCommand::Plan { master_list } => plan_master_list(tx, master_list),
         MasterCommand::MasterList { master_list } => replace_master_list(tx, master_list),
         MasterCommand::Rejoin { gone, name, public_key } => rejoin(tx, *gone, name, *public_key),
         MasterCommand::ForceNewCluster {
@@ -96,7 +99,11 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, S
 ///
 /// Fails if the cluster already exists, or unless the list is signed by that CA and contains only
 /// the master with id 1.
-fn bootstrap(tx: &mut Tx<'_>, row: CaRow, master_list: &Signed<MasterList>) -> Result<(), Stop> {
+fn bootstrap(
+    tx: &mut Transaction<'_>,
+    row: CaRow,
+    master_list: &Signed<MasterList>,
+) -> Result<(), ApplyError> {
     if let Some(existing) = &tx.index.ca {
         return Err(CommandError::Conflict(format!(
             "this cluster was bootstrapped already, its id is {}",
@@ -105,7 +112,7 @@ fn bootstrap(tx: &mut Tx<'_>, row: CaRow, master_list: &Signed<MasterList>) -> R
         .into());
     }
 
-    let listed = read(master_list, &row.public_key, row.cluster)?;
+    let listed = verify_master_list(master_list, &row.public_key, row.cluster)?;
     let [first_master] = listed.masters.as_slice() else {
         return Err(CommandError::Invalid(format!(
             "the first master list has {} masters, not one",
@@ -130,9 +137,9 @@ fn bootstrap(tx: &mut Tx<'_>, row: CaRow, master_list: &Signed<MasterList>) -> R
         token: None,
     };
 
-    master::put(&mut tx.over, FIRST_MASTER, &master);
-    super::secret::hold_alone(tx, FIRST_MASTER, row.public_key)?;
-    meta::put_ca(&mut tx.over, &row);
+    master::put(&mut tx.overlay, FIRST_MASTER, &master);
+    super::secret::set_sole_ca_holder(tx, FIRST_MASTER, row.public_key)?;
+    meta::put_ca(&mut tx.overlay, &row);
     tx.index.ca = Some(row);
     put_next_master(tx, FIRST_MASTER.0 + 1);
     put_master_list(tx, master_list);
@@ -143,7 +150,7 @@ fn bootstrap(tx: &mut Tx<'_>, row: CaRow, master_list: &Signed<MasterList>) -> R
 ///
 /// Fails if the signature is wrong, the list belongs to a cluster other than `cluster`, or the list
 /// has duplicates or an invalid number of masters.
-pub(super) fn read(
+pub(super) fn verify_master_list(
     master_list: &Signed<MasterList>,
     ca: &PublicKey,
     cluster: ClusterId,
@@ -152,13 +159,13 @@ pub(super) fn read(
         .verify(ca)
         .map_err(|error| CommandError::Invalid(format!("the master list: {error}")))?
         .into_inner();
-    check(&listed, cluster)?;
+    validate_master_list(&listed, cluster)?;
     Ok(listed)
 }
 
 /// Checks that a master list belongs to `cluster`, has 1 to [`MASTERS_MAX`] masters, and has no
 /// duplicate ids or names.
-fn check(listed: &MasterList, cluster: ClusterId) -> Result<(), CommandError> {
+fn validate_master_list(listed: &MasterList, cluster: ClusterId) -> Result<(), CommandError> {
     if listed.cluster != cluster {
         return Err(CommandError::Invalid(format!(
             "the master list belongs to the cluster {}, this is {cluster}",
@@ -193,7 +200,12 @@ pub(super) fn not_bootstrapped() -> CommandError {
 ///
 /// Fails if `ttl_ms` or `uses` is out of range, if the token already exists, or if there are too
 /// many tokens.
-fn token(tx: &mut Tx<'_>, secret_hash: &[u8; 32], ttl_ms: u64, uses: u32) -> Result<Reply, Stop> {
+fn create_join_token(
+    tx: &mut Transaction<'_>,
+    secret_hash: &[u8; 32],
+    ttl_ms: u64,
+    uses: u32,
+) -> Result<Reply, ApplyError> {
     if ttl_ms == 0 || ttl_ms > TOKEN_TTL_MS_MAX || uses == 0 {
         return Err(CommandError::Invalid(format!(
             "a token for {uses} uses and {ttl_ms} ms: it needs at least one use and 1 to \
@@ -202,13 +214,13 @@ fn token(tx: &mut Tx<'_>, secret_hash: &[u8; 32], ttl_ms: u64, uses: u32) -> Res
         .into());
     }
 
-    if master::token(&tx.over, secret_hash)?.is_some() {
+    if master::token(&tx.overlay, secret_hash)?.is_some() {
         return Err(
             CommandError::Conflict("this token was made before; make another one".into()).into()
         );
     }
 
-    if master::tokens(&tx.over, TOKENS_MAX)? >= TOKENS_MAX {
+    if master::count_tokens(&tx.overlay, TOKENS_MAX)? >= TOKENS_MAX {
         return Err(CommandError::Limit(format!(
             "{TOKENS_MAX} join tokens are waiting; let some of them end"
         ))
@@ -216,8 +228,8 @@ fn token(tx: &mut Tx<'_>, secret_hash: &[u8; 32], ttl_ms: u64, uses: u32) -> Res
     }
 
     let expires = tx.time.plus(Duration::from_millis(ttl_ms));
-    master::put_token(&mut tx.over, secret_hash, TokenRow { expires, uses });
-    timeline::put(&mut tx.over, Due::Token, expires, secret_hash);
+    master::put_token(&mut tx.overlay, secret_hash, JoinTokenRow { expires, uses });
+    timeline::put(&mut tx.overlay, TimerKind::JoinToken, expires, secret_hash);
     Ok(Reply::Token { expires })
 }
 
@@ -226,27 +238,27 @@ fn token(tx: &mut Tx<'_>, secret_hash: &[u8; 32], ttl_ms: u64, uses: u32) -> Res
 /// Fails if the token is not valid, or if the name is invalid, or if the name or key belongs to
 /// another master.
 fn join(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     secret_hash: &[u8; 32],
     name: &str,
     public_key: PublicKey,
-) -> Result<Reply, Stop> {
+) -> Result<Reply, ApplyError> {
     check_name(name)?;
 
     // A retry of an earlier join gets the same id and does not use the token again.
-    let masters = master::all(&tx.over)?;
+    let masters = master::all(&tx.overlay)?;
     let is_same_master = |row: &MasterRow| row.public_key == public_key && row.name == name;
     if let Some((id, _)) = masters
         .iter()
         .find(|(_, row)| is_same_master(row) && row.token.as_ref() == Some(secret_hash))
     {
-        return given_before(tx, *id);
+        return reply_to_repeated_join(tx, *id);
     }
 
     let refuse = |cause: &str| {
         CommandError::Token(format!("{cause}; make a new one with `saltern cluster join-token`"))
     };
-    let token = master::token(&tx.over, secret_hash)?
+    let token = master::token(&tx.overlay, secret_hash)?
         .ok_or_else(|| refuse("the join token is unknown or used up"))?;
     if token.expires <= tx.time {
         return Err(refuse(&format!("the join token ended at {}", token.expires)).into());
@@ -254,13 +266,13 @@ fn join(
 
     // A master that was just removed can still derive every join token. The pending rotation of the
     // state secret invalidates all of them, so none is accepted in the meantime.
-    let secrets = meta::secrets(&tx.over)?;
+    let secrets = meta::secrets(&tx.overlay)?;
     if secrets.wanted > secrets.epoch {
         return Err(refuse("the state secret is being changed, which ends every join token").into());
     }
 
     // Abandoned joins with the same name or key are deleted. Any other clash is a conflict.
-    let listed_ids = listed(tx)?;
+    let listed_ids = listed_master_ids(tx)?;
     let mut stale = Vec::new();
     for (id, row) in
         masters.iter().filter(|(_, row)| row.name == name || row.public_key == public_key)
@@ -268,7 +280,7 @@ fn join(
         // A join that is not in the master list counts as abandoned if its name reservation has
         // expired, or if this same master made it with another token.
         if listed_ids.contains(id)
-            || (!is_same_master(row) && tx.time.since(row.joined) < NAME_HELD)
+            || (!is_same_master(row) && tx.time.since(row.joined) < NAME_RESERVATION)
         {
             return Err(CommandError::Conflict(format!(
                 "the name {name:?} or the key belongs to the master {id}; \
@@ -280,7 +292,7 @@ fn join(
     }
 
     for id in stale {
-        master::delete(&mut tx.over, id);
+        master::delete(&mut tx.overlay, id);
     }
 
     use_token(tx, secret_hash, token);
@@ -292,14 +304,14 @@ fn join(
         token: Some(*secret_hash),
     };
 
-    Ok(Reply::Joined { master: give_id(tx, &row) })
+    Ok(Reply::Joined { master: assign_master_id(tx, &row) })
 }
 
 /// Replies to a repeated join request with the id `master` that was assigned the first time. A
 /// master repeats its request if the response was lost.
 ///
 /// Fails with `Conflict` if that master is already serving.
-fn given_before(tx: &Tx<'_>, master: MasterId) -> Result<Reply, Stop> {
+fn reply_to_repeated_join(tx: &Transaction<'_>, master: MasterId) -> Result<Reply, ApplyError> {
     if is_serving(tx.index.master_list.as_ref(), master) {
         return Err(CommandError::Conflict(format!(
             "the master {master} has joined and serves: what it was given stands in its data \
@@ -313,7 +325,7 @@ fn given_before(tx: &Tx<'_>, master: MasterId) -> Result<Reply, Stop> {
 
 /// Returns whether `master_list` contains `master` and shows that it has finished joining.
 fn is_serving(master_list: Option<&Signed<MasterList>>, master: MasterId) -> bool {
-    let master_list = master_list.and_then(|signed| signed.peek().ok());
+    let master_list = master_list.and_then(|signed| signed.decode_unverified().ok());
     master_list.is_some_and(|list| {
         list.master(master).is_some_and(|record| record.state != MasterState::Joining)
     })
@@ -328,23 +340,23 @@ fn is_serving(master_list: Option<&Signed<MasterList>>, master: MasterId) -> boo
 /// Fails if `old_id` is not in the master list, if the name is invalid, or if the name or key
 /// belongs to another master.
 fn rejoin(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     old_id: MasterId,
     name: &str,
     public_key: PublicKey,
-) -> Result<Reply, Stop> {
+) -> Result<Reply, ApplyError> {
     check_name(name)?;
 
     // A retry of the same request gets the same id.
-    let masters = master::all(&tx.over)?;
+    let masters = master::all(&tx.overlay)?;
     let is_same_attempt = |row: &MasterRow| {
         row.public_key == public_key && row.name == name && row.replaces == Some(old_id)
     };
     if let Some((id, _)) = masters.iter().find(|(_, row)| is_same_attempt(row)) {
-        return given_before(tx, *id);
+        return reply_to_repeated_join(tx, *id);
     }
 
-    let listed_ids = listed(tx)?;
+    let listed_ids = listed_master_ids(tx)?;
     if !listed_ids.contains(&old_id) {
         let cause = format!(
             "the master {old_id} is not in the master list (any more): join again with a token"
@@ -358,7 +370,7 @@ fn rejoin(
     for (id, row) in &masters {
         let is_earlier_attempt = row.replaces == Some(old_id) && !listed_ids.contains(id);
         let clashes = row.public_key == public_key || (row.name == name && *id != old_id);
-        let is_reserved = listed_ids.contains(id) || tx.time.since(row.joined) < NAME_HELD;
+        let is_reserved = listed_ids.contains(id) || tx.time.since(row.joined) < NAME_RESERVATION;
         if clashes && is_reserved && !is_earlier_attempt {
             return Err(CommandError::Conflict(format!(
                 "the name {name:?} or the key belongs to the master {id}; \
@@ -373,7 +385,7 @@ fn rejoin(
     }
 
     for id in stale {
-        master::delete(&mut tx.over, id);
+        master::delete(&mut tx.overlay, id);
     }
 
     let row = MasterRow {
@@ -384,7 +396,7 @@ fn rejoin(
         token: None,
     };
 
-    Ok(Reply::Joined { master: give_id(tx, &row) })
+    Ok(Reply::Joined { master: assign_master_id(tx, &row) })
 }
 
 fn check_name(name: &str) -> Result<(), CommandError> {
@@ -397,45 +409,49 @@ fn check_name(name: &str) -> Result<(), CommandError> {
 }
 
 /// Stores `row` under the next unused master id and returns that id. Ids are never reused.
-fn give_id(tx: &mut Tx<'_>, row: &MasterRow) -> MasterId {
+fn assign_master_id(tx: &mut Transaction<'_>, row: &MasterRow) -> MasterId {
     let id = MasterId(tx.index.next_master.max(FIRST_MASTER.0));
     put_next_master(tx, id.0 + 1);
-    master::put(&mut tx.over, id, row);
+    master::put(&mut tx.overlay, id, row);
     id
 }
 
 /// Counts one use of a join token, and deletes the token after its last use.
-fn use_token(tx: &mut Tx<'_>, secret_hash: &[u8; 32], token: TokenRow) {
+fn use_token(tx: &mut Transaction<'_>, secret_hash: &[u8; 32], token: JoinTokenRow) {
     if token.uses > 1 {
-        master::put_token(&mut tx.over, secret_hash, TokenRow { uses: token.uses - 1, ..token });
+        master::put_token(
+            &mut tx.overlay,
+            secret_hash,
+            JoinTokenRow { uses: token.uses - 1, ..token },
+        );
         return;
     }
-    forget_token(tx, token.expires, secret_hash);
+    delete_join_token(tx, token.expires, secret_hash);
 }
 
 /// Deletes a join token and its expiry timer. Ticks also call this for expired tokens.
-pub(super) fn forget_token(
-    tx: &mut Tx<'_>,
+pub(super) fn delete_join_token(
+    tx: &mut Transaction<'_>,
     expires: saltern_wire::LogicalTime,
     secret_hash: &[u8],
 ) {
-    master::delete_token(&mut tx.over, secret_hash);
-    timeline::delete(&mut tx.over, Due::Token, expires, secret_hash);
+    master::delete_token(&mut tx.overlay, secret_hash);
+    timeline::delete(&mut tx.overlay, TimerKind::JoinToken, expires, secret_hash);
 }
 
 /// Stores `next` as the planned master list, which then waits to be signed by the cluster's CA.
 ///
 /// Fails if `next` is not a valid successor of the current list, or if a different list is already
 /// planned.
-fn plan(tx: &mut Tx<'_>, next: &MasterList) -> Result<Reply, Stop> {
+fn plan_master_list(tx: &mut Transaction<'_>, next: &MasterList) -> Result<Reply, ApplyError> {
     let cluster = tx.index.ca.as_ref().ok_or_else(not_bootstrapped)?.cluster;
-    check(next, cluster)?;
-    let current = held(tx)?;
-    let rows = master::all(&tx.over)?;
-    require_follows(next, &current, &rows)?;
+    validate_master_list(next, cluster)?;
+    let current = current_master_list(tx)?;
+    let rows = master::all(&tx.overlay)?;
+    require_successor(next, &current, &rows)?;
     require_same_identities(next, &current, &rows)?;
 
-    match meta::plan(&tx.over)? {
+    match meta::plan(&tx.overlay)? {
         Some(planned) if planned.version > current.version && planned != *next => {
             let cause = format!(
                 "another master list of version {} waits to be signed; build it anew",
@@ -444,7 +460,7 @@ fn plan(tx: &mut Tx<'_>, next: &MasterList) -> Result<Reply, Stop> {
             Err(CommandError::Conflict(cause).into())
         }
         Some(_) | None => {
-            meta::put_plan(&mut tx.over, Some(next));
+            meta::put_plan(&mut tx.overlay, Some(next));
             Ok(Reply::Done)
         }
     }
@@ -452,7 +468,7 @@ fn plan(tx: &mut Tx<'_>, next: &MasterList) -> Result<Reply, Stop> {
 
 /// Checks that `next` is the direct successor of the master list `current`, and that every master
 /// in it has an assigned id. `rows` holds all masters that have an id.
-fn require_follows(
+fn require_successor(
     next: &MasterList,
     current: &MasterList,
     rows: &[(MasterId, MasterRow)],
@@ -540,12 +556,15 @@ fn require_same_identities(
 /// Installs a signed master list as the current one, and deletes the masters that it omits.
 ///
 /// Fails if the signature is wrong or the list is not a valid successor of the current list.
-fn replace_master_list(tx: &mut Tx<'_>, master_list: &Signed<MasterList>) -> Result<Reply, Stop> {
+fn replace_master_list(
+    tx: &mut Transaction<'_>,
+    master_list: &Signed<MasterList>,
+) -> Result<Reply, ApplyError> {
     let ca = tx.index.ca.clone().ok_or_else(not_bootstrapped)?;
-    let next = read(master_list, &ca.public_key, ca.cluster)?;
-    let current = held(tx)?;
-    let rows = master::all(&tx.over)?;
-    require_follows(&next, &current, &rows)?;
+    let next = verify_master_list(master_list, &ca.public_key, ca.cluster)?;
+    let current = current_master_list(tx)?;
+    let rows = master::all(&tx.overlay)?;
+    require_successor(&next, &current, &rows)?;
 
     // Delete the masters that the new list omits.
     let has_replacement = |gone: MasterId| {
@@ -555,18 +574,18 @@ fn replace_master_list(tx: &mut Tx<'_>, master_list: &Signed<MasterList>) -> Res
     for gone in current.masters.iter().filter(|master| next.master(master.id).is_none()) {
         // A master that rejoins under a new id does not count as removed, and may keep its secrets.
         any_removed |= !has_replacement(gone.id);
-        master::delete(&mut tx.over, gone.id);
+        master::delete(&mut tx.overlay, gone.id);
     }
 
     // A removed master knows the state secret, so that secret must be rotated.
     if any_removed {
-        super::secret::want_anew(tx)?;
+        super::secret::request_rotation(tx)?;
         // Also delete unfinished joins. The removed master may have started one, in order to
         // complete it later and receive the new secret.
         for (id, row) in &rows {
             let replaces_listed = row.replaces.is_some_and(|gone| next.master(gone).is_some());
             if current.master(*id).is_none() && next.master(*id).is_none() && !replaces_listed {
-                master::delete(&mut tx.over, *id);
+                master::delete(&mut tx.overlay, *id);
             }
         }
     }
@@ -578,34 +597,34 @@ fn replace_master_list(tx: &mut Tx<'_>, master_list: &Signed<MasterList>) -> Res
 /// Returns the current master list.
 ///
 /// Fails with [`StoreError::Corrupt`] if there is none or it cannot be decoded.
-pub(super) fn held(tx: &Tx<'_>) -> Result<MasterList, StoreError> {
+pub(super) fn current_master_list(tx: &Transaction<'_>) -> Result<MasterList, StoreError> {
     let corrupt = |cause: String| StoreError::corrupt("the master list", cause);
     let signed = tx
         .index
         .master_list
         .as_ref()
         .ok_or_else(|| corrupt("there is none in a bootstrapped cluster".into()))?;
-    signed.peek().map_err(|error| corrupt(error.to_string()))
+    signed.decode_unverified().map_err(|error| corrupt(error.to_string()))
 }
 
 /// Returns the ids in the current master list, which are none before the cluster is bootstrapped.
-fn listed(tx: &Tx<'_>) -> Result<BTreeSet<MasterId>, StoreError> {
+fn listed_master_ids(tx: &Transaction<'_>) -> Result<BTreeSet<MasterId>, StoreError> {
     if tx.index.master_list.is_none() {
         return Ok(BTreeSet::new());
     }
-    Ok(held(tx)?.masters.iter().map(|master| master.id).collect())
+    Ok(current_master_list(tx)?.masters.iter().map(|master| master.id).collect())
 }
 
 /// Stores the id that the next joining master will get.
-pub(super) fn put_next_master(tx: &mut Tx<'_>, next: u64) {
+pub(super) fn put_next_master(tx: &mut Transaction<'_>, next: u64) {
     tx.index.next_master = next;
-    meta::put_number(&mut tx.over, meta::NEXT_MASTER, next);
+    meta::put_number(&mut tx.overlay, meta::NEXT_MASTER, next);
 }
 
 /// Stores `master_list` as the current list, clears any planned list, and emits an effect.
-pub(super) fn put_master_list(tx: &mut Tx<'_>, master_list: &Signed<MasterList>) {
-    meta::put_master_list(&mut tx.over, master_list);
-    meta::put_plan(&mut tx.over, None);
+pub(super) fn put_master_list(tx: &mut Transaction<'_>, master_list: &Signed<MasterList>) {
+    meta::put_master_list(&mut tx.overlay, master_list);
+    meta::put_plan(&mut tx.overlay, None);
     tx.index.master_list = Some(master_list.clone());
     tx.effects.push(Effect::MasterList { master_list: master_list.clone() });
 }

@@ -4,7 +4,7 @@
 //! forwards it. A deleted value leaves a tombstone that keeps its stamp. If a value is unchanged,
 //! only its stamp is raised.
 
-use super::{Stop, Tx};
+use super::{ApplyError, Transaction};
 use crate::command::{CommandError, Effect, MineAffirmation, MineCommand, Reply};
 use crate::table::mine;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, MINE_VALUE_BYTES_MAX};
@@ -20,7 +20,7 @@ const FUNCTIONS_MAX: usize = 256;
 ///
 /// Fails if a report comes from a minion that is not accepted, has an invalid function name, or
 /// exceeds a limit.
-pub(super) fn apply(tx: &mut Tx<'_>, command: &MineCommand) -> Result<Reply, Stop> {
+pub(super) fn apply(tx: &mut Transaction<'_>, command: &MineCommand) -> Result<Reply, ApplyError> {
     match command {
         MineCommand::Report { minion, reports } => report(tx, minion, reports),
         MineCommand::Affirm { affirmed } => affirm(tx, affirmed),
@@ -31,14 +31,14 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MineCommand) -> Result<Reply, Sto
 ///
 /// A value that was overwritten in the meantime is left alone. The proposing master notices that
 /// and reports the complete value instead.
-fn affirm(tx: &mut Tx<'_>, affirmed: &[MineAffirmation]) -> Result<Reply, Stop> {
+fn affirm(tx: &mut Transaction<'_>, affirmed: &[MineAffirmation]) -> Result<Reply, ApplyError> {
     for MineAffirmation { minion, function, held, stamp } in affirmed {
         if !tx.index.accepted.contains(minion.0) {
             continue;
         }
-        let row = mine::get(&tx.over, *minion, function)?;
+        let row = mine::get(&tx.overlay, *minion, function)?;
         if let Some(row) = row.filter(|row| row.stamp == *held && stamp > held) {
-            mine::put(&mut tx.over, *minion, function, mine::encode(*stamp, row.value.as_ref()));
+            mine::put(&mut tx.overlay, *minion, function, mine::encode(*stamp, row.value.as_ref()));
         }
     }
     Ok(Reply::Done)
@@ -48,8 +48,12 @@ fn affirm(tx: &mut Tx<'_>, affirmed: &[MineAffirmation]) -> Result<Reply, Stop> 
 ///
 /// Fails without storing anything if the minion is not accepted, a function name is invalid, a
 /// value is too large, or the minion would have too many functions.
-fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<Reply, Stop> {
-    let minion = accepted(tx, *ordinal)?;
+fn report(
+    tx: &mut Transaction<'_>,
+    ordinal: &Ordinal,
+    reports: &[MineReport],
+) -> Result<Reply, ApplyError> {
+    let minion = require_accepted_minion(tx, *ordinal)?;
 
     // Validate all reports before writing any, so that a rejection changes nothing.
     let mut updates: Vec<(&str, MineStamp, Vec<u8>)> = Vec::new();
@@ -62,7 +66,7 @@ fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<
             );
         }
 
-        let stored_stamp = mine::stamp(&tx.over, *ordinal, name)?;
+        let stored_stamp = mine::stamp(&tx.overlay, *ordinal, name)?;
         if stored_stamp.is_none() {
             new_functions.insert(name);
         }
@@ -92,7 +96,7 @@ fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<
     }
 
     if !new_functions.is_empty()
-        && mine::count(&tx.over, *ordinal, FUNCTIONS_MAX)? + new_functions.len() > FUNCTIONS_MAX
+        && mine::count(&tx.overlay, *ordinal, FUNCTIONS_MAX)? + new_functions.len() > FUNCTIONS_MAX
     {
         return Err(CommandError::Limit(format!(
             "{minion} has {FUNCTIONS_MAX} mine functions, which is the limit"
@@ -102,7 +106,7 @@ fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<
 
     let mut functions = Vec::with_capacity(updates.len());
     for (name, _, row) in updates {
-        mine::put(&mut tx.over, *ordinal, name, row);
+        mine::put(&mut tx.overlay, *ordinal, name, row);
         functions.push(name.to_owned());
     }
 
@@ -116,8 +120,11 @@ fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<
 }
 
 /// Returns the id of the minion `ordinal`. Fails with `NotFound` unless its key is accepted.
-fn accepted(tx: &Tx<'_>, ordinal: Ordinal) -> Result<MinionId, CommandError> {
-    let name = tx.name(ordinal).filter(|_| tx.index.accepted.contains(ordinal.0));
+fn require_accepted_minion(
+    tx: &Transaction<'_>,
+    ordinal: Ordinal,
+) -> Result<MinionId, CommandError> {
+    let name = tx.minion_id(ordinal).filter(|_| tx.index.accepted.contains(ordinal.0));
     name.ok_or_else(|| {
         CommandError::NotFound(format!("no accepted minion has the number {ordinal}"))
     })

@@ -8,7 +8,7 @@
 //! The minion is therefore marked as unreachable in all jobs that wait for it. If the old
 //! incarnation returns after all, because there were really two machines, its result still counts.
 
-use super::{Stop, Tx, job};
+use super::{ApplyError, Transaction, job};
 use crate::command::{CommandError, Effect, MinionCommand, Reply};
 use crate::table::facts::{self, FactsRow};
 use saltern_wire::key::KeyState;
@@ -18,7 +18,10 @@ use saltern_wire::limits::FACTS_BYTES_MAX;
 /// jobs stop waiting for the minion.
 ///
 /// Fails if the minion has no accepted key or its grains are too large.
-pub(super) fn apply(tx: &mut Tx<'_>, command: &MinionCommand) -> Result<Reply, Stop> {
+pub(super) fn apply(
+    tx: &mut Transaction<'_>,
+    command: &MinionCommand,
+) -> Result<Reply, ApplyError> {
     let MinionCommand::Facts { minion, incarnation, version, facts } = command;
     let key_record =
         tx.index.keys.get(minion).filter(|key_record| key_record.state == KeyState::Accepted);
@@ -33,7 +36,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MinionCommand) -> Result<Reply, S
 
     // Determine since when this incarnation has been enrolled. The first one counts from the key's
     // acceptance.
-    let previous = facts::get(&tx.over, ordinal)?;
+    let previous = facts::get(&tx.overlay, ordinal)?;
     let enrolled = match &previous {
         Some(previous) if previous.incarnation == *incarnation => previous.enrolled,
         Some(_) => tx.time,
@@ -73,12 +76,12 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MinionCommand) -> Result<Reply, S
         row.history.insert(previous.history()).record(tx.time, &previous.facts, &row.facts);
     }
 
-    facts::put(&mut tx.over, ordinal, &row);
+    facts::put(&mut tx.overlay, ordinal, &row);
     tx.effects.push(Effect::Facts { minion: minion.clone() });
 
     // A reinstalled minion has lost its journal and cannot return from earlier jobs.
     if previous.is_some_and(|previous| previous.incarnation != *incarnation) {
-        job::lose(tx, ordinal)?;
+        job::mark_unreachable(tx, ordinal)?;
     }
 
     Ok(Reply::Done)

@@ -48,10 +48,10 @@ mod tick;
 use crate::command::{Applied, Command, CommandError, Effect, JobCommand, Proposal, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
-use crate::table::job::Freed;
+use crate::table::job::PurgedJobRange;
 use crate::table::overlay::Overlay;
-use crate::table::request::{Answer, RequestRow};
-use crate::table::timeline::{self, Due};
+use crate::table::request::{RequestRow, StoredResponse};
+use crate::table::timeline::{self, TimerKind};
 use crate::table::{self, meta};
 use roaring::RoaringBitmap;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, RequestId};
@@ -64,69 +64,69 @@ pub(crate) use tick::next_due;
 
 /// The time for which the response to a request id is stored, so that a retry gets the same
 /// response. This is longer than any client retries.
-pub(crate) const REQUEST_KEPT: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const REQUEST_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 /// The working state for applying a run of log entries: the uncommitted row changes, the in-memory
 /// index, and the context and effects of the current command.
-pub(crate) struct Tx<'a> {
+pub(crate) struct Transaction<'a> {
     /// The buffered row changes, layered over the stored tables.
-    pub(crate) over: Overlay,
+    pub(crate) overlay: Overlay,
     /// The in-memory part of the replicated state, which must be updated along with the rows.
     pub(crate) index: &'a mut Index,
     /// The log index of the current command.
-    pub(crate) entry: u64,
+    pub(crate) log_index: u64,
     /// The logical time of the current command.
     pub(crate) time: LogicalTime,
     /// The master that proposed the current command.
-    pub(crate) by: MasterId,
+    pub(crate) proposer: MasterId,
     /// The notifications that the current command has produced for the rest of the master.
     pub(crate) effects: Vec<Effect>,
     /// The range of jids that retention has purged in this transaction, if any.
-    pub(crate) freed: Freed,
+    pub(crate) freed: PurgedJobRange,
     /// A cache of the targeted minions of jobs that are no longer open, so that each job's row is
     /// read only once. `None` marks a job that is not in the tables.
-    closed: BTreeMap<JobId, Option<Arc<RoaringBitmap>>>,
+    closed_jobs: BTreeMap<JobId, Option<Arc<RoaringBitmap>>>,
 }
 
 /// The reason why a command did not run to completion.
-enum Stop {
+enum ApplyError {
     /// The command was rejected. Every replica rejects it in the same way.
     Refused(CommandError),
     /// This replica's storage failed, so the replica must stop.
     Store(StoreError),
 }
 
-impl From<CommandError> for Stop {
+impl From<CommandError> for ApplyError {
     fn from(refused: CommandError) -> Self {
         Self::Refused(refused)
     }
 }
 
-impl From<StoreError> for Stop {
+impl From<StoreError> for ApplyError {
     fn from(error: StoreError) -> Self {
         Self::Store(error)
     }
 }
 
-impl<'a> Tx<'a> {
+impl<'a> Transaction<'a> {
     /// Starts a transaction that buffers its row changes in `overlay` and updates `index` directly.
     pub(crate) fn new(overlay: Overlay, index: &'a mut Index) -> Self {
         let time = index.time;
         let closed = BTreeMap::new();
         Self {
-            over: overlay,
+            overlay,
             index,
-            entry: 0,
+            log_index: 0,
             time,
-            by: MasterId(0),
+            proposer: MasterId(0),
             effects: Vec::new(),
             freed: None,
-            closed,
+            closed_jobs: closed,
         }
     }
 
     /// Returns the id of the minion with this ordinal, or `None` if the ordinal was never assigned.
-    fn name(&self, ordinal: saltern_wire::Ordinal) -> Option<MinionId> {
+    fn minion_id(&self, ordinal: saltern_wire::Ordinal) -> Option<MinionId> {
         self.index.names.get(&ordinal).cloned()
     }
 }
@@ -137,7 +137,7 @@ impl<'a> Tx<'a> {
 /// Fails if this replica's tables cannot be read or are corrupt, or if the entry needs a newer
 /// build.
 pub(crate) fn apply(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     log_index: u64,
     proposal: &Proposal,
 ) -> Result<Applied, StoreError> {
@@ -145,28 +145,28 @@ pub(crate) fn apply(
     let earliest = LogicalTime::from_unix_micros(tx.index.time.unix_micros() + 1);
     tx.time = proposal.stamp.max(earliest);
     let previous_time = std::mem::replace(&mut tx.index.time, tx.time);
-    tx.by = proposal.by;
-    tx.entry = log_index;
+    tx.proposer = proposal.by;
+    tx.log_index = log_index;
     tx.effects.clear();
 
-    batch::handle_passed(tx, previous_time);
+    batch::restart_slot_timeouts_after_stall(tx, previous_time);
 
     // A retried request gets its stored response and is not executed again.
     if let Some(request) = proposal.request
-        && let Some(row) = table::request::get(&tx.over, request)?
+        && let Some(row) = table::request::get(&tx.overlay, request)?
     {
-        return recall(tx, row);
+        return stored_response(tx, row);
     }
 
-    let applied = match carry_out(tx, proposal) {
+    let applied = match execute_command(tx, proposal) {
         Ok(reply) => Ok(reply),
-        Err(Stop::Refused(refused)) => Err(refused),
-        Err(Stop::Store(error)) => return Err(error),
+        Err(ApplyError::Refused(refused)) => Err(refused),
+        Err(ApplyError::Store(error)) => return Err(error),
     };
 
-    audit::note(tx, proposal, &applied)?;
+    audit::record_proposal(tx, proposal, &applied)?;
     if let Some(request) = proposal.request {
-        remember(tx, request, &applied);
+        store_response(tx, request, &applied);
     }
 
     Ok(applied)
@@ -174,20 +174,20 @@ pub(crate) fn apply(
 
 /// Writes the state machine's position: applied index, logical time, Raft position and chain hash.
 /// Call this once per transaction, after the last log entry.
-pub(crate) fn finish(tx: &mut Tx<'_>) {
-    meta::put_number(&mut tx.over, meta::APPLIED, tx.index.applied);
-    meta::put_number(&mut tx.over, meta::TIME, tx.index.time.unix_micros());
+pub(crate) fn finish(tx: &mut Transaction<'_>) {
+    meta::put_number(&mut tx.overlay, meta::APPLIED, tx.index.applied);
+    meta::put_number(&mut tx.overlay, meta::TIME, tx.index.time.unix_micros());
     if let Some(position) = &tx.index.position {
-        meta::put_bytes(&mut tx.over, meta::POSITION, position);
+        meta::put_bytes(&mut tx.overlay, meta::POSITION, position);
     }
-    tx.index.chain.write(&mut tx.over);
+    tx.index.chain.write(&mut tx.overlay);
 }
 
 /// Checks that the proposal's actor may run its command, and then runs the command.
-fn carry_out(tx: &mut Tx<'_>, proposal: &Proposal) -> Result<Reply, Stop> {
+fn execute_command(tx: &mut Transaction<'_>, proposal: &Proposal) -> Result<Reply, ApplyError> {
     let command = &proposal.command;
     if let Some(actor) = &proposal.actor {
-        access::permit(&tx.over, tx.index, tx.time, actor, command)??;
+        access::authorize(&tx.overlay, tx.index, tx.time, actor, command)??;
     }
 
     let token = proposal.actor.as_ref().and_then(|actor| actor.token);
@@ -199,8 +199,10 @@ fn carry_out(tx: &mut Tx<'_>, proposal: &Proposal) -> Result<Reply, Stop> {
         Command::Job(JobCommand::OpenBatch { job, policy }) => {
             job::open(tx, job, Some(*policy), token)
         }
-        Command::Job(JobCommand::Pause { jid, paused, by }) => batch::pause(tx, *jid, *paused, by),
-        Command::Job(JobCommand::End { jid, by }) => batch::end(tx, *jid, by),
+        Command::Job(JobCommand::Pause { jid, paused, by }) => {
+            batch::set_paused(tx, *jid, *paused, by)
+        }
+        Command::Job(JobCommand::End { jid, by }) => batch::kill(tx, *jid, by),
         Command::Job(JobCommand::Accept { accepted }) => job::accept(tx, accepted),
         Command::Job(JobCommand::Record { returns }) => record::record(tx, returns),
         Command::Job(JobCommand::Deliver { accepted, returns }) => {
@@ -220,12 +222,12 @@ fn carry_out(tx: &mut Tx<'_>, proposal: &Proposal) -> Result<Reply, Stop> {
 }
 
 /// Rebuilds the response to a request that was already applied, from its stored `row`.
-fn recall(tx: &Tx<'_>, row: RequestRow) -> Result<Applied, StoreError> {
+fn stored_response(tx: &Transaction<'_>, row: RequestRow) -> Result<Applied, StoreError> {
     match row.answer {
-        Answer::Whole(applied) => Ok(applied),
-        Answer::Opened(jid) => {
-            let minions = job::expected(tx, jid)?
-                .map(|expected| job::names(tx, &expected))
+        StoredResponse::Whole(applied) => Ok(applied),
+        StoredResponse::Opened(jid) => {
+            let minions = job::targeted_minions(tx, jid)?
+                .map(|expected| job::minion_ids(tx, &expected))
                 .unwrap_or_default();
             Ok(Ok(Reply::Opened { jid, minions }))
         }
@@ -234,9 +236,9 @@ fn recall(tx: &Tx<'_>, row: RequestRow) -> Result<Applied, StoreError> {
 
 /// Stores the response to `request`, so that a retry gets the same response, and schedules its
 /// expiry. For an opened job only the jid is stored, because its minions are in the job's row.
-fn remember(tx: &mut Tx<'_>, request: RequestId, applied: &Applied) {
+fn store_response(tx: &mut Transaction<'_>, request: RequestId, applied: &Applied) {
     let response = match applied {
-        Ok(Reply::Opened { jid, .. }) => Answer::Opened(*jid),
+        Ok(Reply::Opened { jid, .. }) => StoredResponse::Opened(*jid),
         Ok(
             Reply::Done
             | Reply::Keys(_)
@@ -244,13 +246,13 @@ fn remember(tx: &mut Tx<'_>, request: RequestId, applied: &Applied) {
             | Reply::Joined { .. }
             | Reply::Token { .. },
         )
-        | Err(_) => Answer::Whole(applied.clone()),
+        | Err(_) => StoredResponse::Whole(applied.clone()),
     };
 
     table::request::put(
-        &mut tx.over,
+        &mut tx.overlay,
         request,
-        &RequestRow { answer: response, revision: tx.entry, digest: request.digest() },
+        &RequestRow { answer: response, revision: tx.log_index, digest: request.digest() },
     );
-    timeline::put(&mut tx.over, Due::Request, tx.time, request.as_bytes());
+    timeline::put(&mut tx.overlay, TimerKind::Request, tx.time, request.as_bytes());
 }

@@ -7,13 +7,13 @@
 //! One minion may not use more space than it leaves free for the others (the rule of
 //! [`crate::shares`]). Its further orphans are dropped.
 
-use super::Tx;
+use super::Transaction;
 use crate::error::StoreError;
 use crate::kv::Table;
 use crate::table::meta;
 use crate::table::returns::{self, ReturnRow};
-use crate::table::timeline::{self, Due};
-use saltern_wire::job::{Recorded, ReturnPart};
+use crate::table::timeline::{self, TimerKind};
+use saltern_wire::job::{ReturnPart, ReturnVerdict};
 use saltern_wire::{LogicalTime, Ordinal};
 
 /// The maximum total size of stored orphans (returns for unknown jobs), in bytes.
@@ -28,62 +28,63 @@ const ORPHANS_BYTES_MAX: u64 = 128 * 1024 * 1024;
 /// dropped as a duplicate or because the minion has used up its share of the space.
 ///
 /// Fails if the stored orphans cannot be read.
-pub(super) fn keep(
-    tx: &mut Tx<'_>,
+pub(super) fn store_orphan(
+    tx: &mut Transaction<'_>,
     ordinal: Ordinal,
     part: &ReturnPart,
-) -> Result<Recorded, StoreError> {
-    if tx.name(ordinal).is_none() {
-        return Ok(Recorded::Untargeted);
+) -> Result<ReturnVerdict, StoreError> {
+    if tx.minion_id(ordinal).is_none() {
+        return Ok(ReturnVerdict::Untargeted);
     }
 
     let subject = returns::piece_subject(part.jid, ordinal, &part.digest, part.part);
-    if returns::piece_bytes(&tx.over, Table::Orphans, &subject)?.is_some() {
-        return Ok(Recorded::Orphan);
+    if returns::piece_bytes(&tx.overlay, Table::Orphans, &subject)?.is_some() {
+        return Ok(ReturnVerdict::Orphan);
     }
 
     // Drop the part if this minion already uses more space than is still free.
     let minion_bytes = tx.index.orphans_bytes_by.get(&ordinal).copied().unwrap_or(0);
     if minion_bytes > ORPHANS_BYTES_MAX.saturating_sub(tx.index.orphans_bytes) {
-        return Ok(Recorded::Orphan);
+        return Ok(ReturnVerdict::Orphan);
     }
 
     let row = ReturnRow {
         digest: part.digest,
         parts: part.parts,
         body: part.body.clone(),
-        via: tx.by,
+        via: tx.proposer,
         recorded: tx.time,
     };
 
-    returns::put_piece(&mut tx.over, Table::Orphans, &subject, &row);
-    timeline::put(&mut tx.over, Due::Orphan, tx.time, &subject);
-    let cost = returns::orphan_cost(&tx.over, &subject)?;
+    returns::put_piece(&mut tx.overlay, Table::Orphans, &subject, &row);
+    timeline::put(&mut tx.overlay, TimerKind::Orphan, tx.time, &subject);
+    let cost = returns::orphan_cost(&tx.overlay, &subject)?;
     tx.index.orphans_bytes += cost;
     tx.index.orphans_bytes_by.insert(ordinal, minion_bytes + cost);
 
     // Delete the oldest orphans until the total is within the limit.
     while tx.index.orphans_bytes > ORPHANS_BYTES_MAX {
-        let oldest = timeline::first(&tx.over, &tx.over.horizons, Due::Orphan, 1)?.pop();
+        let oldest =
+            timeline::first(&tx.overlay, &tx.overlay.horizons, TimerKind::Orphan, 1)?.pop();
         let Some((time, oldest)) = oldest else { break };
-        forget(tx, time, &oldest)?;
-        tx.over.horizons.found(Due::Orphan, time);
+        delete_orphan(tx, time, &oldest)?;
+        tx.overlay.horizons.set_lower_bound(TimerKind::Orphan, time);
     }
 
-    meta::put_number(&mut tx.over, meta::ORPHANS_BYTES, tx.index.orphans_bytes);
-    Ok(Recorded::Orphan)
+    meta::put_number(&mut tx.overlay, meta::ORPHANS_BYTES, tx.index.orphans_bytes);
+    Ok(ReturnVerdict::Orphan)
 }
 
 /// Deletes one stored part of an orphaned return, and updates the byte counts. `recorded` and
 /// `subject` identify the part in the timeline. Ticks also call this for expired orphans.
 ///
 /// Fails if the part cannot be read or `subject` is malformed.
-pub(super) fn forget(
-    tx: &mut Tx<'_>,
+pub(super) fn delete_orphan(
+    tx: &mut Transaction<'_>,
     recorded: LogicalTime,
     subject: &[u8],
 ) -> Result<(), StoreError> {
-    let cost = returns::orphan_cost(&tx.over, subject)?;
+    let cost = returns::orphan_cost(&tx.overlay, subject)?;
     let ordinal = returns::orphan_sender(subject)?;
     tx.index.orphans_bytes = tx.index.orphans_bytes.saturating_sub(cost);
     if let Some(minion_bytes) =
@@ -92,8 +93,8 @@ pub(super) fn forget(
         tx.index.orphans_bytes_by.insert(ordinal, minion_bytes - cost);
     }
 
-    returns::delete_piece(&mut tx.over, Table::Orphans, subject);
-    timeline::delete(&mut tx.over, Due::Orphan, recorded, subject);
-    meta::put_number(&mut tx.over, meta::ORPHANS_BYTES, tx.index.orphans_bytes);
+    returns::delete_piece(&mut tx.overlay, Table::Orphans, subject);
+    timeline::delete(&mut tx.overlay, TimerKind::Orphan, recorded, subject);
+    meta::put_number(&mut tx.overlay, meta::ORPHANS_BYTES, tx.index.orphans_bytes);
     Ok(())
 }

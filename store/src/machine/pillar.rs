@@ -3,7 +3,7 @@
 //! A minion's labels are deleted with its key. Secrets stay until an admin deletes them, and their
 //! number is limited.
 
-use super::{Stop, Tx};
+use super::{ApplyError, Transaction};
 use crate::command::{CommandError, Effect, Reply};
 use crate::pillar::{PillarCommand, SealedSecret, SealedValue};
 use crate::table::{meta, pillar};
@@ -11,33 +11,33 @@ use saltern_wire::MinionId;
 use saltern_wire::access::Actor;
 use saltern_wire::key::KeyState;
 use saltern_wire::limits::SECRETS_MAX;
-use saltern_wire::pillar::{LabelChange, Readers, SecretRecord, check_labels, check_word};
+use saltern_wire::pillar::{LabelChange, SecretReaders, SecretRecord, check_labels, check_word};
 
 /// Applies a command that changes a minion's labels, or sets or deletes a pillar secret.
 ///
 /// Fails if the minion is not accepted, the secret does not exist, an argument is invalid, there
 /// are too many secrets, or the value was encrypted with an outdated key.
 pub(super) fn apply(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     command: &PillarCommand,
     actor: Option<&Actor>,
-) -> Result<Reply, Stop> {
+) -> Result<Reply, ApplyError> {
     match command {
-        PillarCommand::Label { minion, change } => label(tx, minion, change)?,
+        PillarCommand::Label { minion, change } => change_labels(tx, minion, change)?,
         PillarCommand::SetSecret { name, value, readers } => {
             let mut secret = match value {
                 Some(value) => with_value(tx, name, value, actor)?,
-                None => held(tx, name)?,
+                None => require_secret(tx, name)?,
             };
             if let Some(readers) = readers {
                 readers.check().map_err(invalid)?;
                 secret.record.readers = readers.clone();
             }
-            pillar::put_secret(&mut tx.over, name, Some(&secret), tx.time);
+            pillar::put_secret(&mut tx.overlay, name, Some(&secret), tx.time);
         }
         PillarCommand::DeleteSecret { name } => {
-            held(tx, name)?;
-            pillar::put_secret(&mut tx.over, name, None, tx.time);
+            require_secret(tx, name)?;
+            pillar::put_secret(&mut tx.overlay, name, None, tx.time);
         }
     }
 
@@ -65,7 +65,11 @@ pub(super) fn describe(command: &PillarCommand) -> (&'static str, String) {
 
 /// Removes and sets labels of an accepted minion. Fails if the minion is not accepted or the
 /// resulting labels are invalid.
-fn label(tx: &mut Tx<'_>, minion: &MinionId, change: &LabelChange) -> Result<(), Stop> {
+fn change_labels(
+    tx: &mut Transaction<'_>,
+    minion: &MinionId,
+    change: &LabelChange,
+) -> Result<(), ApplyError> {
     let key = tx.index.keys.get(minion).filter(|key| key.state == KeyState::Accepted);
     let Some(ordinal) = key.and_then(|key| key.ordinal) else {
         return Err(CommandError::NotFound(format!(
@@ -74,24 +78,24 @@ fn label(tx: &mut Tx<'_>, minion: &MinionId, change: &LabelChange) -> Result<(),
         .into());
     };
 
-    let mut labels = pillar::labels(&tx.over, ordinal)?;
+    let mut labels = pillar::labels(&tx.overlay, ordinal)?;
     labels.retain(|name, _| !change.remove.contains(name));
     labels.extend(change.set.clone());
     check_labels(&labels).map_err(invalid)?;
-    pillar::put_labels(&mut tx.over, ordinal, labels);
+    pillar::put_labels(&mut tx.overlay, ordinal, labels);
     tx.effects.push(Effect::Facts { minion: minion.clone() });
     Ok(())
 }
 
 /// Returns the pillar secret `name`. Fails if the name is invalid or there is no such secret.
-fn held(tx: &Tx<'_>, name: &str) -> Result<SealedSecret, Stop> {
+fn require_secret(tx: &Transaction<'_>, name: &str) -> Result<SealedSecret, ApplyError> {
     check_word("name of a secret", name).map_err(invalid)?;
     let missing = || {
         CommandError::NotFound(format!(
             "there is no secret {name}: `saltern secret list` shows those there are"
         ))
     };
-    Ok(pillar::secret(&tx.over, name)?.ok_or_else(missing)?)
+    Ok(pillar::secret(&tx.overlay, name)?.ok_or_else(missing)?)
 }
 
 /// Builds the pillar secret `name` with a new encrypted `value`, without storing it. An existing
@@ -100,24 +104,24 @@ fn held(tx: &Tx<'_>, name: &str) -> Result<SealedSecret, Stop> {
 /// Fails if the name is invalid, the value was encrypted under an outdated state secret, or a new
 /// secret would exceed [`SECRETS_MAX`].
 fn with_value(
-    tx: &Tx<'_>,
+    tx: &Transaction<'_>,
     name: &str,
     value: &SealedValue,
     actor: Option<&Actor>,
-) -> Result<SealedSecret, Stop> {
+) -> Result<SealedSecret, ApplyError> {
     check_word("name of a secret", name).map_err(invalid)?;
 
     // Reject a value encrypted under an earlier state secret, which a removed master may know.
-    if value.epoch != meta::secrets(&tx.over)?.epoch {
+    if value.epoch != meta::secrets(&tx.overlay)?.epoch {
         return Err(CommandError::Conflict(format!(
             "the state secret has just changed: set {name} again"
         ))
         .into());
     }
 
-    let readers = match pillar::secret(&tx.over, name)? {
+    let readers = match pillar::secret(&tx.overlay, name)? {
         Some(before) => before.record.readers,
-        None if pillar::secrets(&tx.over)?.len() < SECRETS_MAX => Readers::default(),
+        None if pillar::secrets(&tx.overlay)?.len() < SECRETS_MAX => SecretReaders::default(),
         None => {
             return Err(CommandError::Limit(format!(
                 "there are {SECRETS_MAX} secrets: delete unused ones"
@@ -126,7 +130,7 @@ fn with_value(
         }
     };
 
-    let by = actor.map_or_else(|| format!("master {}", tx.by), |actor| actor.name.clone());
+    let by = actor.map_or_else(|| format!("master {}", tx.proposer), |actor| actor.name.clone());
     Ok(SealedSecret {
         record: SecretRecord { name: name.into(), readers, set: tx.time, by },
         value: value.clone(),

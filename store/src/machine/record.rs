@@ -15,12 +15,12 @@
 //! entry, and dropping it would leave the job open.
 
 use super::job::{self, Involvement};
-use super::{Stop, Tx, orphan};
+use super::{ApplyError, Transaction, orphan};
 use crate::command::{Effect, Reply};
 use crate::error::StoreError;
 use crate::kv::Table;
 use crate::table::returns::{self, AssemblyRow, ReturnRow};
-use saltern_wire::job::{Outcome, OutcomeKind, Progress, Recorded, ReturnPart, ReturnRecord};
+use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnPart, ReturnRecord, ReturnVerdict};
 use saltern_wire::limits::RETURN_PART_BYTES_MAX;
 use saltern_wire::value::check_return_depth;
 use saltern_wire::{JobId, Ordinal, Value};
@@ -37,7 +37,10 @@ const PARTS_MAX: u16 = 4096;
 /// verdict per part, in the same order.
 ///
 /// Fails only on a storage error.
-pub(super) fn record(tx: &mut Tx<'_>, parts: &[(Ordinal, ReturnPart)]) -> Result<Reply, Stop> {
+pub(super) fn record(
+    tx: &mut Transaction<'_>,
+    parts: &[(Ordinal, ReturnPart)],
+) -> Result<Reply, ApplyError> {
     let mut verdicts = Vec::with_capacity(parts.len());
     for (ordinal, part) in parts {
         verdicts.push(record_part(tx, *ordinal, part)?);
@@ -48,43 +51,45 @@ pub(super) fn record(tx: &mut Tx<'_>, parts: &[(Ordinal, ReturnPart)]) -> Result
 /// Records one part of a return from the minion `ordinal`, and returns the verdict for that minion.
 /// A small return consists of a single part.
 fn record_part(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     ordinal: Ordinal,
     part: &ReturnPart,
-) -> Result<Recorded, StoreError> {
-    match job::standing(tx, part.jid, ordinal)? {
-        Involvement::NoJob => return orphan::keep(tx, ordinal, part),
-        Involvement::Untargeted => return Ok(Recorded::Untargeted),
-        Involvement::Owing => {
+) -> Result<ReturnVerdict, StoreError> {
+    match job::involvement_of(tx, part.jid, ordinal)? {
+        Involvement::NoJob => return orphan::store_orphan(tx, ordinal, part),
+        Involvement::Untargeted => return Ok(ReturnVerdict::Untargeted),
+        Involvement::Outstanding => {
             // Ignore a late refusal, which would free the batch slot of a running minion.
             let may_be_running =
                 tx.index.open.get(&part.jid).is_some_and(|open| open.has_confirmed_slot(ordinal));
             if may_be_running && is_refusal(part.parts, &part.body) {
-                return Ok(Recorded::Duplicate);
+                return Ok(ReturnVerdict::Duplicate);
             }
         }
         Involvement::Settled => {
-            if let Some(stored) = returns::get(&tx.over, part.jid, ordinal)? {
+            if let Some(stored) = returns::get(&tx.overlay, part.jid, ordinal)? {
                 let stored_is_refusal = is_refusal(stored.parts, &stored.body);
                 let new_is_refusal = is_refusal(part.parts, &part.body);
                 match (stored_is_refusal, new_is_refusal) {
                     // The minion ran the job after all, so the result replaces the refusal.
                     (true, false) => {}
                     // A refusal never replaces a result.
-                    (false, true) => return Ok(Recorded::Duplicate),
-                    (true, true) | (false, false) => return contradict(tx, ordinal, part, &stored),
+                    (false, true) => return Ok(ReturnVerdict::Duplicate),
+                    (true, true) | (false, false) => {
+                        return record_repeated_return(tx, ordinal, part, &stored);
+                    }
                 }
             }
         }
     }
 
     // A malformed part is recorded as a failure, so that the job does not wait forever.
-    if let Some(reason) = malformed(tx, part) {
-        return finish(tx, ordinal, part, Err(reason));
+    if let Some(reason) = malformed_reason(tx, part) {
+        return record_complete_return(tx, ordinal, part, Err(reason));
     }
     if part.parts == 1 {
-        let outcome = read(&part.body, &part.digest);
-        return finish(tx, ordinal, part, outcome);
+        let outcome = decode_outcome(&part.body, &part.digest);
+        return record_complete_return(tx, ordinal, part, outcome);
     }
 
     assemble(tx, ordinal, part)
@@ -102,7 +107,7 @@ fn is_refusal(parts: u16, body: &[u8]) -> bool {
 
 /// Returns the reason why a part of a return has invalid numbering or size, or `None` if it is
 /// valid.
-fn malformed(tx: &Tx<'_>, part: &ReturnPart) -> Option<String> {
+fn malformed_reason(tx: &Transaction<'_>, part: &ReturnPart) -> Option<String> {
     if part.parts == 0 || part.part >= part.parts || part.parts > PARTS_MAX {
         return Some(format!("part {} of {} is not a part", part.part, part.parts));
     }
@@ -113,11 +118,11 @@ fn malformed(tx: &Tx<'_>, part: &ReturnPart) -> Option<String> {
             part.body.len()
         ));
     }
-    too_large(tx, part.body.len() as u64)
+    too_large_reason(tx, part.body.len() as u64)
 }
 
 /// Returns an error message if a return of this size exceeds the setting `return_bytes_max`.
-fn too_large(tx: &Tx<'_>, bytes: u64) -> Option<String> {
+fn too_large_reason(tx: &Transaction<'_>, bytes: u64) -> Option<String> {
     let max = tx.index.settings.return_bytes_max;
     let reason =
         || format!("it has {bytes} bytes or more, the setting return_bytes_max allows {max}");
@@ -126,7 +131,7 @@ fn too_large(tx: &Tx<'_>, bytes: u64) -> Option<String> {
 
 /// Decodes the complete return in `bytes`. Fails with the reason if the bytes do not match
 /// `digest`, cannot be decoded or are nested too deeply.
-fn read(bytes: &[u8], digest: &[u8; 32]) -> Result<Outcome, String> {
+fn decode_outcome(bytes: &[u8], digest: &[u8; 32]) -> Result<Outcome, String> {
     if blake3::hash(bytes).as_bytes() != digest {
         return Err("its bytes do not fit its digest".into());
     }
@@ -137,10 +142,14 @@ fn read(bytes: &[u8], digest: &[u8; 32]) -> Result<Outcome, String> {
 
 /// Stores one part of a multi-part return, and records the return once all parts have arrived. A
 /// part of a different return discards the minion's earlier, incomplete one.
-fn assemble(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Result<Recorded, StoreError> {
+fn assemble(
+    tx: &mut Transaction<'_>,
+    ordinal: Ordinal,
+    part: &ReturnPart,
+) -> Result<ReturnVerdict, StoreError> {
     let jid = part.jid;
     let stored = if job::may_be_partial(tx, jid, ordinal) {
-        returns::assembly(&tx.over, jid, ordinal)?
+        returns::assembly(&tx.overlay, jid, ordinal)?
     } else {
         None
     };
@@ -150,58 +159,58 @@ fn assemble(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Result<Reco
         Some(row) if row.digest == part.digest && row.parts == part.parts => row,
         other => {
             if other.is_some() {
-                returns::clear_parts(&mut tx.over, jid, ordinal);
+                returns::clear_parts(&mut tx.overlay, jid, ordinal);
             }
             AssemblyRow { digest: part.digest, parts: part.parts, have: Vec::new(), bytes: 0 }
         }
     };
 
     // Count the part, unless it has arrived before.
-    let Err(position) = row.have.binary_search(&part.part) else { return Ok(Recorded::Part) };
+    let Err(position) = row.have.binary_search(&part.part) else { return Ok(ReturnVerdict::Part) };
     row.have.insert(position, part.part);
     row.bytes += part.body.len() as u64;
-    if let Some(reason) = too_large(tx, row.bytes) {
-        returns::clear_parts(&mut tx.over, jid, ordinal);
-        job::note_partial(tx, jid, ordinal, false);
-        return finish(tx, ordinal, part, Err(reason));
+    if let Some(reason) = too_large_reason(tx, row.bytes) {
+        returns::clear_parts(&mut tx.overlay, jid, ordinal);
+        job::set_partial(tx, jid, ordinal, false);
+        return record_complete_return(tx, ordinal, part, Err(reason));
     }
 
-    returns::put_part(&mut tx.over, jid, ordinal, part.part, &part.body);
+    returns::put_part(&mut tx.overlay, jid, ordinal, part.part, &part.body);
     if row.have.len() < usize::from(row.parts) {
-        returns::put_assembly(&mut tx.over, jid, ordinal, &row);
-        job::note_partial(tx, jid, ordinal, true);
-        return Ok(Recorded::Part);
+        returns::put_assembly(&mut tx.overlay, jid, ordinal, &row);
+        job::set_partial(tx, jid, ordinal, true);
+        return Ok(ReturnVerdict::Part);
     }
 
     // All parts have arrived, so join and decode them.
-    returns::delete_assembly(&mut tx.over, jid, ordinal);
-    job::note_partial(tx, jid, ordinal, false);
-    let joined = returns::join(&tx.over, jid, ordinal)?;
-    let outcome = read(&joined, &part.digest);
+    returns::delete_assembly(&mut tx.overlay, jid, ordinal);
+    job::set_partial(tx, jid, ordinal, false);
+    let joined = returns::join(&tx.overlay, jid, ordinal)?;
+    let outcome = decode_outcome(&joined, &part.digest);
     if outcome.is_err() {
-        returns::clear_parts(&mut tx.over, jid, ordinal);
+        returns::clear_parts(&mut tx.overlay, jid, ordinal);
     }
 
-    finish(tx, ordinal, part, outcome)
+    record_complete_return(tx, ordinal, part, outcome)
 }
 
 /// Records a minion's complete return, updates its progress, and closes the job if it is done.
 ///
 /// `part` is the part that completed the return. If `outcome` is an error, the return is recorded
 /// as a failure with that reason.
-fn finish(
-    tx: &mut Tx<'_>,
+fn record_complete_return(
+    tx: &mut Transaction<'_>,
     ordinal: Ordinal,
     part: &ReturnPart,
     outcome: Result<Outcome, String>,
-) -> Result<Recorded, StoreError> {
+) -> Result<ReturnVerdict, StoreError> {
     let jid = part.jid;
 
     // The body of a valid multi-part return stays in the table of parts.
     let (outcome, body) = match outcome {
         Ok(outcome) => (outcome, if part.parts == 1 { part.body.clone() } else { Vec::new() }),
         Err(reason) => {
-            let outcome = unreadable(&reason);
+            let outcome = unusable_return_outcome(&reason);
             let body = saltern_wire::encode(&outcome);
             (outcome, body)
         }
@@ -215,10 +224,15 @@ fn finish(
     // If a return is already stored, it can only be an earlier refusal. That refusal was counted as
     // the minion's return, so only the progress changes now.
     let had_refused =
-        !job::is_owed(tx, jid, ordinal) && returns::get(&tx.over, jid, ordinal)?.is_some();
-    let row =
-        ReturnRow { digest: part.digest, parts: part.parts, body, via: tx.by, recorded: tx.time };
-    returns::put(&mut tx.over, jid, ordinal, &row);
+        !job::awaits_return(tx, jid, ordinal) && returns::get(&tx.overlay, jid, ordinal)?.is_some();
+    let row = ReturnRow {
+        digest: part.digest,
+        parts: part.parts,
+        body,
+        via: tx.proposer,
+        recorded: tx.time,
+    };
+    returns::put(&mut tx.overlay, jid, ordinal, &row);
     if had_refused {
         job::put_progress(tx, jid, ordinal, progress_of(&outcome));
     } else {
@@ -226,27 +240,29 @@ fn finish(
     }
 
     // Every targeted minion has an ordinal, and every ordinal has a minion id.
-    if let Some(minion) = tx.name(ordinal) {
-        let record = ReturnRecord { jid, minion, ordinal, outcome, via: tx.by, recorded: tx.time };
+    if let Some(minion) = tx.minion_id(ordinal) {
+        let record =
+            ReturnRecord { jid, minion, ordinal, outcome, via: tx.proposer, recorded: tx.time };
         tx.effects.push(Effect::Returned { record: Box::new(record) });
     }
 
     job::close_if_done(tx, jid)?;
-    Ok(Recorded::Committed)
+    Ok(ReturnVerdict::Committed)
 }
 
 /// Deletes the parts of a minion's incomplete multi-part return for a job, if there are any.
-fn drop_assembly(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal) -> Result<(), StoreError> {
-    if job::may_be_partial(tx, jid, ordinal) && returns::assembly(&tx.over, jid, ordinal)?.is_some()
+fn drop_assembly(tx: &mut Transaction<'_>, jid: JobId, ordinal: Ordinal) -> Result<(), StoreError> {
+    if job::may_be_partial(tx, jid, ordinal)
+        && returns::assembly(&tx.overlay, jid, ordinal)?.is_some()
     {
-        returns::clear_parts(&mut tx.over, jid, ordinal);
-        job::note_partial(tx, jid, ordinal, false);
+        returns::clear_parts(&mut tx.overlay, jid, ordinal);
+        job::set_partial(tx, jid, ordinal, false);
     }
     Ok(())
 }
 
 /// Returns the failed outcome that is recorded in place of an unusable return.
-fn unreadable(reason: &str) -> Outcome {
+fn unusable_return_outcome(reason: &str) -> Outcome {
     Outcome {
         kind: OutcomeKind::Finished,
         success: false,
@@ -268,29 +284,30 @@ fn progress_of(outcome: &Outcome) -> Progress {
 ///
 /// An identical return is a duplicate. A different return is a conflict, and up to
 /// [`CONFLICT_PIECES_MAX`] such parts are stored for inspection.
-fn contradict(
-    tx: &mut Tx<'_>,
+fn record_repeated_return(
+    tx: &mut Transaction<'_>,
     ordinal: Ordinal,
     part: &ReturnPart,
     stored: &ReturnRow,
-) -> Result<Recorded, StoreError> {
+) -> Result<ReturnVerdict, StoreError> {
     if stored.digest == part.digest {
-        return Ok(Recorded::Duplicate);
+        return Ok(ReturnVerdict::Duplicate);
     }
 
     let subject = returns::piece_subject(part.jid, ordinal, &part.digest, part.part);
-    let is_stored = returns::piece_bytes(&tx.over, Table::Conflicts, &subject)?.is_some();
-    let conflict_count = returns::conflicts(&tx.over, part.jid, ordinal, CONFLICT_PIECES_MAX)?;
+    let is_stored = returns::piece_bytes(&tx.overlay, Table::Conflicts, &subject)?.is_some();
+    let conflict_count =
+        returns::count_conflicts(&tx.overlay, part.jid, ordinal, CONFLICT_PIECES_MAX)?;
     if !is_stored && conflict_count < CONFLICT_PIECES_MAX {
         let row = ReturnRow {
             digest: part.digest,
             parts: part.parts,
             body: part.body.clone(),
-            via: tx.by,
+            via: tx.proposer,
             recorded: tx.time,
         };
-        returns::put_piece(&mut tx.over, Table::Conflicts, &subject, &row);
+        returns::put_piece(&mut tx.overlay, Table::Conflicts, &subject, &row);
     }
 
-    Ok(Recorded::Conflict)
+    Ok(ReturnVerdict::Conflict)
 }

@@ -18,13 +18,13 @@
 //! - No job is deleted early, and a run never includes a job that must be retained.
 //! - One tick deletes a bounded number of jobs. The rest are still due at the next tick.
 
-use super::Tx;
-use super::tick::before;
+use super::Transaction;
+use super::tick::time_before;
 use crate::error::StoreError;
 use crate::kv::{Direction, Table};
 use crate::table::job;
 use crate::table::overlay::Read;
-use crate::table::timeline::{self, Due};
+use crate::table::timeline::{self, TimerKind};
 use saltern_wire::cast;
 use saltern_wire::{JobId, LogicalTime};
 use std::ops::{Bound, ControlFlow};
@@ -36,7 +36,7 @@ const JOBS_PER_TICK_MAX: usize = 2048;
 
 /// The maximum number of finished jobs that one tick scans to find ranges of expired jobs. Expired
 /// jobs beyond the scanned ones are deleted individually.
-const LOOKED_PER_TICK_MAX: usize = 4 * JOBS_PER_TICK_MAX;
+const SCANNED_PER_TICK_MAX: usize = 4 * JOBS_PER_TICK_MAX;
 
 /// The number of time buckets into which the retention period is divided. All jobs that finished in
 /// one bucket expire together.
@@ -50,15 +50,15 @@ const BUCKET_MIN: Duration = Duration::from_secs(1);
 const BUCKET_MAX: Duration = Duration::from_secs(3600);
 
 /// Returns the length of a time bucket for the retention period `retention`, in microseconds.
-fn bucket(retention: Duration) -> u64 {
+fn bucket_micros(retention: Duration) -> u64 {
     let length = Duration::from_secs(retention.as_secs() / BUCKETS).clamp(BUCKET_MIN, BUCKET_MAX);
     cast::micros(length)
 }
 
 /// Returns the time at which a job that finished at `done` is due for deletion. This is the end of
 /// the job's time bucket plus the retention period `retention`.
-pub(super) fn due(done: LogicalTime, retention: Duration) -> LogicalTime {
-    let bucket = bucket(retention);
+pub(super) fn deletion_time(done: LogicalTime, retention: Duration) -> LogicalTime {
+    let bucket = bucket_micros(retention);
     LogicalTime::from_unix_micros((done.unix_micros() / bucket + 1).saturating_mul(bucket))
         .plus(retention)
 }
@@ -67,11 +67,14 @@ pub(super) fn due(done: LogicalTime, retention: Duration) -> LogicalTime {
 /// `retention`, with all their rows.
 ///
 /// Fails if the timeline or the jobs cannot be read.
-pub(super) fn forget(tx: &mut Tx<'_>, retention: Duration) -> Result<(), StoreError> {
+pub(super) fn delete_expired_jobs(
+    tx: &mut Transaction<'_>,
+    retention: Duration,
+) -> Result<(), StoreError> {
     // Only jobs that finished before the cutoff, rounded down to a bucket boundary, are due.
-    let bucket = bucket(retention);
+    let bucket = bucket_micros(retention);
     let Some(cutoff_micros) =
-        before(tx.time, retention).map(|end| end.unix_micros() / bucket * bucket)
+        time_before(tx.time, retention).map(|end| end.unix_micros() / bucket * bucket)
     else {
         return Ok(());
     };
@@ -80,18 +83,23 @@ pub(super) fn forget(tx: &mut Tx<'_>, retention: Duration) -> Result<(), StoreEr
     };
 
     // Take the due jobs off the timeline, and note in the transaction's cache that they are gone.
-    let due =
-        timeline::upto(&tx.over, &tx.over.horizons, Due::Retention, latest_due, JOBS_PER_TICK_MAX)?;
+    let due = timeline::upto(
+        &tx.overlay,
+        &tx.overlay.horizons,
+        TimerKind::Retention,
+        latest_due,
+        JOBS_PER_TICK_MAX,
+    )?;
     let Some((time, subject)) = due.last() else { return Ok(()) };
-    timeline::delete_upto(&mut tx.over, Due::Retention, *time, subject);
+    timeline::delete_upto(&mut tx.overlay, TimerKind::Retention, *time, subject);
     let jids =
         due.iter().map(|(_, subject)| super::tick::jid(subject)).collect::<Result<Vec<_>, _>>()?;
     for jid in &jids {
-        tx.closed.insert(*jid, None);
+        tx.closed_jobs.insert(*jid, None);
     }
 
-    for (first, last) in runs(tx, jids)? {
-        job::purge_run(&mut tx.over, first, last);
+    for (first, last) in deletable_ranges(tx, jids)? {
+        job::purge_run(&mut tx.overlay, first, last);
         job::widen(&mut tx.freed, (first, last));
     }
 
@@ -100,7 +108,10 @@ pub(super) fn forget(tx: &mut Tx<'_>, retention: Duration) -> Result<(), StoreEr
 
 /// Groups the `due` jobs into runs that can each be deleted as one key range, because no retained
 /// job lies between them. Returns the first and the last jid of each run.
-fn runs(tx: &Tx<'_>, mut due: Vec<JobId>) -> Result<Vec<(JobId, JobId)>, StoreError> {
+fn deletable_ranges(
+    tx: &Transaction<'_>,
+    mut due: Vec<JobId>,
+) -> Result<Vec<(JobId, JobId)>, StoreError> {
     due.sort_unstable();
     due.dedup();
     let (Some(first), Some(last)) = (due.first(), due.last()) else { return Ok(Vec::new()) };
@@ -113,7 +124,7 @@ fn runs(tx: &Tx<'_>, mut due: Vec<JobId>) -> Result<Vec<(JobId, JobId)>, StoreEr
     let mut failure = None;
     let mut remaining_due = due.iter().peekable();
     let mut scanned_upto = *last;
-    tx.over.visit(
+    tx.overlay.visit(
         Table::JobEnds,
         &job::span(*first, *last),
         Direction::Forward,
@@ -127,7 +138,7 @@ fn runs(tx: &Tx<'_>, mut due: Vec<JobId>) -> Result<Vec<(JobId, JobId)>, StoreEr
             };
 
             scanned += 1;
-            if scanned > LOOKED_PER_TICK_MAX {
+            if scanned > SCANNED_PER_TICK_MAX {
                 scanned_upto = jid;
                 return ControlFlow::Break(());
             }
@@ -177,11 +188,11 @@ mod tests {
             [(0, 1), (23, 1), (240, 10), (86_400, 3600), (30 * 86_400, 3600)]
         {
             let retention = Duration::from_secs(retention);
-            assert_eq!(bucket(retention), bucket_seconds * second, "{retention:?}");
+            assert_eq!(bucket_micros(retention), bucket_seconds * second, "{retention:?}");
 
             for done in [0, 1, 17 * second + 5, 86_400 * second - 1, 86_400 * second] {
                 let done = LogicalTime::from_unix_micros(done);
-                let delay = due(done, retention).since(done.plus(retention));
+                let delay = deletion_time(done, retention).since(done.plus(retention));
                 assert!(
                     delay > Duration::ZERO && delay <= Duration::from_secs(bucket_seconds),
                     "{retention:?} {done} {delay:?}"

@@ -6,9 +6,9 @@
 //! Every replica therefore reads the same rows at the same log entry. Rows that are created in the
 //! part already scrubbed are read in the next round.
 
-use super::Tx;
+use super::Transaction;
 use crate::error::StoreError;
-use crate::kv::{Direction, Span, Table};
+use crate::kv::{Direction, KeyRange, Table};
 use crate::table::meta;
 use crate::table::overlay::Read;
 use std::ops::ControlFlow;
@@ -28,7 +28,7 @@ const BYTES_PER_TICK_MAX: usize = 256 * 1024;
 /// Some tables that are held in memory are left out, because differences there show up in the
 /// decisions made from them. The `Meta` table is left out because some of its rows do not belong to
 /// any log entry.
-const ROUND: [Table; 17] = [
+const SCRUBBED_TABLES: [Table; 17] = [
     Table::Keys,
     Table::Denied,
     Table::Minions,
@@ -52,17 +52,17 @@ const ROUND: [Table; 17] = [
 /// into the hash that replicas compare.
 ///
 /// Fails if a table cannot be read.
-pub(super) fn walk(tx: &mut Tx<'_>) -> Result<(), StoreError> {
+pub(super) fn scrub_next_rows(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     let (mut table_index, mut start) = position(tx)?;
     let mut row_count = 0;
     let mut bytes = 0;
     let mut rows_read = Vec::new();
 
     // Read table after table until this tick's budget is used up.
-    while let Some(table) = ROUND.get(table_index).copied() {
-        let span = Span { start: start.clone(), end: None };
+    while let Some(table) = SCRUBBED_TABLES.get(table_index).copied() {
+        let span = KeyRange { start: start.clone(), end: None };
         let mut next_key = None;
-        tx.over.visit(table, &span, Direction::Forward, &mut |key, value| {
+        tx.overlay.visit(table, &span, Direction::Forward, &mut |key, value| {
             if row_count >= ROWS_PER_TICK_MAX || bytes >= BYTES_PER_TICK_MAX {
                 next_key = Some(key.to_vec());
                 return ControlFlow::Break(());
@@ -84,27 +84,27 @@ pub(super) fn walk(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     }
 
     // After the last table, the next tick starts a new round.
-    if table_index >= ROUND.len() {
+    if table_index >= SCRUBBED_TABLES.len() {
         table_index = 0;
         start = Vec::new();
     }
 
     for (table, key, value) in rows_read {
-        tx.over.trace.read(table, &key, &value);
+        tx.overlay.trace.read(table, &key, &value);
     }
 
     // Store the position as the table's index in one byte, followed by the next key.
     let table_index = u8::try_from(table_index).unwrap_or(0);
-    meta::put_bytes(&mut tx.over, meta::SCRUB, &[&[table_index], start.as_slice()].concat());
+    meta::put_bytes(&mut tx.overlay, meta::SCRUB, &[&[table_index], start.as_slice()].concat());
     Ok(())
 }
 
 /// Returns where the scrub continues: an index into [`SCRUBBED_TABLES`] and the first key to read
 /// there.
-fn position(tx: &Tx<'_>) -> Result<(usize, Vec<u8>), StoreError> {
-    let row = meta::bytes(&tx.over, meta::SCRUB)?.unwrap_or_default();
+fn position(tx: &Transaction<'_>) -> Result<(usize, Vec<u8>), StoreError> {
+    let row = meta::bytes(&tx.overlay, meta::SCRUB)?.unwrap_or_default();
     Ok(match row.split_first() {
-        Some((table_index, key)) if usize::from(*table_index) < ROUND.len() => {
+        Some((table_index, key)) if usize::from(*table_index) < SCRUBBED_TABLES.len() => {
             (usize::from(*table_index), key.to_vec())
         }
         Some(_) | None => (0, Vec::new()),

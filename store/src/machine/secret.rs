@@ -13,7 +13,7 @@
 //! some current holders (the *dealers*) distribute new shares. The log decides who deals which
 //! shares to whom, so that a dealer never hands out anything else.
 
-use super::{Stop, Tx};
+use super::{ApplyError, Transaction};
 use crate::command::{CommandError, Reply, SecretCommand};
 use crate::error::StoreError;
 use crate::secret::DrawnSecret;
@@ -34,26 +34,29 @@ const CHECK_BYTES_MAX: usize = 1024 + 64 * saltern_wire::limits::SECRETS_MAX;
 /// Applies one step of rotating the state secret or of resharing the CA's key.
 ///
 /// Fails if the step is invalid or does not match the rotation or sharing that is in progress.
-pub(super) fn apply(tx: &mut Tx<'_>, command: &SecretCommand) -> Result<Reply, Stop> {
-    let secrets = meta::secrets(&tx.over)?;
+pub(super) fn apply(
+    tx: &mut Transaction<'_>,
+    command: &SecretCommand,
+) -> Result<Reply, ApplyError> {
+    let secrets = meta::secrets(&tx.overlay)?;
     match command {
         SecretCommand::Want { epoch } => {
             // Ignore the request if it is outdated or a rotation is already due.
             if *epoch == secrets.epoch && secrets.wanted <= secrets.epoch {
                 meta::put_secrets(
-                    &mut tx.over,
+                    &mut tx.overlay,
                     meta::SecretsRow { wanted: secrets.epoch + 1, ..secrets },
                 );
             }
             Ok(Reply::Done)
         }
-        SecretCommand::Draw(drawn) => draw(tx, secrets, drawn),
+        SecretCommand::Draw(drawn) => commit_to_next_secret(tx, secrets, drawn),
         SecretCommand::Rotate { epoch, secret_check } => rotate(tx, secrets, *epoch, secret_check),
         SecretCommand::Share { dealers, holders, number, commitments } => {
-            share(tx, Sharing::new(*number, dealers.clone(), holders.clone()), commitments)
+            begin_sharing(tx, Sharing::new(*number, dealers.clone(), holders.clone()), commitments)
         }
-        SecretCommand::Accuse(accusation) => accuse(tx, *accusation),
-        SecretCommand::Shared { holders } => shared(tx, holders),
+        SecretCommand::Accuse(accusation) => record_accusation(tx, *accusation),
+        SecretCommand::Shared { holders } => complete_sharing(tx, holders),
     }
 }
 
@@ -61,7 +64,11 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &SecretCommand) -> Result<Reply, S
 ///
 /// Fails unless a rotation is due, `drawn` is for the next epoch, its check value has a valid size,
 /// and a master in the current master list has signed it.
-fn draw(tx: &mut Tx<'_>, secrets: meta::SecretsRow, drawn: &DrawnSecret) -> Result<Reply, Stop> {
+fn commit_to_next_secret(
+    tx: &mut Transaction<'_>,
+    secrets: meta::SecretsRow,
+    drawn: &DrawnSecret,
+) -> Result<Reply, ApplyError> {
     let epoch = drawn.epoch;
     if epoch != secrets.epoch + 1 || epoch > secrets.wanted {
         let cause = format!(
@@ -78,7 +85,7 @@ fn draw(tx: &mut Tx<'_>, secrets: meta::SecretsRow, drawn: &DrawnSecret) -> Resu
         return Err(CommandError::Invalid(cause).into());
     }
 
-    if !drawn.is_signed_for(&super::master::held(tx)?) {
+    if !drawn.is_signed_for(&super::master::current_master_list(tx)?) {
         let cause = format!(
             "the state secret {epoch} is not signed by a master of the current master list: \
              draw it again"
@@ -86,7 +93,7 @@ fn draw(tx: &mut Tx<'_>, secrets: meta::SecretsRow, drawn: &DrawnSecret) -> Resu
         return Err(CommandError::Conflict(cause).into());
     }
 
-    meta::put_secrets(&mut tx.over, meta::SecretsRow { drawn: Some(drawn.clone()), ..secrets });
+    meta::put_secrets(&mut tx.overlay, meta::SecretsRow { drawn: Some(drawn.clone()), ..secrets });
     Ok(Reply::Done)
 }
 
@@ -95,11 +102,11 @@ fn draw(tx: &mut Tx<'_>, secrets: meta::SecretsRow, drawn: &DrawnSecret) -> Resu
 ///
 /// Fails with `Conflict` unless the log has committed to exactly this `epoch` and `secret_check`.
 fn rotate(
-    tx: &mut Tx<'_>,
+    tx: &mut Transaction<'_>,
     secrets: meta::SecretsRow,
     epoch: u64,
     secret_check: &[u8],
-) -> Result<Reply, Stop> {
+) -> Result<Reply, ApplyError> {
     let Some(drawn) =
         secrets.drawn.filter(|drawn| drawn.epoch == epoch && drawn.secret_check == secret_check)
     else {
@@ -111,14 +118,14 @@ fn rotate(
 
     let mut ca = tx.index.ca.clone().ok_or_else(super::master::not_bootstrapped)?;
     ca.secret_check = drawn.secret_check;
-    meta::put_ca(&mut tx.over, &ca);
+    meta::put_ca(&mut tx.overlay, &ca);
     tx.index.ca = Some(ca);
 
     meta::put_secrets(
-        &mut tx.over,
+        &mut tx.overlay,
         meta::SecretsRow { epoch, wanted: secrets.wanted, drawn: None },
     );
-    end_tokens(tx)?;
+    delete_join_tokens(tx)?;
     Ok(Reply::Done)
 }
 
@@ -126,10 +133,10 @@ fn rotate(
 /// know that secret.
 ///
 /// Fails if the row of secrets cannot be read.
-pub(super) fn forget_drawn(tx: &mut Tx<'_>) -> Result<(), StoreError> {
-    let secrets = meta::secrets(&tx.over)?;
+pub(super) fn discard_next_secret(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
+    let secrets = meta::secrets(&tx.overlay)?;
     if secrets.drawn.is_some() {
-        meta::put_secrets(&mut tx.over, meta::SecretsRow { drawn: None, ..secrets });
+        meta::put_secrets(&mut tx.overlay, meta::SecretsRow { drawn: None, ..secrets });
     }
     Ok(())
 }
@@ -138,33 +145,33 @@ pub(super) fn forget_drawn(tx: &mut Tx<'_>) -> Result<(), StoreError> {
 /// after bootstrapping a cluster or forcing a new one.
 ///
 /// Fails if the current record of holders cannot be read.
-pub(super) fn hold_alone(
-    tx: &mut Tx<'_>,
+pub(super) fn set_sole_ca_holder(
+    tx: &mut Transaction<'_>,
     holder: MasterId,
     ca: PublicKey,
 ) -> Result<(), StoreError> {
-    let number = meta::ca_custody(&tx.over)?.map_or(1, |custody| custody.next_number());
-    let row = Custody::of(Holders::alone(number, holder, ca));
-    meta::put_ca_custody(&mut tx.over, &row);
+    let number = meta::ca_custody(&tx.overlay)?.map_or(1, |custody| custody.next_number());
+    let row = Custody::new(Holders::single(number, holder, ca));
+    meta::put_ca_custody(&mut tx.overlay, &row);
     Ok(())
 }
 
 /// Returns the record of which masters hold the CA's key. Fails if there is no cluster yet.
-fn ca_custody(tx: &Tx<'_>) -> Result<Custody, Stop> {
+fn ca_custody(tx: &Transaction<'_>) -> Result<Custody, ApplyError> {
     let missing =
         || CommandError::NotFound("there is no cluster yet; run `saltern-master init`".into());
-    Ok(meta::ca_custody(&tx.over)?.ok_or_else(missing)?)
+    Ok(meta::ca_custody(&tx.overlay)?.ok_or_else(missing)?)
 }
 
 /// Starts a new `sharing` of the CA's key, in which the dealers distribute shares to the new
 /// holders. `commitments` has one commitment per dealer, in the order of the dealers.
 ///
 /// Fails if the dealers, holders, threshold, sharing number or commitments are not acceptable.
-fn share(
-    tx: &mut Tx<'_>,
+fn begin_sharing(
+    tx: &mut Transaction<'_>,
     sharing: Sharing,
     commitments: &[DealerCommitment],
-) -> Result<Reply, Stop> {
+) -> Result<Reply, ApplyError> {
     let custody = ca_custody(tx)?;
     let Sharing { number, dealers, holders, threshold } = &sharing;
     let distinct_dealers: BTreeSet<_> = dealers.iter().collect();
@@ -182,7 +189,7 @@ fn share(
     }
 
     // The new holders must be distinct masters from the master list.
-    let master_list = super::master::held(tx)?;
+    let master_list = super::master::current_master_list(tx)?;
     let holders_are_listed = distinct_holders.len() == holders.len()
         && distinct_holders.iter().all(|holder| master_list.master(**holder).is_some());
     if !holders_are_listed || holders.is_empty() {
@@ -220,7 +227,7 @@ fn share(
     for (position, dealer) in dealers.iter().enumerate() {
         if !commitments
             .get(position)
-            .is_some_and(|commitment| commitment.fits_share(*dealer, &custody.holders, &sharing))
+            .is_some_and(|commitment| commitment.matches_share(*dealer, &custody.holders, &sharing))
         {
             let cause =
                 format!("the sharing has no commitment that fits the share of the dealer {dealer}");
@@ -229,13 +236,19 @@ fn share(
     }
 
     let commitments = commitments[..dealers.len()].to_vec();
-    meta::put_ca_custody(&mut tx.over, &Custody { sharing: Some(sharing), commitments, ..custody });
+    meta::put_ca_custody(
+        &mut tx.overlay,
+        &Custody { sharing: Some(sharing), commitments, ..custody },
+    );
     Ok(Reply::Done)
 }
 
 /// Records a master's report that a dealer sent it a wrong part of the CA's key. Fails with
 /// `Conflict` if the accused dealer holds no share.
-fn accuse(tx: &mut Tx<'_>, accusation: Accusation) -> Result<Reply, Stop> {
+fn record_accusation(
+    tx: &mut Transaction<'_>,
+    accusation: Accusation,
+) -> Result<Reply, ApplyError> {
     let mut custody = ca_custody(tx)?;
     if !custody.holders.contains(accusation.dealer) {
         let cause = format!(
@@ -250,7 +263,7 @@ fn accuse(tx: &mut Tx<'_>, accusation: Accusation) -> Result<Reply, Stop> {
         earlier.dealer != accusation.dealer && custody.holders.contains(earlier.dealer)
     });
     custody.accusations.push(accusation);
-    meta::put_ca_custody(&mut tx.over, &custody);
+    meta::put_ca_custody(&mut tx.overlay, &custody);
     Ok(Reply::Done)
 }
 
@@ -258,7 +271,7 @@ fn accuse(tx: &mut Tx<'_>, accusation: Accusation) -> Result<Reply, Stop> {
 /// holders.
 ///
 /// Fails if that sharing is no longer in progress, or if the shares do not match the sharing.
-fn shared(tx: &mut Tx<'_>, holders: &Holders) -> Result<Reply, Stop> {
+fn complete_sharing(tx: &mut Transaction<'_>, holders: &Holders) -> Result<Reply, ApplyError> {
     let custody = ca_custody(tx)?;
     let Some(sharing) = custody.sharing.filter(|sharing| sharing.number == holders.number) else {
         let cause = format!(
@@ -274,7 +287,7 @@ fn shared(tx: &mut Tx<'_>, holders: &Holders) -> Result<Reply, Stop> {
     let holders_are_planned = ids.len() == holders.shares.len()
         && ids.iter().all(|holder| sharing.holders.contains(holder));
     let ca = tx.index.ca.as_ref().map(|ca| ca.public_key);
-    let combine_to_ca = ca.is_some_and(|ca| holders.fit(&ca).is_ok());
+    let combine_to_ca = ca.is_some_and(|ca| holders.check_shares_of(&ca).is_ok());
 
     let match_commitments = || {
         holders
@@ -295,8 +308,8 @@ fn shared(tx: &mut Tx<'_>, holders: &Holders) -> Result<Reply, Stop> {
     }
 
     meta::put_ca_custody(
-        &mut tx.over,
-        &Custody { accusations: custody.accusations, ..Custody::of(holders.clone()) },
+        &mut tx.overlay,
+        &Custody { accusations: custody.accusations, ..Custody::new(holders.clone()) },
     );
     Ok(Reply::Done)
 }
@@ -305,10 +318,10 @@ fn shared(tx: &mut Tx<'_>, holders: &Holders) -> Result<Reply, Stop> {
 /// secret, which that master may already have received.
 ///
 /// Fails if the row of secrets cannot be read.
-pub(super) fn want_anew(tx: &mut Tx<'_>) -> Result<(), Stop> {
-    let secrets = meta::secrets(&tx.over)?;
+pub(super) fn request_rotation(tx: &mut Transaction<'_>) -> Result<(), ApplyError> {
+    let secrets = meta::secrets(&tx.overlay)?;
     meta::put_secrets(
-        &mut tx.over,
+        &mut tx.overlay,
         meta::SecretsRow { wanted: secrets.wanted.max(secrets.epoch) + 1, drawn: None, ..secrets },
     );
     Ok(())
@@ -316,9 +329,9 @@ pub(super) fn want_anew(tx: &mut Tx<'_>) -> Result<(), Stop> {
 
 /// Deletes all join tokens. Their secrets are derived from the state secret, so a removed master
 /// could compute those that are still valid.
-fn end_tokens(tx: &mut Tx<'_>) -> Result<(), Stop> {
-    for (secret_hash, expires) in master::all_tokens(&tx.over)? {
-        super::master::forget_token(tx, expires, &secret_hash);
+fn delete_join_tokens(tx: &mut Transaction<'_>) -> Result<(), ApplyError> {
+    for (secret_hash, expires) in master::all_tokens(&tx.overlay)? {
+        super::master::delete_join_token(tx, expires, &secret_hash);
     }
     Ok(())
 }

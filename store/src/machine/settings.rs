@@ -1,13 +1,16 @@
 //! Changes the cluster-wide settings, which are part of the replicated state.
 
-use super::{Stop, Tx};
+use super::{ApplyError, Transaction};
 use crate::command::{CommandError, Effect, Reply, SettingsCommand};
 use crate::table::meta;
 
 /// Sets one cluster-wide setting, and emits an effect if its value changed.
 ///
 /// Fails with `Invalid` if the setting is unknown or the value is not allowed.
-pub(super) fn apply(tx: &mut Tx<'_>, command: &SettingsCommand) -> Result<Reply, Stop> {
+pub(super) fn apply(
+    tx: &mut Transaction<'_>,
+    command: &SettingsCommand,
+) -> Result<Reply, ApplyError> {
     let SettingsCommand::Set { name, value } = command;
     let changed = tx
         .index
@@ -15,7 +18,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &SettingsCommand) -> Result<Reply,
         .with(name, value)
         .map_err(|error| CommandError::Invalid(error.to_string()))?;
     if changed != tx.index.settings {
-        meta::put_settings(&mut tx.over, &changed);
+        meta::put_settings(&mut tx.overlay, &changed);
         tx.index.settings = changed.clone();
         tx.effects.push(Effect::Settings { settings: Box::new(changed) });
     }

@@ -6,15 +6,15 @@
 //! next tick.
 
 use super::{
-    REQUEST_KEPT, Stop, Tx, access, audit, batch, enrolment, job, key, master, orphan, retention,
-    scrub,
+    ApplyError, REQUEST_RETENTION, Transaction, access, audit, batch, enrolment, job, key, master,
+    orphan, retention, scrub,
 };
 use crate::command::Reply;
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::table;
 use crate::table::overlay::Read;
-use crate::table::timeline::{self, Due};
+use crate::table::timeline::{self, TimerKind};
 use saltern_wire::job::Progress;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::time::Duration;
@@ -27,10 +27,10 @@ const DUE_PER_TICK_MAX: usize = 512;
 const REQUESTS_PER_TICK_MAX: usize = 4096;
 /// The maximum number of batch slot timeouts, and of slot cooldowns, that one tick handles. Each
 /// costs a row or two and an effect.
-const PLACES_PER_TICK_MAX: usize = 4096;
+const SLOTS_PER_TICK_MAX: usize = 4096;
 /// The number of minions after which a tick starts no further deferred step of a job. The last step
 /// that it starts may take the total above this number.
-const STEPPED_PER_TICK_MAX: usize = 4096;
+const DEFERRED_MINIONS_PER_TICK_MAX: usize = 4096;
 /// The maximum number of minions that one tick marks as expired, across all jobs. Each costs a row
 /// and an effect.
 const EXPIRED_PER_TICK_MAX: usize = 4096;
@@ -39,23 +39,23 @@ const EXPIRED_PER_TICK_MAX: usize = 4096;
 /// maintenance.
 ///
 /// Fails only on a storage error.
-pub(super) fn tick(tx: &mut Tx<'_>) -> Result<Reply, Stop> {
+pub(super) fn tick(tx: &mut Transaction<'_>) -> Result<Reply, ApplyError> {
     let mut expired_minions = 0;
     let mut deferred_minions = 0;
-    for kind in Due::ALL {
+    for kind in TimerKind::ALL {
         // Finished jobs are deleted in ranges instead of one timer at a time.
-        if kind == Due::Retention {
-            retention::forget(tx, kept(tx.index, kind))?;
+        if kind == TimerKind::Retention {
+            retention::delete_expired_jobs(tx, expiry_delay(tx.index, kind))?;
             continue;
         }
 
-        let Some(cutoff) = before(tx.time, kept(tx.index, kind)) else { continue };
+        let Some(cutoff) = time_before(tx.time, expiry_delay(tx.index, kind)) else { continue };
         for (time, subject) in
-            timeline::upto(&tx.over, &tx.over.horizons, kind, cutoff, due_max(kind))?
+            timeline::upto(&tx.overlay, &tx.overlay.horizons, kind, cutoff, due_max(kind))?
         {
             // A job's acceptance timer stays until all its late minions have been expired.
-            if kind == Due::Acceptance {
-                expired_minions += expire(
+            if kind == TimerKind::AcceptDeadline {
+                expired_minions += expire_late_minions(
                     tx,
                     time,
                     &subject,
@@ -65,31 +65,31 @@ pub(super) fn tick(tx: &mut Tx<'_>) -> Result<Reply, Stop> {
             }
 
             // Deferred steps of jobs share one budget of minions.
-            if kind == Due::More {
-                if deferred_minions >= STEPPED_PER_TICK_MAX {
+            if kind == TimerKind::DeferredStep {
+                if deferred_minions >= DEFERRED_MINIONS_PER_TICK_MAX {
                     break;
                 }
-                deferred_minions += batch::owing(tx, &subject)?;
+                deferred_minions += batch::deferred_step_cost(tx, &subject)?;
             }
 
-            timeline::delete(&mut tx.over, kind, time, &subject);
-            finish(tx, kind, time, &subject)?;
+            timeline::delete(&mut tx.overlay, kind, time, &subject);
+            fire_timer(tx, kind, time, &subject)?;
         }
     }
 
-    look_ahead(tx)?;
-    audit::forget(tx)?;
+    update_horizons(tx)?;
+    audit::delete_expired(tx)?;
     super::files::prune(tx)?;
-    scrub::walk(tx)?;
+    scrub::scrub_next_rows(tx)?;
     Ok(Reply::Done)
 }
 
 /// Records the time of the earliest timer of each kind, so that the next scan of the timeline can
 /// start there. Adding an earlier timer later moves that starting point back.
-fn look_ahead(tx: &mut Tx<'_>) -> Result<(), StoreError> {
-    for kind in Due::ALL {
-        let first = timeline::first(&tx.over, &tx.over.horizons, kind, 1)?;
-        tx.over.horizons.found(
+fn update_horizons(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
+    for kind in TimerKind::ALL {
+        let first = timeline::first(&tx.overlay, &tx.overlay.horizons, kind, 1)?;
+        tx.overlay.horizons.set_lower_bound(
             kind,
             first.first().map_or(LogicalTime::from_unix_micros(u64::MAX - 1), |(time, _)| *time),
         );
@@ -98,65 +98,74 @@ fn look_ahead(tx: &mut Tx<'_>) -> Result<(), StoreError> {
 }
 
 /// Returns the maximum number of timers of this kind that one tick handles.
-fn due_max(kind: Due) -> usize {
+fn due_max(kind: TimerKind) -> usize {
     match kind {
-        Due::Request => REQUESTS_PER_TICK_MAX,
-        Due::Turn | Due::Rest => PLACES_PER_TICK_MAX,
-        Due::PendingKey
-        | Due::DeniedKey
-        | Due::Acceptance
-        | Due::Retention
-        | Due::Orphan
-        | Due::Token
-        | Due::More
-        | Due::Access
-        | Due::Enrolment
-        | Due::Session => DUE_PER_TICK_MAX,
+        TimerKind::Request => REQUESTS_PER_TICK_MAX,
+        TimerKind::SlotTimeout | TimerKind::SlotCooldown => SLOTS_PER_TICK_MAX,
+        TimerKind::PendingKey
+        | TimerKind::DeniedKey
+        | TimerKind::AcceptDeadline
+        | TimerKind::Retention
+        | TimerKind::Orphan
+        | TimerKind::JoinToken
+        | TimerKind::DeferredStep
+        | TimerKind::ApiToken
+        | TimerKind::Enrolment
+        | TimerKind::Session => DUE_PER_TICK_MAX,
     }
 }
 
 /// Returns the delay between a timer's time in the timeline and the time at which it is due.
-fn kept(index: &Index, kind: Due) -> Duration {
+fn expiry_delay(index: &Index, kind: TimerKind) -> Duration {
     let seconds = |seconds: u64| Duration::from_secs(seconds);
     match kind {
-        Due::PendingKey | Due::DeniedKey => seconds(index.settings.pending_keys_seconds),
-        Due::Acceptance
-        | Due::Token
-        | Due::Access
-        | Due::Session
-        | Due::Turn
-        | Due::Rest
-        | Due::More => Duration::ZERO,
-        Due::Retention | Due::Orphan => seconds(index.settings.keep_jobs_seconds),
-        Due::Enrolment => Duration::ZERO,
-        Due::Request => REQUEST_KEPT,
+        TimerKind::PendingKey | TimerKind::DeniedKey => {
+            seconds(index.settings.pending_keys_seconds)
+        }
+        TimerKind::AcceptDeadline
+        | TimerKind::JoinToken
+        | TimerKind::ApiToken
+        | TimerKind::Session
+        | TimerKind::SlotTimeout
+        | TimerKind::SlotCooldown
+        | TimerKind::DeferredStep => Duration::ZERO,
+        TimerKind::Retention | TimerKind::Orphan => seconds(index.settings.keep_jobs_seconds),
+        TimerKind::Enrolment => Duration::ZERO,
+        TimerKind::Request => REQUEST_RETENTION,
     }
 }
 
 /// Returns `now` minus `duration`, or `None` if that would be before the Unix epoch.
-pub(super) fn before(now: LogicalTime, duration: Duration) -> Option<LogicalTime> {
+pub(super) fn time_before(now: LogicalTime, duration: Duration) -> Option<LogicalTime> {
     let duration = u64::try_from(duration.as_micros()).ok()?;
     now.unix_micros().checked_sub(duration).map(LogicalTime::from_unix_micros)
 }
 
 /// Performs the action of one due timer, which the caller has already removed from the timeline.
-fn finish(tx: &mut Tx<'_>, kind: Due, time: LogicalTime, subject: &[u8]) -> Result<(), StoreError> {
+fn fire_timer(
+    tx: &mut Transaction<'_>,
+    kind: TimerKind,
+    time: LogicalTime,
+    subject: &[u8],
+) -> Result<(), StoreError> {
     match kind {
-        Due::PendingKey => key::expire_pending(tx, subject),
-        Due::DeniedKey => key::expire_denied(tx, subject)?,
+        TimerKind::PendingKey => key::expire_pending(tx, subject),
+        TimerKind::DeniedKey => key::expire_denied(tx, subject)?,
         // `tick` handles acceptance timers itself. A signed-out session has no data besides its
         // timer.
-        Due::Acceptance | Due::Session => {}
+        TimerKind::AcceptDeadline | TimerKind::Session => {}
         // `retention` deletes finished jobs in ranges.
-        Due::Retention => {}
-        Due::Request => table::request::delete(&mut tx.over, subject),
-        Due::Orphan => orphan::forget(tx, time, subject)?,
-        Due::Token => master::forget_token(tx, time, subject),
-        Due::Access => access::expire(tx, subject)?,
-        Due::Enrolment => drop(enrolment::forget(tx, table::access::parse_id(subject)?)?),
-        Due::Turn => batch::pass(tx, time, subject)?,
-        Due::Rest => batch::rested(tx, time, subject)?,
-        Due::More => batch::more(tx, subject)?,
+        TimerKind::Retention => {}
+        TimerKind::Request => table::request::delete(&mut tx.overlay, subject),
+        TimerKind::Orphan => orphan::delete_orphan(tx, time, subject)?,
+        TimerKind::JoinToken => master::delete_join_token(tx, time, subject),
+        TimerKind::ApiToken => access::expire(tx, subject)?,
+        TimerKind::Enrolment => {
+            drop(enrolment::delete_enrolment(tx, table::access::parse_id(subject)?)?)
+        }
+        TimerKind::SlotTimeout => batch::expire_slot(tx, time, subject)?,
+        TimerKind::SlotCooldown => batch::end_cooldown(tx, time, subject)?,
+        TimerKind::DeferredStep => batch::run_deferred_step(tx, subject)?,
     }
 
     Ok(())
@@ -167,19 +176,19 @@ fn finish(tx: &mut Tx<'_>, kind: Due, time: LogicalTime, subject: &[u8]) -> Resu
 ///
 /// `subject` is the jid, as stored in the timeline. The timer is deleted only when no late minion
 /// remains, so the next tick continues the work.
-fn expire(
-    tx: &mut Tx<'_>,
+fn expire_late_minions(
+    tx: &mut Transaction<'_>,
     expires: LogicalTime,
     subject: &[u8],
     budget: usize,
 ) -> Result<usize, StoreError> {
     let jid = jid(subject)?;
     let Some(open) = tx.index.open.get(&jid) else {
-        timeline::delete(&mut tx.over, Due::Acceptance, expires, subject);
+        timeline::delete(&mut tx.overlay, TimerKind::AcceptDeadline, expires, subject);
         return Ok(0);
     };
 
-    let not_accepted = &open.waiting | &open.held;
+    let not_accepted = &open.waiting | &open.queued;
     let late: Vec<u32> = not_accepted.iter().take(budget).collect();
     let expires_all = late.len() as u64 == not_accepted.len();
     for ordinal in &late {
@@ -187,7 +196,7 @@ fn expire(
     }
 
     if expires_all {
-        timeline::delete(&mut tx.over, Due::Acceptance, expires, subject);
+        timeline::delete(&mut tx.overlay, TimerKind::AcceptDeadline, expires, subject);
     }
 
     job::close_if_done(tx, jid)?;
@@ -205,11 +214,14 @@ pub(super) fn jid(subject: &[u8]) -> Result<JobId, StoreError> {
 /// Fails if the timeline cannot be read.
 pub(crate) fn next_due(read: &impl Read, index: &Index) -> Result<Option<LogicalTime>, StoreError> {
     let mut next: Option<LogicalTime> = None;
-    for kind in Due::ALL {
+    for kind in TimerKind::ALL {
         for (time, _) in timeline::first(read, &index.horizons, kind, 1)? {
-            let delay = kept(index, kind);
-            let due =
-                if kind == Due::Retention { retention::due(time, delay) } else { time.plus(delay) };
+            let delay = expiry_delay(index, kind);
+            let due = if kind == TimerKind::Retention {
+                retention::deletion_time(time, delay)
+            } else {
+                time.plus(delay)
+            };
             next = Some(next.map_or(due, |next| next.min(due)));
         }
     }

@@ -60,7 +60,7 @@ impl Manifest {
         files.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         let Position { applied, position, membership, chain } = snapshot_position;
         let mut manifest = Self { id: String::new(), applied, position, membership, chain, files };
-        manifest.id = manifest.name();
+        manifest.id = manifest.derive_id();
         manifest
     }
 
@@ -83,14 +83,14 @@ impl Manifest {
             )));
         }
 
-        let body = match frame::open_of("a snapshot", bytes) {
+        let body = match frame::open_named("a snapshot", bytes) {
             Ok(body) => body,
             Err(error @ StoreError::Newer(_)) => return Err(error),
             Err(error) => return Err(refuse(error.finding())),
         };
         let manifest: Self =
             saltern_wire::decode(body).map_err(|error| refuse(error.to_string()))?;
-        manifest.check()?;
+        manifest.validate()?;
         Ok(manifest)
     }
 
@@ -101,10 +101,10 @@ impl Manifest {
 
     /// Checks that the manifest's id matches its content, that the number of files is in range, and
     /// that the file names are unique and cannot escape the snapshot's directory.
-    fn check(&self) -> Result<(), StoreError> {
+    fn validate(&self) -> Result<(), StoreError> {
         let refuse =
             |cause: String| StoreError::Snapshot { id: self.id.chars().take(80).collect(), cause };
-        if self.id != self.name() {
+        if self.id != self.derive_id() {
             return Err(refuse("its id does not follow from what it describes".into()));
         }
 
@@ -138,7 +138,7 @@ impl Manifest {
     }
 
     /// Computes the snapshot's id from all other fields of the manifest.
-    fn name(&self) -> String {
+    fn derive_id(&self) -> String {
         let unnamed = Self { id: String::new(), ..self.clone() };
         let digest = blake3::hash(&saltern_wire::encode(&unnamed)).to_hex();
         format!("{:020}-{}", self.applied, &digest.as_str()[..16])
@@ -171,14 +171,14 @@ mod tests {
     }
 
     #[test]
-    fn what_was_encoded_is_decoded() {
+    fn a_manifest_survives_encoding_and_decoding() {
         let made = manifest("000017.sst");
         assert_eq!(Manifest::decode(&made.encode()).expect("own"), made);
         assert!(made.id.starts_with("00000000000000000042-"), "{}", made.id);
     }
 
     #[test]
-    fn a_description_without_a_hash_is_as_it_always_was() {
+    fn a_manifest_without_a_chain_hash_keeps_the_old_encoding() {
         let without = manifest("000017.sst");
         assert!(
             !saltern_wire::encode(&without).windows(5).any(|word| word == b"chain"),
@@ -187,12 +187,12 @@ mod tests {
 
         let with = Manifest { chain: Some([9; 32]), ..without.clone() };
         assert!(Manifest::decode(&with.encode()).is_err(), "the id follows from the hash as well");
-        let named = Manifest { id: with.name(), ..with };
+        let named = Manifest { id: with.derive_id(), ..with };
         assert_eq!(Manifest::decode(&named.encode()).expect("whole").chain, Some([9; 32]));
     }
 
     #[test]
-    fn names_that_lead_elsewhere_are_refused() {
+    fn unsafe_file_names_and_tampered_manifests_are_rejected() {
         for name in ["", "..", "../x", "a/b", ".hidden", "a\0b", &"x".repeat(65)] {
             let refused = Manifest::decode(&manifest(name).encode()).expect_err(name).to_string();
             assert!(refused.contains("is no name for one of its files"), "{refused}");
@@ -208,11 +208,11 @@ mod tests {
     }
 
     #[test]
-    fn a_description_of_nothing_or_of_too_much_is_refused() {
+    fn empty_duplicate_and_oversized_manifests_are_rejected() {
         let one = manifest("CURRENT");
         let encode_with_files = |files: Vec<FileEntry>| {
             let made = Manifest { files, ..one.clone() };
-            Manifest { id: made.name(), ..made }.encode()
+            Manifest { id: made.derive_id(), ..made }.encode()
         };
 
         let duplicated = encode_with_files([one.files.clone(), one.files.clone()].concat());

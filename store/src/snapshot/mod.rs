@@ -20,12 +20,12 @@ mod manifest;
 mod receive;
 
 pub use manifest::{FileEntry, Manifest};
-pub use receive::{MissingPiece, Receiving};
+pub use receive::{IncomingSnapshot, MissingPiece};
 
 use crate::archive::Export;
 use crate::error::StoreError;
 use crate::health::StoreHealth;
-use crate::kv::{Engine, Kind};
+use crate::kv::{Engine, InstanceKind};
 use crate::tables::{self, Position, Tables};
 use parking_lot::Mutex;
 use saltern_wire::fault_point;
@@ -35,20 +35,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The directory in which a checkpoint is created before its snapshot id is known.
-const MAKING: &str = "making";
+const STAGING_DIR: &str = "making";
 /// The temporary directory that the storage engine fills and then renames to [`STAGING_DIR`]. It
 /// must be left alone while a checkpoint is being created.
-const MAKING_UNDER_WAY: &str = "making.tmp";
+const ENGINE_STAGING_DIR: &str = "making.tmp";
 /// The directory for the checkpoints that backups are read from. It is next to the snapshot
 /// directory, and is removed when the data directory is opened.
-const EXPORTS: &str = "exports";
+const EXPORTS_DIR: &str = "exports";
 /// The number of snapshots to retain. The previous snapshot is retained along with the current one,
 /// because a slow follower may still be downloading it.
-const KEPT: usize = 2;
+const SNAPSHOTS_RETAINED: usize = 2;
 /// The name prefix of a partially received snapshot's directory and manifest.
-const RECEIVING: &str = "recv-";
+const RECEIVING_PREFIX: &str = "recv-";
 /// The file name suffix of a snapshot's manifest.
-const MANIFEST: &str = ".manifest";
+const MANIFEST_SUFFIX: &str = ".manifest";
 /// The maximum size of a manifest, in bytes. This allows for 4096 files at about 100 bytes each.
 const MANIFEST_BYTES_MAX: usize = 1024 * 1024;
 /// The chunk size for reading a file to compute its digest, in bytes.
@@ -64,40 +64,40 @@ pub struct Snapshot {
 /// A handle to this master's directory of snapshots. Clones share the same state.
 #[derive(Clone)]
 pub struct Snapshots {
-    shared: Arc<Shared>,
+    shared: Arc<SnapshotsState>,
 }
 
 /// The state that all clones of [`Snapshots`] share.
-struct Shared {
+struct SnapshotsState {
     engine: Arc<dyn Engine>,
     dir: PathBuf,
     /// The retained snapshots, newest first. These are the newest [`SNAPSHOTS_RETAINED`] and any
     /// that are pinned.
-    kept: Mutex<Vec<Snapshot>>,
+    retained: Mutex<Vec<Snapshot>>,
     /// A lock that is held while a snapshot is created, because there is only one staging
     /// directory.
-    making: Mutex<()>,
+    create_lock: Mutex<()>,
     /// A lock that keeps cleanup from deleting a new snapshot. It is held during cleanup, and from
     /// the renaming of a snapshot's directory until that snapshot is listed as retained.
-    naming: Mutex<()>,
+    rename_lock: Mutex<()>,
     /// A lock that is held while a received chunk is appended to a file.
-    pub(super) writing: Mutex<()>,
+    pub(super) write_lock: Mutex<()>,
     /// The number of readers that have pinned each snapshot, by snapshot id.
-    held: Mutex<BTreeMap<String, usize>>,
+    pins: Mutex<BTreeMap<String, usize>>,
     /// The number of exports started so far, which gives each export a unique directory name.
     exports: AtomicU64,
     health: StoreHealth,
 }
 
 /// A guard that prevents a snapshot from being deleted while it is being read.
-pub struct Held {
-    shared: Arc<Shared>,
+pub struct SnapshotPin {
+    shared: Arc<SnapshotsState>,
     id: String,
 }
 
-impl Drop for Held {
+impl Drop for SnapshotPin {
     fn drop(&mut self) {
-        let mut pins = self.shared.held.lock();
+        let mut pins = self.shared.pins.lock();
         if let Some(readers) = pins.get_mut(&self.id) {
             *readers -= 1;
             if *readers == 0 {
@@ -120,12 +120,12 @@ impl Snapshots {
         dir: &Path,
         health: StoreHealth,
     ) -> Result<Self, StoreError> {
-        let opened = Self::open_whole(engine, dir, health.clone());
-        health.noted(opened)
+        let opened = Self::open_checked(engine, dir, health.clone());
+        health.inspect_result(opened)
     }
 
     /// Does the work of [`Snapshots::open`], except for recording a failure in `health`.
-    fn open_whole(
+    fn open_checked(
         engine: Arc<dyn Engine>,
         dir: &Path,
         health: StoreHealth,
@@ -140,36 +140,36 @@ impl Snapshots {
         }
 
         found.sort_by_key(|snapshot| std::cmp::Reverse(snapshot.manifest.applied));
-        let shared = Shared {
+        let shared = SnapshotsState {
             engine,
             dir: dir.into(),
-            kept: Mutex::default(),
-            making: Mutex::default(),
-            naming: Mutex::default(),
-            writing: Mutex::default(),
-            held: Mutex::default(),
+            retained: Mutex::default(),
+            create_lock: Mutex::default(),
+            rename_lock: Mutex::default(),
+            write_lock: Mutex::default(),
+            pins: Mutex::default(),
             exports: AtomicU64::new(0),
             health,
         };
 
         let snapshots = Self { shared: Arc::new(shared) };
-        snapshots.engine().remove(&dir.with_file_name(EXPORTS))?;
+        snapshots.engine().remove(&dir.with_file_name(EXPORTS_DIR))?;
 
         // The newest snapshot must be complete. An incomplete older one is simply dropped.
-        for (age, snapshot) in found.into_iter().take(KEPT).enumerate() {
+        for (age, snapshot) in found.into_iter().take(SNAPSHOTS_RETAINED).enumerate() {
             match snapshots.check_lengths(&snapshot.manifest) {
-                Ok(()) => snapshots.shared.kept.lock().push(snapshot),
+                Ok(()) => snapshots.shared.retained.lock().push(snapshot),
                 Err(error) if age == 0 => return Err(error),
                 Err(_) => {}
             }
         }
 
         // Remove what an interrupted run has left behind.
-        for leftover in [MAKING, MAKING_UNDER_WAY] {
+        for leftover in [STAGING_DIR, ENGINE_STAGING_DIR] {
             snapshots.engine().remove(&snapshots.path(leftover))?;
         }
 
-        snapshots.tidy(None)?;
+        snapshots.remove_unused(None)?;
         Ok(snapshots)
     }
 
@@ -182,7 +182,7 @@ impl Snapshots {
     ///
     /// Fails on an I/O error, or with [`StoreError::Corrupt`] if the tables are damaged.
     pub fn create(&self, tables: &Tables) -> Result<Snapshot, StoreError> {
-        let _create_guard = self.shared.making.lock();
+        let _create_guard = self.shared.create_lock.lock();
         if let Some(current) = self.current()
             && current.manifest.position == tables.position()
         {
@@ -190,14 +190,15 @@ impl Snapshots {
         }
 
         // Take a checkpoint and verify all its rows.
-        let staging_dir = self.path(MAKING);
+        let staging_dir = self.path(STAGING_DIR);
         self.engine().remove(&staging_dir)?;
         tables.checkpoint(&staging_dir)?;
-        let verified = self.engine().open_read_only(&staging_dir, Kind::State).and_then(|kv| {
-            tables::verify(kv.as_ref())?;
-            tables::standing_of(&kv)
-        });
-        let snapshot_position = self.shared.health.noted(verified)?;
+        let verified =
+            self.engine().open_read_only(&staging_dir, InstanceKind::State).and_then(|kv| {
+                tables::verify(kv.as_ref())?;
+                tables::read_position(&kv)
+            });
+        let snapshot_position = self.shared.health.inspect_result(verified)?;
 
         // Describe each file by its length and digest.
         let mut files = Vec::new();
@@ -216,27 +217,27 @@ impl Snapshots {
     /// Fails if the copy cannot be created or opened.
     pub fn export(&self, tables: &Tables) -> Result<Export, StoreError> {
         let number = self.shared.exports.fetch_add(1, Ordering::Relaxed);
-        let dir = self.shared.dir.with_file_name(EXPORTS).join(number.to_string());
+        let dir = self.shared.dir.with_file_name(EXPORTS_DIR).join(number.to_string());
         Export::begin(Arc::clone(&self.shared.engine), tables, &dir)
     }
 
     /// Returns the newest complete snapshot, or `None` if there is none yet.
     pub fn current(&self) -> Option<Snapshot> {
-        self.shared.kept.lock().first().cloned()
+        self.shared.retained.lock().first().cloned()
     }
 
     /// Returns the total size of the retained snapshots, in bytes. A file is counted for every
     /// snapshot that has it, even if it is a hard link shared with another snapshot or the live
     /// tables.
     pub fn bytes(&self) -> u64 {
-        self.shared.kept.lock().iter().map(|kept| kept.manifest.bytes()).sum()
+        self.shared.retained.lock().iter().map(|kept| kept.manifest.bytes()).sum()
     }
 
     /// Pins the snapshot `id`, so that newer snapshots do not cause its deletion until the returned
     /// guard is dropped. Has no effect if the snapshot is already gone.
-    pub fn hold(&self, id: &str) -> Held {
-        *self.shared.held.lock().entry(id.to_owned()).or_default() += 1;
-        Held { shared: Arc::clone(&self.shared), id: id.to_owned() }
+    pub fn pin(&self, id: &str) -> SnapshotPin {
+        *self.shared.pins.lock().entry(id.to_owned()).or_default() += 1;
+        SnapshotPin { shared: Arc::clone(&self.shared), id: id.to_owned() }
     }
 
     /// Reads `len` bytes from `file` of the snapshot `id`, starting at `offset`. Returns fewer only
@@ -253,7 +254,7 @@ impl Snapshots {
         len: usize,
     ) -> Result<Vec<u8>, StoreError> {
         let snapshot =
-            self.shared.kept.lock().iter().find(|snapshot| snapshot.manifest.id == id).cloned();
+            self.shared.retained.lock().iter().find(|snapshot| snapshot.manifest.id == id).cloned();
         let refuse = |cause: String| StoreError::Snapshot { id: id.into(), cause };
 
         let snapshot =
@@ -264,7 +265,7 @@ impl Snapshots {
             // Verify the file once per receiver, so that a file that has become corrupt is not
             // sent. The receiver would reject it and request it again.
             let checked = check_file(self.engine(), &self.path(id), id, entry);
-            self.shared.health.noted(checked)?;
+            self.shared.health.inspect_result(checked)?;
         }
         self.engine().read_file(&self.path(id).join(file), offset, len)
     }
@@ -273,8 +274,8 @@ impl Snapshots {
     /// it. Partial transfers of other snapshots are deleted.
     ///
     /// Fails if the manifest is invalid, or on an I/O error.
-    pub fn receive(&self, manifest: Manifest) -> Result<Receiving, StoreError> {
-        Receiving::begin(self.clone(), manifest)
+    pub fn receive(&self, manifest: Manifest) -> Result<IncomingSnapshot, StoreError> {
+        IncomingSnapshot::begin(self.clone(), manifest)
     }
 
     /// Replaces all data in `tables` with the content of `snapshot`. A crash at any point leaves
@@ -284,9 +285,9 @@ impl Snapshots {
     /// snapshot cannot be copied or opened.
     pub fn install(&self, tables: &Tables, snapshot: &Snapshot) -> Result<(), StoreError> {
         let Manifest { id, applied, position, membership, chain, .. } = &snapshot.manifest;
-        let _pin = self.hold(id);
+        let _pin = self.pin(id);
 
-        if !self.shared.kept.lock().contains(snapshot) {
+        if !self.shared.retained.lock().contains(snapshot) {
             return Err(StoreError::Snapshot {
                 id: id.clone(),
                 cause: "it is gone, a newer one took its place".into(),
@@ -302,13 +303,13 @@ impl Snapshots {
     /// Turns `dir`, which holds all the files of `manifest`, into a retained snapshot. Renames the
     /// directory to the snapshot's id, writes the manifest, and deletes older snapshots.
     fn adopt(&self, dir: &Path, manifest: Manifest) -> Result<Snapshot, StoreError> {
-        let rename_guard = self.shared.naming.lock();
+        let rename_guard = self.shared.rename_lock.lock();
         let snapshot_dir = self.path(&manifest.id);
 
         // A leader sends a snapshot again if the response was lost. Keep the first copy if it is
         // intact, because it may be in use and its manifest must never be without files.
         let is_retained =
-            self.shared.kept.lock().iter().any(|retained| retained.manifest == manifest);
+            self.shared.retained.lock().iter().any(|retained| retained.manifest == manifest);
         if is_retained
             && manifest
                 .files
@@ -328,10 +329,11 @@ impl Snapshots {
         self.engine().rename(dir, &snapshot_dir)?;
         fault_point!("snapshot.rename.after");
         let bytes = manifest.encode();
-        self.engine().replace_file(&self.path(&format!("{}{MANIFEST}", manifest.id)), &bytes)?;
+        self.engine()
+            .replace_file(&self.path(&format!("{}{MANIFEST_SUFFIX}", manifest.id)), &bytes)?;
 
         let snapshot = Snapshot { manifest };
-        let mut retained = self.shared.kept.lock();
+        let mut retained = self.shared.retained.lock();
         retained.retain(|older| older.manifest.id != snapshot.manifest.id);
 
         // Insert by log position, because this master may finish its own snapshot after receiving a
@@ -344,26 +346,31 @@ impl Snapshots {
         let mut age = 0;
         retained.retain(|snapshot| {
             age += 1;
-            age <= KEPT || self.shared.held.lock().contains_key(&snapshot.manifest.id)
+            age <= SNAPSHOTS_RETAINED || self.shared.pins.lock().contains_key(&snapshot.manifest.id)
         });
         drop((retained, rename_guard));
-        self.tidy(None)?;
+        self.remove_unused(None)?;
         Ok(snapshot)
     }
 
     /// Deletes everything in the snapshot directory except the retained snapshots, the staging
     /// directories and partial transfers. If `receiving` is given, only the partial transfer with
     /// that id is retained.
-    fn tidy(&self, receiving: Option<&str>) -> Result<(), StoreError> {
-        let _rename_guard = self.shared.naming.lock();
-        let retained: Vec<String> =
-            self.shared.kept.lock().iter().map(|retained| retained.manifest.id.clone()).collect();
+    fn remove_unused(&self, receiving: Option<&str>) -> Result<(), StoreError> {
+        let _rename_guard = self.shared.rename_lock.lock();
+        let retained: Vec<String> = self
+            .shared
+            .retained
+            .lock()
+            .iter()
+            .map(|retained| retained.manifest.id.clone())
+            .collect();
         for name in self.engine().list(&self.shared.dir)? {
-            let id = name.strip_suffix(MANIFEST).unwrap_or(&name);
-            let keep = match id.strip_prefix(RECEIVING) {
+            let id = name.strip_suffix(MANIFEST_SUFFIX).unwrap_or(&name);
+            let keep = match id.strip_prefix(RECEIVING_PREFIX) {
                 Some(id) => receiving.is_none_or(|receiving| receiving == id),
                 None => {
-                    [MAKING, MAKING_UNDER_WAY].contains(&name.as_str())
+                    [STAGING_DIR, ENGINE_STAGING_DIR].contains(&name.as_str())
                         || retained.iter().any(|retained| retained == id)
                 }
             };
@@ -406,7 +413,7 @@ impl Snapshots {
 /// Returns the snapshot id in the manifest file name `name`. Returns `None` for any other file,
 /// including the manifest of a partial transfer.
 pub(crate) fn id_of(name: &str) -> Option<&str> {
-    name.strip_suffix(MANIFEST).filter(|id| !id.starts_with(RECEIVING))
+    name.strip_suffix(MANIFEST_SUFFIX).filter(|id| !id.starts_with(RECEIVING_PREFIX))
 }
 
 /// Reads the manifest file `name` in `dir`, and checks that it describes the snapshot `id`.

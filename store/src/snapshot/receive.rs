@@ -4,14 +4,14 @@
 //! transfer can resume after a restart. The files become a snapshot only after all their digests
 //! have been verified.
 
-use super::{MANIFEST, Manifest, RECEIVING, Snapshot, Snapshots, manifest};
+use super::{MANIFEST_SUFFIX, Manifest, RECEIVING_PREFIX, Snapshot, Snapshots, manifest};
 use crate::error::StoreError;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// A snapshot transfer in progress. Dropping it leaves the received data on disk, and
 /// [`Snapshots::receive`] resumes from there.
-pub struct Receiving {
+pub struct IncomingSnapshot {
     snapshots: Snapshots,
     manifest: Manifest,
     dir: PathBuf,
@@ -28,7 +28,7 @@ pub struct MissingPiece {
     pub len: u64,
 }
 
-impl Receiving {
+impl IncomingSnapshot {
     /// Prepares the directory for receiving the snapshot of `manifest`, reusing any data that is
     /// already on this master.
     ///
@@ -36,8 +36,8 @@ impl Receiving {
     pub(super) fn begin(snapshots: Snapshots, manifest: Manifest) -> Result<Self, StoreError> {
         // Encode and decode the manifest to validate it, in case the caller built it another way.
         let manifest = Manifest::decode(&manifest.encode())?;
-        let name = format!("{RECEIVING}{}", manifest.id);
-        let manifest_path = snapshots.path(&format!("{name}{MANIFEST}"));
+        let name = format!("{RECEIVING_PREFIX}{}", manifest.id);
+        let manifest_path = snapshots.path(&format!("{name}{MANIFEST_SUFFIX}"));
         let dir = snapshots.path(&name);
         let engine = snapshots.engine();
 
@@ -50,8 +50,8 @@ impl Receiving {
         }
 
         engine.make_dir(&dir)?;
-        salvage(&snapshots, &manifest, &dir)?;
-        snapshots.tidy(Some(&manifest.id))?;
+        reuse_local_files(&snapshots, &manifest, &dir)?;
+        snapshots.remove_unused(Some(&manifest.id))?;
         Ok(Self { snapshots, manifest, dir })
     }
 
@@ -83,16 +83,16 @@ impl Receiving {
     /// an I/O error.
     pub fn write_chunk(&self, file: &str, offset: u64, bytes: &[u8]) -> Result<(), StoreError> {
         let entry = self.manifest.files.iter().find(|entry| entry.name == file);
-        let entry = entry.ok_or_else(|| self.refuse(format!("it has no file {file:?}")))?;
+        let entry = entry.ok_or_else(|| self.snapshot_error(format!("it has no file {file:?}")))?;
         let path = self.dir.join(&entry.name);
 
         // A chunk from a sender that gave up may arrive while the next sender sends the same chunk.
-        let _write_guard = self.snapshots.shared.writing.lock();
+        let _write_guard = self.snapshots.shared.write_lock.lock();
         let received_len = self.snapshots.engine().file_len(&path)?.unwrap_or(0);
 
         let end = offset.saturating_add(bytes.len() as u64);
         if end > entry.len {
-            return Err(self.refuse(format!(
+            return Err(self.snapshot_error(format!(
                 "a piece of {file} ends at {end}, the file has {} bytes",
                 entry.len
             )));
@@ -102,8 +102,9 @@ impl Receiving {
             return Ok(());
         }
         if offset != received_len {
-            return Err(self
-                .refuse(format!("a piece of {file} begins at {offset}, expected {received_len}")));
+            return Err(self.snapshot_error(format!(
+                "a piece of {file} begins at {offset}, expected {received_len}"
+            )));
         }
 
         self.snapshots.engine().append_file(&path, bytes)
@@ -116,7 +117,9 @@ impl Receiving {
     /// with a wrong digest is deleted, so that it is received again. Also fails on an I/O error.
     pub fn finish(&self) -> Result<Snapshot, StoreError> {
         if let Some(piece) = self.missing()?.first() {
-            return Err(self.refuse(format!("{} bytes of {} are missing", piece.len, piece.file)));
+            return Err(
+                self.snapshot_error(format!("{} bytes of {} are missing", piece.len, piece.file))
+            );
         }
 
         let engine = self.snapshots.engine();
@@ -125,7 +128,7 @@ impl Receiving {
             let (len, digest) = super::digest(engine, &path)?;
             if (len, digest) != (entry.len, entry.digest) {
                 engine.remove(&path)?;
-                return Err(self.refuse(format!(
+                return Err(self.snapshot_error(format!(
                     "the file {} does not fit its digest; it is received anew",
                     entry.name
                 )));
@@ -133,14 +136,15 @@ impl Receiving {
             engine.sync_file(&path)?;
         }
 
-        let manifest_path =
-            self.snapshots.path(&format!("{RECEIVING}{}{MANIFEST}", self.manifest.id));
+        let manifest_path = self
+            .snapshots
+            .path(&format!("{RECEIVING_PREFIX}{}{MANIFEST_SUFFIX}", self.manifest.id));
         let snapshot = self.snapshots.adopt(&self.dir, self.manifest.clone())?;
         self.snapshots.engine().remove(&manifest_path)?;
         Ok(snapshot)
     }
 
-    fn refuse(&self, cause: String) -> StoreError {
+    fn snapshot_error(&self, cause: String) -> StoreError {
         StoreError::Snapshot { id: self.manifest.id.clone(), cause }
     }
 }
@@ -150,7 +154,11 @@ impl Receiving {
 ///
 /// Table files are immutable, so consecutive snapshots share most of their files. Reused files are
 /// verified at the end of the transfer, like all others.
-fn salvage(snapshots: &Snapshots, manifest: &Manifest, dir: &Path) -> Result<(), StoreError> {
+fn reuse_local_files(
+    snapshots: &Snapshots,
+    manifest: &Manifest,
+    dir: &Path,
+) -> Result<(), StoreError> {
     let engine = snapshots.engine();
 
     // Index the files that are still needed by their content, because names may differ.
@@ -163,9 +171,9 @@ fn salvage(snapshots: &Snapshots, manifest: &Manifest, dir: &Path) -> Result<(),
 
     // Copy matching files from the retained snapshots.
     let retained: Vec<Manifest> =
-        snapshots.shared.kept.lock().iter().map(|retained| retained.manifest.clone()).collect();
+        snapshots.shared.retained.lock().iter().map(|retained| retained.manifest.clone()).collect();
     for other in retained {
-        let _pin = snapshots.hold(&other.id);
+        let _pin = snapshots.pin(&other.id);
         for entry in &other.files {
             let content = (entry.digest, entry.len);
 
@@ -184,7 +192,9 @@ fn salvage(snapshots: &Snapshots, manifest: &Manifest, dir: &Path) -> Result<(),
 
     // Move matching files, even incomplete ones, out of the other partial transfers.
     for name in engine.list(&snapshots.shared.dir)? {
-        let Some(other) = name.strip_suffix(MANIFEST).filter(|id| id.starts_with(RECEIVING)) else {
+        let Some(other) =
+            name.strip_suffix(MANIFEST_SUFFIX).filter(|id| id.starts_with(RECEIVING_PREFIX))
+        else {
             continue;
         };
 

@@ -2,7 +2,7 @@
 //! the length of their keys.
 
 use crate::error::StoreError;
-use crate::kv::{Direction, Key, Span, Table};
+use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::LogicalTime;
 use saltern_wire::access::{Grant, TokenId};
@@ -11,14 +11,14 @@ use saltern_wire::crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 
 /// The byte that follows the shard prefix in the key of an API token.
-const LETTER: u8 = b'a';
+const KEY_TAG: u8 = b'a';
 
 /// The length of an API token's key without the shard prefix: the tag byte and the token's id.
 const SUBJECT_BYTES: usize = 9;
 
 /// A stored API token. The row's key contains the token's id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AccessRow {
+pub(crate) struct ApiTokenRow {
     pub(crate) public_key: PublicKey,
     pub(crate) name: String,
     pub(crate) grant: Grant,
@@ -27,21 +27,21 @@ pub(crate) struct AccessRow {
     pub(crate) expires: LogicalTime,
 }
 
-impl Encoded for AccessRow {
+impl Encoded for ApiTokenRow {
     const KIND: u8 = 78;
 }
 
 fn key(id: TokenId) -> Key {
-    super::key(&[&[LETTER], &id.0])
+    super::key(&[&[KEY_TAG], &id.0])
 }
 
 /// Returns whether `subject`, a key of the tokens table without its shard prefix, belongs to an API
 /// token.
 pub(crate) fn is_subject(subject: &[u8]) -> bool {
-    subject.len() == SUBJECT_BYTES && subject.first() == Some(&LETTER)
+    subject.len() == SUBJECT_BYTES && subject.first() == Some(&KEY_TAG)
 }
 
-pub(crate) fn put(overlay: &mut Overlay, id: TokenId, row: &AccessRow) {
+pub(crate) fn put(overlay: &mut Overlay, id: TokenId, row: &ApiTokenRow) {
     overlay.put(Table::Tokens, key(id), saltern_wire::encode(row));
 }
 
@@ -52,10 +52,10 @@ pub(crate) fn delete(overlay: &mut Overlay, id: TokenId) {
 /// Returns all API tokens, ordered by id.
 ///
 /// Fails if a row cannot be read or decoded.
-pub(crate) fn all(read: &impl Read) -> Result<Vec<(TokenId, AccessRow)>, StoreError> {
+pub(crate) fn all(read: &impl Read) -> Result<Vec<(TokenId, ApiTokenRow)>, StoreError> {
     let rows = read.scan(
         Table::Tokens,
-        &Span::prefix(super::key(&[&[LETTER]])),
+        &KeyRange::prefix(super::key(&[&[KEY_TAG]])),
         Direction::Forward,
         usize::MAX,
     )?;

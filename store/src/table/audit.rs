@@ -3,7 +3,7 @@
 
 use super::meta;
 use crate::error::StoreError;
-use crate::kv::{Direction, Key, Span, Table};
+use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::audit::{AuditEntry, AuditHead};
 use std::ops::ControlFlow;
@@ -41,7 +41,7 @@ pub(crate) fn visit(
     visit: &mut dyn FnMut(AuditEntry) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
     // Appending a zero byte to the last key makes the range include that key.
-    let span = Span::between(key(first), [&*key(last), &[0]].concat());
+    let span = KeyRange::between(key(first), [&*key(last), &[0]].concat());
     let mut failure = None;
     read.visit(Table::Requests, &span, direction, &mut |key, row| {
         // Skip the stored responses that share this table.

@@ -23,7 +23,7 @@
 //! This module does not decide which replica is wrong, because that needs the other replicas.
 
 use crate::error::StoreError;
-use crate::kv::{Kv, Span, Table};
+use crate::kv::{KeyRange, Kv, Table};
 use crate::table::meta;
 use crate::table::overlay::Overlay;
 use std::collections::VecDeque;
@@ -40,7 +40,7 @@ const CHECKS_MAX: usize = 32;
 
 /// The number of bytes of changes that are buffered before they are hashed. Buffering makes hashing
 /// many small changes as cheap as hashing one large change.
-const GATHER_BYTES: usize = 64 * 1024;
+const BUFFER_BYTES: usize = 64 * 1024;
 
 /// The encoded size of one hash sample, in bytes: the log index and the first eight bytes of the
 /// hash.
@@ -49,7 +49,7 @@ const CHECK_BYTES: usize = 16;
 /// A sample of the state's chain hash at one log entry, which replicas compare to detect
 /// divergence. 64 bits are enough to detect accidental differences.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Check {
+pub struct HashSample {
     /// The index of the sampled log entry.
     pub index: u64,
     /// The first eight bytes of the chain hash after that entry.
@@ -62,9 +62,9 @@ pub(crate) struct Chain {
     /// The hash after the last applied entry, or `None` before the first entry.
     pub(crate) hash: Option<[u8; 32]>,
     /// The most recent samples of the hash, oldest first.
-    pub(crate) checks: VecDeque<Check>,
+    pub(crate) checks: VecDeque<HashSample>,
     /// Whether the samples have changed since they were last written.
-    unwritten: bool,
+    samples_dirty: bool,
 }
 
 impl Chain {
@@ -76,24 +76,28 @@ impl Chain {
         let hash = meta::bytes(kv, meta::CHAIN)?
             .map(|row| row.try_into().map_err(|_| corrupt("it does not have 32 bytes")));
         let checks = meta::bytes(kv, meta::CHECKS)?.map(|row| parse_checks(&row)).transpose()?;
-        Ok(Self { hash: hash.transpose()?, checks: checks.unwrap_or_default(), unwritten: false })
+        Ok(Self {
+            hash: hash.transpose()?,
+            checks: checks.unwrap_or_default(),
+            samples_dirty: false,
+        })
     }
 
     /// Extends the chain with the changes of log entry `index`, and resets `trace` for the next
     /// entry. Takes a sample if the entry is a tick or its index is a multiple of [`CHECK_EVERY`].
-    pub(crate) fn advance(&mut self, index: u64, trace: &mut Trace, is_tick: bool) {
-        let hash = trace.end(index, &self.hash.unwrap_or_default());
+    pub(crate) fn advance(&mut self, index: u64, trace: &mut ChangeHasher, is_tick: bool) {
+        let hash = trace.finish_entry(index, &self.hash.unwrap_or_default());
         self.hash = Some(hash);
         if !is_tick && !index.is_multiple_of(CHECK_EVERY) {
             return;
         }
 
         let hash = hash.first_chunk::<8>().map_or(0, |bytes| u64::from_be_bytes(*bytes));
-        self.checks.push_back(Check { index, hash });
+        self.checks.push_back(HashSample { index, hash });
         while self.checks.len() > CHECKS_MAX {
             self.checks.pop_front();
         }
-        self.unwritten = true;
+        self.samples_dirty = true;
     }
 
     /// Writes the hash and any changed samples. Call this once per apply call, after the last
@@ -102,7 +106,7 @@ impl Chain {
         let Some(hash) = self.hash else { return };
         meta::put_bytes(overlay, meta::CHAIN, &hash);
 
-        if std::mem::take(&mut self.unwritten) {
+        if std::mem::take(&mut self.samples_dirty) {
             let row: Vec<u8> = self
                 .checks
                 .iter()
@@ -117,7 +121,7 @@ impl Chain {
 /// Decodes the row that stores the samples of the chain hash.
 ///
 /// Fails with [`StoreError::Corrupt`] if the row does not consist of complete samples.
-pub(crate) fn parse_checks(row: &[u8]) -> Result<VecDeque<Check>, StoreError> {
+pub(crate) fn parse_checks(row: &[u8]) -> Result<VecDeque<HashSample>, StoreError> {
     let (checks, rest) = row.as_chunks::<CHECK_BYTES>();
     if !rest.is_empty() {
         return Err(StoreError::corrupt(
@@ -128,20 +132,20 @@ pub(crate) fn parse_checks(row: &[u8]) -> Result<VecDeque<Check>, StoreError> {
 
     let parse = |check: &[u8; CHECK_BYTES]| {
         let number = u128::from_be_bytes(*check);
-        Check { index: (number >> 64) as u64, hash: number as u64 }
+        HashSample { index: (number >> 64) as u64, hash: number as u64 }
     };
     Ok(checks.iter().map(parse).collect())
 }
 
 /// A running hash of the row changes that the current log entry has made, in their order.
 #[derive(Default)]
-pub(crate) struct Trace {
+pub(crate) struct ChangeHasher {
     hasher: blake3::Hasher,
     /// The encoded changes that have not been passed to `hasher` yet.
-    gathered: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
-impl Trace {
+impl ChangeHasher {
     /// Adds the insertion or replacement of a row to the hash.
     pub(crate) fn put(&mut self, table: Table, key: &[u8], value: &[u8]) {
         self.add(b'p', table, key, value);
@@ -153,7 +157,7 @@ impl Trace {
     }
 
     /// Adds the deletion of a range of rows to the hash.
-    pub(crate) fn clear(&mut self, table: Table, span: &Span) {
+    pub(crate) fn clear(&mut self, table: Table, span: &KeyRange) {
         self.add(b'c', table, &span.start, span.end.as_deref().unwrap_or_default());
     }
 
@@ -165,26 +169,26 @@ impl Trace {
     /// Adds one operation to the hash. Each field is prefixed with its length, so that different
     /// operations never have the same encoding.
     fn add(&mut self, operation_tag: u8, table: Table, key: &[u8], value: &[u8]) {
-        self.gathered.push(operation_tag);
+        self.buffer.push(operation_tag);
         for field in [table.name().as_bytes(), key, value] {
-            self.gathered.extend_from_slice(&(field.len() as u64).to_be_bytes());
-            self.gathered.extend_from_slice(field);
+            self.buffer.extend_from_slice(&(field.len() as u64).to_be_bytes());
+            self.buffer.extend_from_slice(field);
         }
 
-        if self.gathered.len() >= GATHER_BYTES {
-            self.hasher.update(&self.gathered);
-            self.gathered.clear();
+        if self.buffer.len() >= BUFFER_BYTES {
+            self.hasher.update(&self.buffer);
+            self.buffer.clear();
         }
     }
 
     /// Returns the chain hash of log entry `index`, given the previous entry's hash
     /// `previous_hash`. Resets the hasher for the next entry.
-    fn end(&mut self, index: u64, previous_hash: &[u8; 32]) -> [u8; 32] {
-        self.gathered.extend_from_slice(&index.to_be_bytes());
-        self.gathered.extend_from_slice(previous_hash);
-        self.hasher.update(&self.gathered);
+    fn finish_entry(&mut self, index: u64, previous_hash: &[u8; 32]) -> [u8; 32] {
+        self.buffer.extend_from_slice(&index.to_be_bytes());
+        self.buffer.extend_from_slice(previous_hash);
+        self.hasher.update(&self.buffer);
         let hash = *self.hasher.finalize().as_bytes();
-        self.gathered.clear();
+        self.buffer.clear();
         self.hasher.reset();
         hash
     }
@@ -195,24 +199,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_changed_decides_and_where_one_field_ends() {
+    fn hash_depends_on_changes_field_boundaries_index_and_history() {
         let hash = |changes: &[(&[u8], &[u8])], index| {
-            let mut trace = Trace::default();
+            let mut trace = ChangeHasher::default();
             changes.iter().for_each(|(key, value)| trace.put(Table::Keys, key, value));
-            trace.end(index, &[0; 32])
+            trace.finish_entry(index, &[0; 32])
         };
         let first = hash(&[(b"ab", b"c")], 1);
         assert_eq!(first, hash(&[(b"ab", b"c")], 1));
         assert_ne!(first, hash(&[(b"a", b"bc")], 1), "the same letters, another key");
         assert_ne!(first, hash(&[(b"ab", b"c")], 2), "another entry");
 
-        let mut trace = Trace::default();
+        let mut trace = ChangeHasher::default();
         trace.put(Table::Mine, b"ab", b"c");
-        assert_ne!(first, trace.end(1, &[0; 32]), "another table");
+        assert_ne!(first, trace.finish_entry(1, &[0; 32]), "another table");
 
         trace.put(Table::Keys, b"ab", b"c");
-        assert_ne!(first, trace.end(1, &[1; 32]), "another past");
-        let long = vec![7; GATHER_BYTES];
+        assert_ne!(first, trace.finish_entry(1, &[1; 32]), "another past");
+        let long = vec![7; BUFFER_BYTES];
         assert_ne!(hash(&[(b"a", &long)], 1), hash(&[(b"a", &long), (b"b", b"")], 1));
     }
 
@@ -220,7 +224,10 @@ mod tests {
     fn checks_are_read_as_they_were_written() {
         let row: Vec<u8> = [5_u64, 6, u64::MAX, 7].into_iter().flat_map(u64::to_be_bytes).collect();
         let checks = parse_checks(&row).expect("two checks");
-        assert_eq!(checks, [Check { index: 5, hash: 6 }, Check { index: u64::MAX, hash: 7 }]);
+        assert_eq!(
+            checks,
+            [HashSample { index: 5, hash: 6 }, HashSample { index: u64::MAX, hash: 7 }]
+        );
         assert!(parse_checks(&row[1..]).is_err());
     }
 }

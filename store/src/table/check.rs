@@ -1,18 +1,18 @@
 //! Validates stored rows. A row is valid if its key has the right format, this build can decode its
 //! value, and the key matches the value.
 
-use super::access::{self, AccessRow};
+use super::access::{self, ApiTokenRow};
 use super::enrolment::{self, EnrolmentRow};
 use super::environment::EnvironmentRow;
 use super::facts::FactsRow;
-use super::job::{self, EndRow, JobRow};
+use super::job::{self, JobEndRow, JobRow};
 use super::key::KeyRow;
-use super::master::{MasterRow, TokenRow};
+use super::master::{JoinTokenRow, MasterRow};
 use super::mine::MineRow;
 use super::minion::MinionRow;
 use super::request::RequestRow;
 use super::returns::{AssemblyRow, ReturnRow};
-use super::timeline::Due;
+use super::timeline::TimerKind;
 use super::{SHARD, audit, bad_key, decode, key, meta, subject};
 use crate::error::StoreError;
 use crate::kv::Table;
@@ -40,65 +40,65 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
     let key_subject = subject(row_key);
     match table {
         Table::Meta => meta::check(key_subject, row),
-        Table::Keys => {
-            decode::<KeyRow>(table, row).and_then(|record| same_key(table, row_key, &record.key()))
-        }
+        Table::Keys => decode::<KeyRow>(table, row)
+            .and_then(|record| check_key_matches(table, row_key, &record.key())),
         Table::Denied => decode::<KeyRow>(table, row)
-            .and_then(|record| same_key(table, row_key, &record.denied_key())),
-        Table::Minions => sized::<MinionRow>(table, key_subject, ORDINAL, row),
-        Table::Facts => sized::<FactsRow>(table, key_subject, ORDINAL, row),
+            .and_then(|record| check_key_matches(table, row_key, &record.denied_key())),
+        Table::Minions => check_row::<MinionRow>(table, key_subject, ORDINAL, row),
+        Table::Facts => check_row::<FactsRow>(table, key_subject, ORDINAL, row),
         Table::Jobs => {
             let jid = job::jid_of(table, row_key)?;
             let record = decode::<JobRow>(table, row)?;
             let job = record
                 .job
-                .peek()
+                .decode_unverified()
                 .map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))?;
-            same_key(table, row_key, &key(&[&job.jid.to_bytes()]))
+            check_key_matches(table, row_key, &key(&[&job.jid.to_bytes()]))
         }
         Table::OpenJobs => {
-            job::jid_of(table, row_key).and_then(|_| job::parse_stand(row).map(drop))
+            job::jid_of(table, row_key).and_then(|_| job::parse_status(row).map(drop))
         }
-        Table::JobEnds => sized::<EndRow>(table, key_subject, JID, row),
-        Table::Progress => length(table, key_subject, JID + ORDINAL)
+        Table::JobEnds => check_row::<JobEndRow>(table, key_subject, JID, row),
+        Table::Progress => check_key_length(table, key_subject, JID + ORDINAL)
             .and_then(|()| job::parse_progress(row).map(drop)),
-        Table::Returns => sized::<ReturnRow>(table, key_subject, JID + ORDINAL, row),
+        Table::Returns => check_row::<ReturnRow>(table, key_subject, JID + ORDINAL, row),
         Table::Parts if key_subject.len() == JID + ORDINAL => {
             decode::<AssemblyRow>(table, row).map(drop)
         }
         // A part holds raw bytes from the minion. Its digest is checked when the parts are joined.
-        Table::Parts => length(table, key_subject, JID + ORDINAL + PART),
+        Table::Parts => check_key_length(table, key_subject, JID + ORDINAL + PART),
         Table::Conflicts | Table::Orphans => {
-            sized::<ReturnRow>(table, key_subject, JID + ORDINAL + DIGEST + PART, row)
+            check_row::<ReturnRow>(table, key_subject, JID + ORDINAL + DIGEST + PART, row)
         }
         Table::Mine => match key_subject.get(ORDINAL..).map(std::str::from_utf8) {
             Some(Ok(_)) => decode::<MineRow>(table, row).map(drop),
             Some(Err(_)) | None => Err(bad_key(table)),
         },
         Table::Pillar => super::pillar::check(key_subject, row),
-        Table::Masters => sized::<MasterRow>(table, key_subject, 8, row),
+        Table::Masters => check_row::<MasterRow>(table, key_subject, 8, row),
         Table::Tokens if enrolment::is_subject(key_subject) => {
             decode::<EnrolmentRow>(table, row).map(drop)
         }
         Table::Tokens if access::is_subject(key_subject) => {
-            decode::<AccessRow>(table, row).map(drop)
+            decode::<ApiTokenRow>(table, row).map(drop)
         }
-        Table::Tokens => sized::<TokenRow>(table, key_subject, DIGEST, row),
+        Table::Tokens => check_row::<JoinTokenRow>(table, key_subject, DIGEST, row),
         Table::Requests if key_subject.len() == audit::SUBJECT_BYTES => {
             decode::<AuditEntry>(table, row).map(drop)
         }
-        Table::Requests => sized::<RequestRow>(table, key_subject, 16, row),
+        Table::Requests => check_row::<RequestRow>(table, key_subject, 16, row),
         // A timer's key has a known kind, 8 bytes of time and a subject. Its value is empty.
         Table::Timeline => match key_subject.first() {
             Some(code)
-                if key_subject.len() >= 9 && Due::ALL.iter().any(|due| due.code() == *code) =>
+                if key_subject.len() >= 9
+                    && TimerKind::ALL.iter().any(|due| due.code() == *code) =>
             {
-                empty(table, row)
+                check_empty_value(table, row)
             }
             Some(_) | None => Err(bad_key(table)),
         },
         Table::Environments => {
-            same_key(table, row_key, &decode::<EnvironmentRow>(table, row)?.key())
+            check_key_matches(table, row_key, &decode::<EnvironmentRow>(table, row)?.key())
         }
         Table::Log | Table::LogMeta => {
             Err(StoreError::corrupt("a state", "it has a table of a log"))
@@ -108,21 +108,21 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
 
 /// Checks that `key_subject`, a key without its shard prefix, is `len` bytes long and that `row`
 /// decodes as `T`.
-fn sized<T: Encoded>(
+fn check_row<T: Encoded>(
     table: Table,
     key_subject: &[u8],
     len: usize,
     row: &[u8],
 ) -> Result<(), StoreError> {
-    length(table, key_subject, len)?;
+    check_key_length(table, key_subject, len)?;
     decode::<T>(table, row).map(drop)
 }
 
-fn length(table: Table, key_subject: &[u8], len: usize) -> Result<(), StoreError> {
+fn check_key_length(table: Table, key_subject: &[u8], len: usize) -> Result<(), StoreError> {
     if key_subject.len() == len { Ok(()) } else { Err(bad_key(table)) }
 }
 
-fn empty(table: Table, row: &[u8]) -> Result<(), StoreError> {
+fn check_empty_value(table: Table, row: &[u8]) -> Result<(), StoreError> {
     let bytes = row.len();
     let not_empty = || {
         StoreError::corrupt(
@@ -134,6 +134,6 @@ fn empty(table: Table, row: &[u8]) -> Result<(), StoreError> {
 }
 
 /// Checks that a row's stored key equals the key derived from its value.
-fn same_key(table: Table, stored: &[u8], derived: &[u8]) -> Result<(), StoreError> {
+fn check_key_matches(table: Table, stored: &[u8], derived: &[u8]) -> Result<(), StoreError> {
     if stored == derived { Ok(()) } else { Err(bad_key(table)) }
 }

@@ -2,7 +2,7 @@
 //! table with join tokens and API tokens, and their keys have their own tag byte.
 
 use crate::error::StoreError;
-use crate::kv::{Direction, Key, Span, Table};
+use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::access::TokenId;
 use saltern_wire::codec::Encoded;
@@ -10,7 +10,7 @@ use saltern_wire::enrolment::Enrolment;
 use serde::{Deserialize, Serialize};
 
 /// The byte that follows the shard prefix in the key of an enrolment secret.
-const LETTER: u8 = b'e';
+const KEY_TAG: u8 = b'e';
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct EnrolmentRow(Enrolment);
@@ -22,7 +22,7 @@ impl Encoded for EnrolmentRow {
 /// Returns whether `subject`, a key of the tokens table without its shard prefix, belongs to an
 /// enrolment secret.
 pub(crate) fn is_subject(subject: &[u8]) -> bool {
-    matches!(subject, [LETTER, id @ ..] if id.len() == size_of::<TokenId>())
+    matches!(subject, [KEY_TAG, id @ ..] if id.len() == size_of::<TokenId>())
 }
 
 /// Returns the enrolment secret with this `id`, or `None` if there is none.
@@ -46,7 +46,7 @@ pub(crate) fn delete(overlay: &mut Overlay, id: TokenId) {
 pub(crate) fn all(read: &impl Read) -> Result<Vec<Enrolment>, StoreError> {
     let rows = read.scan(
         Table::Tokens,
-        &Span::prefix(super::key(&[&[LETTER]])),
+        &KeyRange::prefix(super::key(&[&[KEY_TAG]])),
         Direction::Forward,
         usize::MAX,
     )?;
@@ -57,5 +57,5 @@ pub(crate) fn all(read: &impl Read) -> Result<Vec<Enrolment>, StoreError> {
 }
 
 fn key(id: TokenId) -> Key {
-    super::key(&[&[LETTER], &id.0])
+    super::key(&[&[KEY_TAG], &id.0])
 }

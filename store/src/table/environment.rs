@@ -2,7 +2,7 @@
 //! revisions that jobs may still use.
 
 use crate::error::StoreError;
-use crate::kv::{Direction, Key, Span, Table};
+use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::codec::Encoded;
 use saltern_wire::environment::FileRevision;
@@ -61,7 +61,9 @@ pub(crate) fn put(overlay: &mut Overlay, all: &mut Environments, row: Environmen
 /// Fails if a row cannot be read or decoded.
 pub(crate) fn all(read: &impl Read) -> Result<Environments, StoreError> {
     let mut all = Environments::new();
-    for (_, row) in read.scan(Table::Environments, &Span::all(), Direction::Forward, usize::MAX)? {
+    for (_, row) in
+        read.scan(Table::Environments, &KeyRange::all(), Direction::Forward, usize::MAX)?
+    {
         let row: EnvironmentRow = super::decode(Table::Environments, &row)?;
         all.insert((row.tree, row.name.clone()), row);
     }

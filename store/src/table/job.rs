@@ -2,7 +2,7 @@
 //! jobs, and the progress of each minion.
 
 use crate::error::StoreError;
-use crate::kv::{Direction, Key, Span, Table};
+use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use roaring::RoaringBitmap;
 use saltern_wire::access::TokenId;
@@ -14,7 +14,7 @@ use saltern_wire::{JobId, LogicalTime, Ordinal};
 use serde::{Deserialize, Serialize};
 
 /// The tables that hold rows of a finished job. Their keys begin with the jid.
-pub(crate) const UNDER_JID: [Table; 6] =
+pub(crate) const TABLES_BY_JID: [Table; 6] =
     [Table::Jobs, Table::JobEnds, Table::Progress, Table::Returns, Table::Parts, Table::Conflicts];
 
 /// A job as it was opened. This row never changes.
@@ -43,7 +43,7 @@ pub(crate) struct JobRow {
 
 impl JobRow {
     /// Returns whether the job's minions start out queued, as they do in a batch or a deployment.
-    pub(crate) fn holds(&self) -> bool {
+    pub(crate) fn queues_minions(&self) -> bool {
         self.batch_policy.is_some() || self.scope.is_some()
     }
 }
@@ -57,17 +57,17 @@ impl Encoded for JobRow {
 /// This is the value of the job's row in the table of open jobs. That value is empty while the job
 /// has the default status.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StandRow {
+pub(crate) struct JobStatusRow {
     pub(crate) stand: JobStatus,
 }
 
-impl Encoded for StandRow {
+impl Encoded for JobStatusRow {
     const KIND: u8 = 67;
 }
 
 /// The summary of a finished job, which no longer waits for any minion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct EndRow {
+pub(crate) struct JobEndRow {
     /// The logical time at which the job finished.
     pub(crate) done: LogicalTime,
     /// The number of minions that have returned, including late returns.
@@ -77,7 +77,7 @@ pub(crate) struct EndRow {
     pub(crate) ending: Option<EndReason>,
 }
 
-impl Encoded for EndRow {
+impl Encoded for JobEndRow {
     const KIND: u8 = 64;
 }
 
@@ -123,11 +123,11 @@ pub(crate) fn put(overlay: &mut Overlay, jid: JobId, row: &JobRow) {
 }
 
 /// Stores the status of an open job, which shows whether it is paused or was ended early.
-pub(crate) fn put_stand(overlay: &mut Overlay, jid: JobId, status: JobStatus) {
+pub(crate) fn put_status(overlay: &mut Overlay, jid: JobId, status: JobStatus) {
     let row = if status == JobStatus::default() {
         Vec::new()
     } else {
-        saltern_wire::encode(&StandRow { stand: status })
+        saltern_wire::encode(&JobStatusRow { stand: status })
     };
     overlay.put(Table::OpenJobs, key(jid), row);
 }
@@ -136,11 +136,11 @@ pub(crate) fn put_stand(overlay: &mut Overlay, jid: JobId, status: JobStatus) {
 /// status.
 ///
 /// Fails if the row cannot be decoded.
-pub(crate) fn parse_stand(row: &[u8]) -> Result<JobStatus, StoreError> {
+pub(crate) fn parse_status(row: &[u8]) -> Result<JobStatus, StoreError> {
     if row.is_empty() {
         Ok(JobStatus::default())
     } else {
-        Ok(super::decode::<StandRow>(Table::OpenJobs, row)?.stand)
+        Ok(super::decode::<JobStatusRow>(Table::OpenJobs, row)?.stand)
     }
 }
 
@@ -154,8 +154,8 @@ pub(crate) fn newest(
     limit: usize,
 ) -> Result<Vec<(JobId, JobRow)>, StoreError> {
     let span = match before {
-        Some(before) => Span::between(super::key(&[]), key(before)),
-        None => Span::prefix(super::key(&[])),
+        Some(before) => KeyRange::between(super::key(&[]), key(before)),
+        None => KeyRange::prefix(super::key(&[])),
     };
     let rows = read.scan(Table::Jobs, &span, Direction::Backward, limit)?;
     rows.iter()
@@ -166,40 +166,40 @@ pub(crate) fn newest(
 /// Returns the jid and status of every open job, ordered by jid.
 ///
 /// Fails if a row cannot be read or decoded.
-pub(crate) fn open(read: &impl Read) -> Result<Vec<(JobId, JobStatus)>, StoreError> {
-    let rows = read.scan(Table::OpenJobs, &Span::all(), Direction::Forward, usize::MAX)?;
-    rows.iter().map(|(key, row)| Ok((jid_of(Table::OpenJobs, key)?, parse_stand(row)?))).collect()
+pub(crate) fn open_jobs(read: &impl Read) -> Result<Vec<(JobId, JobStatus)>, StoreError> {
+    let rows = read.scan(Table::OpenJobs, &KeyRange::all(), Direction::Forward, usize::MAX)?;
+    rows.iter().map(|(key, row)| Ok((jid_of(Table::OpenJobs, key)?, parse_status(row)?))).collect()
 }
 
 /// Returns the summary of a finished job, or `None` if the job is still open or not stored.
 ///
 /// Fails if the row cannot be read or decoded.
-pub(crate) fn end(read: &impl Read, jid: JobId) -> Result<Option<EndRow>, StoreError> {
+pub(crate) fn get_end(read: &impl Read, jid: JobId) -> Result<Option<JobEndRow>, StoreError> {
     super::get(read, Table::JobEnds, &key(jid))
 }
 
 /// Stores the summary of a finished job, and removes the job from the open jobs.
-pub(crate) fn put_end(overlay: &mut Overlay, jid: JobId, row: EndRow) {
+pub(crate) fn put_end(overlay: &mut Overlay, jid: JobId, row: JobEndRow) {
     overlay.delete(Table::OpenJobs, key(jid));
     overlay.put(Table::JobEnds, key(jid), saltern_wire::encode(&row));
 }
 
 /// Returns the range of keys that covers the jobs `first` to `last` inclusive, in any table whose
 /// keys begin with a jid.
-pub(crate) fn span(first: JobId, last: JobId) -> Span {
-    Span { start: key(first).into(), end: Span::prefix(key(last)).end }
+pub(crate) fn span(first: JobId, last: JobId) -> KeyRange {
+    KeyRange { start: key(first).into(), end: KeyRange::prefix(key(last)).end }
 }
 
 /// Deletes the jobs `first` to `last` inclusive, with everything recorded for them. All jobs in
 /// that range must be finished.
 pub(crate) fn purge_run(overlay: &mut Overlay, first: JobId, last: JobId) {
-    for table in UNDER_JID {
+    for table in TABLES_BY_JID {
         overlay.delete_range(table, span(first, last));
     }
 }
 
 /// Encodes a job and a minion as the timeline subject that identifies the minion's batch slot.
-pub(crate) fn place_subject(jid: JobId, ordinal: Ordinal) -> Vec<u8> {
+pub(crate) fn slot_subject(jid: JobId, ordinal: Ordinal) -> Vec<u8> {
     [jid.to_bytes().as_slice(), &ordinal.0.to_be_bytes()].concat()
 }
 
@@ -214,7 +214,7 @@ pub(crate) fn parse_jid(subject: &[u8]) -> Result<JobId, StoreError> {
 /// Parses a timeline subject built by [`slot_subject`] into the jid and the minion's ordinal.
 ///
 /// Fails with [`StoreError::Corrupt`] if the subject is malformed.
-pub(crate) fn parse_place(subject: &[u8]) -> Result<(JobId, Ordinal), StoreError> {
+pub(crate) fn parse_slot_subject(subject: &[u8]) -> Result<(JobId, Ordinal), StoreError> {
     let corrupt = || super::bad_key(Table::Timeline);
     let (digits, number) = subject.split_first_chunk::<16>().ok_or_else(corrupt)?;
     Ok((parse_jid(digits)?, Ordinal(u32::from_be_bytes(number.try_into().map_err(|_| corrupt())?))))
@@ -223,7 +223,7 @@ pub(crate) fn parse_place(subject: &[u8]) -> Result<(JobId, Ordinal), StoreError
 /// Stores a minion's progress in a job. The value is a format version byte (1), the progress code,
 /// and the time in microseconds.
 pub(crate) fn put_progress(overlay: &mut Overlay, jid: JobId, ordinal: Ordinal, row: ProgressRow) {
-    let mut value = vec![1, code(row.progress)];
+    let mut value = vec![1, encode_progress(row.progress)];
     value.extend_from_slice(&row.since.unix_micros().to_be_bytes());
     overlay.put(Table::Progress, super::key(&[&jid.to_bytes(), &ordinal.0.to_be_bytes()]), value);
 }
@@ -251,7 +251,7 @@ pub(crate) fn progress_of(
     jid: JobId,
 ) -> Result<Vec<(Ordinal, ProgressRow)>, StoreError> {
     let rows =
-        read.scan(Table::Progress, &Span::prefix(key(jid)), Direction::Forward, usize::MAX)?;
+        read.scan(Table::Progress, &KeyRange::prefix(key(jid)), Direction::Forward, usize::MAX)?;
     rows.iter()
         .map(|(key, row)| Ok((ordinal_of(Table::Progress, key)?, parse_progress(row)?)))
         .collect()
@@ -273,7 +273,7 @@ pub(crate) fn parse_progress(row: &[u8]) -> Result<ProgressRow, StoreError> {
 ///
 /// A minion's initial state has no row. `Waiting` is therefore only written in a batch or
 /// deployment, where minions start out queued.
-fn code(progress: Progress) -> u8 {
+fn encode_progress(progress: Progress) -> u8 {
     match progress {
         Progress::Waiting => 0,
         Progress::Accepted => 1,
@@ -310,10 +310,10 @@ fn decode_progress(code: u8) -> Option<Progress> {
 
 /// The lowest and the highest jid of the jobs that retention has deleted, or `None` if there are
 /// none.
-pub(crate) type Freed = Option<(JobId, JobId)>;
+pub(crate) type PurgedJobRange = Option<(JobId, JobId)>;
 
 /// Extends the jid range `freed` so that it also covers `run`, a range of newly deleted jobs.
-pub(crate) fn widen(freed: &mut Freed, run: (JobId, JobId)) {
+pub(crate) fn widen(freed: &mut PurgedJobRange, run: (JobId, JobId)) {
     let (first, last) = freed.unwrap_or(run);
     *freed = Some((first.min(run.0), last.max(run.1)));
 }
@@ -344,7 +344,10 @@ mod tests {
         ];
 
         for (number, progress) in (0u8..).zip(frozen) {
-            assert_eq!((code(progress), decode_progress(number)), (number, Some(progress)));
+            assert_eq!(
+                (encode_progress(progress), decode_progress(number)),
+                (number, Some(progress))
+            );
         }
 
         assert_eq!([11, 12].map(decode_progress), [Some(Progress::Superseded), None]);

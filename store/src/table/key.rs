@@ -2,7 +2,7 @@
 //! denied keys.
 
 use crate::error::StoreError;
-use crate::kv::{Direction, Key, Span, Table};
+use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::MinionId;
 use saltern_wire::codec::Encoded;
@@ -43,7 +43,7 @@ pub(crate) fn delete(overlay: &mut Overlay, minion: &MinionId) {
 ///
 /// Fails if a row cannot be read or decoded.
 pub(crate) fn all(read: &impl Read) -> Result<Vec<KeyRecord>, StoreError> {
-    records(read, Table::Keys, &Span::all())
+    records(read, Table::Keys, &KeyRange::all())
 }
 
 /// Returns the bytes that identify a denied minion key, both in its row key (after the shard
@@ -88,17 +88,17 @@ pub(crate) fn denied(
 ///
 /// Fails if a row cannot be read or decoded.
 pub(crate) fn denied_of(read: &impl Read, minion: &MinionId) -> Result<Vec<KeyRecord>, StoreError> {
-    records(read, Table::Denied, &Span::prefix(super::key(&[minion.as_str().as_bytes(), &[0]])))
+    records(read, Table::Denied, &KeyRange::prefix(super::key(&[minion.as_str().as_bytes(), &[0]])))
 }
 
 /// Returns all denied minion keys, ordered by minion id and fingerprint.
 ///
 /// Fails if a row cannot be read or decoded.
 pub(crate) fn denied_all(read: &impl Read) -> Result<Vec<KeyRecord>, StoreError> {
-    records(read, Table::Denied, &Span::all())
+    records(read, Table::Denied, &KeyRange::all())
 }
 
-fn records(read: &impl Read, table: Table, span: &Span) -> Result<Vec<KeyRecord>, StoreError> {
+fn records(read: &impl Read, table: Table, span: &KeyRange) -> Result<Vec<KeyRecord>, StoreError> {
     let rows = read.scan(table, span, Direction::Forward, usize::MAX)?;
     rows.iter().map(|(_, row)| super::decode::<KeyRow>(table, row).map(|row| row.0)).collect()
 }

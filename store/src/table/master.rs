@@ -2,7 +2,7 @@
 
 use super::access;
 use crate::error::StoreError;
-use crate::kv::{Direction, Span, Table};
+use crate::kv::{Direction, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::PublicKey;
@@ -30,13 +30,13 @@ impl Encoded for MasterRow {
 
 /// A token with which new masters can join. The row's key is the BLAKE3 hash of the token's secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TokenRow {
+pub(crate) struct JoinTokenRow {
     pub(crate) expires: LogicalTime,
     /// The number of masters that may still join with this token.
     pub(crate) uses: u32,
 }
 
-impl Encoded for TokenRow {
+impl Encoded for JoinTokenRow {
     const KIND: u8 = 70;
 }
 
@@ -44,7 +44,7 @@ impl Encoded for TokenRow {
 ///
 /// Fails if a row cannot be read or decoded.
 pub(crate) fn all(read: &impl Read) -> Result<Vec<(MasterId, MasterRow)>, StoreError> {
-    let rows = read.scan(Table::Masters, &Span::all(), Direction::Forward, usize::MAX)?;
+    let rows = read.scan(Table::Masters, &KeyRange::all(), Direction::Forward, usize::MAX)?;
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
         let number = super::subject(key).try_into().map_err(|_| super::bad_key(Table::Masters))?;
         Ok((MasterId(u64::from_be_bytes(number)), super::decode(Table::Masters, row)?))
@@ -70,14 +70,17 @@ pub(crate) fn delete(overlay: &mut Overlay, master: MasterId) {
 /// Returns the join token whose secret has this hash, if there is one.
 ///
 /// Fails if the row cannot be read or decoded.
-pub(crate) fn token(read: &impl Read, secret_hash: &[u8]) -> Result<Option<TokenRow>, StoreError> {
+pub(crate) fn token(
+    read: &impl Read,
+    secret_hash: &[u8],
+) -> Result<Option<JoinTokenRow>, StoreError> {
     super::get(read, Table::Tokens, &super::key(&[secret_hash]))
 }
 
 /// Returns the number of join tokens, but at most `limit`.
 ///
 /// Fails if a row cannot be read or decoded.
-pub(crate) fn tokens(read: &impl Read, limit: usize) -> Result<usize, StoreError> {
+pub(crate) fn count_tokens(read: &impl Read, limit: usize) -> Result<usize, StoreError> {
     Ok(all_tokens(read)?.len().min(limit))
 }
 
@@ -85,19 +88,19 @@ pub(crate) fn tokens(read: &impl Read, limit: usize) -> Result<usize, StoreError
 ///
 /// Fails if a row cannot be read or decoded.
 pub(crate) fn all_tokens(read: &impl Read) -> Result<Vec<(Vec<u8>, LogicalTime)>, StoreError> {
-    let rows = read.scan(Table::Tokens, &Span::all(), Direction::Forward, usize::MAX)?;
+    let rows = read.scan(Table::Tokens, &KeyRange::all(), Direction::Forward, usize::MAX)?;
 
     // API tokens and enrolment secrets share this table.
     let rows = rows.iter().filter(|(key, _)| !access::is_subject(super::subject(key)));
     let rows = rows.filter(|(key, _)| !super::enrolment::is_subject(super::subject(key)));
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
-        let row: TokenRow = super::decode(Table::Tokens, row)?;
+        let row: JoinTokenRow = super::decode(Table::Tokens, row)?;
         Ok((super::subject(key).to_vec(), row.expires))
     };
     rows.map(parse).collect()
 }
 
-pub(crate) fn put_token(overlay: &mut Overlay, secret_hash: &[u8], row: TokenRow) {
+pub(crate) fn put_token(overlay: &mut Overlay, secret_hash: &[u8], row: JoinTokenRow) {
     overlay.put(Table::Tokens, super::key(&[secret_hash]), saltern_wire::encode(&row));
 }
 

@@ -1,7 +1,7 @@
 //! The rows of Salt's mine: the newest value, or a tombstone, for each minion and function.
 
 use crate::error::StoreError;
-use crate::kv::{Direction, Key, Span, Table};
+use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::codec::Encoded;
 use saltern_wire::mine::MineStamp;
@@ -68,7 +68,7 @@ pub(crate) fn put(overlay: &mut Overlay, ordinal: Ordinal, function: &str, row: 
 ///
 /// Fails if the table cannot be read.
 pub(crate) fn count(read: &impl Read, ordinal: Ordinal, limit: usize) -> Result<usize, StoreError> {
-    let span = Span::prefix(super::key(&[&ordinal.0.to_be_bytes()]));
+    let span = KeyRange::prefix(super::key(&[&ordinal.0.to_be_bytes()]));
     Ok(read.scan(Table::Mine, &span, Direction::Forward, limit)?.len())
 }
 
@@ -76,8 +76,11 @@ pub(crate) fn count(read: &impl Read, ordinal: Ordinal, limit: usize) -> Result<
 /// by that name.
 ///
 /// Fails if a row cannot be read or decoded.
-pub(crate) fn of(read: &impl Read, ordinal: Ordinal) -> Result<Vec<(String, MineRow)>, StoreError> {
-    let span = Span::prefix(super::key(&[&ordinal.0.to_be_bytes()]));
+pub(crate) fn all_of_minion(
+    read: &impl Read,
+    ordinal: Ordinal,
+) -> Result<Vec<(String, MineRow)>, StoreError> {
+    let span = KeyRange::prefix(super::key(&[&ordinal.0.to_be_bytes()]));
     let rows = read.scan(Table::Mine, &span, Direction::Forward, usize::MAX)?;
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
         let name = super::subject(key).get(4..).ok_or_else(|| super::bad_key(Table::Mine))?;
@@ -88,5 +91,5 @@ pub(crate) fn of(read: &impl Read, ordinal: Ordinal) -> Result<Vec<(String, Mine
 
 /// Deletes all mine rows of a minion.
 pub(crate) fn delete(overlay: &mut Overlay, ordinal: Ordinal) {
-    overlay.delete_range(Table::Mine, Span::prefix(super::key(&[&ordinal.0.to_be_bytes()])));
+    overlay.delete_range(Table::Mine, KeyRange::prefix(super::key(&[&ordinal.0.to_be_bytes()])));
 }

@@ -2,7 +2,7 @@
 //! minions by ordinal and outlive the minions' keys.
 
 use crate::error::StoreError;
-use crate::kv::{Direction, Span, Table};
+use crate::kv::{Direction, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::codec::Encoded;
 use saltern_wire::{LogicalTime, MinionId, Ordinal};
@@ -28,7 +28,7 @@ pub(crate) fn put(overlay: &mut Overlay, ordinal: Ordinal, row: &MinionRow) {
 ///
 /// Fails if a row cannot be read or decoded.
 pub(crate) fn all(read: &impl Read) -> Result<Vec<(Ordinal, MinionId)>, StoreError> {
-    let rows = read.scan(Table::Minions, &Span::all(), Direction::Forward, usize::MAX)?;
+    let rows = read.scan(Table::Minions, &KeyRange::all(), Direction::Forward, usize::MAX)?;
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
         let number = super::subject(key).try_into().map_err(|_| super::bad_key(Table::Minions))?;
         let row: MinionRow = super::decode(Table::Minions, row)?;

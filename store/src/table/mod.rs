@@ -74,7 +74,7 @@ pub(crate) fn get<T: Encoded>(
 /// Fails if the value is corrupt or a newer build wrote it.
 pub(crate) fn decode<T: Encoded>(table: Table, row: &[u8]) -> Result<T, StoreError> {
     saltern_wire::decode(row).map_err(|error| {
-        StoreError::undecoded(format!("a row of the table {}", table.name()), &error)
+        StoreError::from_decode_error(format!("a row of the table {}", table.name()), &error)
     })
 }
 

@@ -4,8 +4,8 @@
 //! through the overlay lets each command see the changes of the earlier ones.
 
 use crate::error::StoreError;
-use crate::kv::{Batch, Direction, Key, Kv, Row, Span, Table, Visit};
-use crate::table::chain::Trace;
+use crate::kv::{Batch, Direction, Key, KeyRange, Kv, Row, RowVisitor, Table};
+use crate::table::chain::ChangeHasher;
 use crate::table::timeline::Horizons;
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -25,9 +25,9 @@ pub(crate) trait Read {
     fn visit(
         &self,
         table: Table,
-        span: &Span,
+        span: &KeyRange,
         direction: Direction,
-        visit: Visit<'_>,
+        visit: RowVisitor<'_>,
     ) -> Result<(), StoreError>;
 
     /// Returns up to `limit` rows of `table` whose keys are in `span`, in the order `direction`.
@@ -36,7 +36,7 @@ pub(crate) trait Read {
     fn scan(
         &self,
         table: Table,
-        span: &Span,
+        span: &KeyRange,
         direction: Direction,
         limit: usize,
     ) -> Result<Vec<Row>, StoreError> {
@@ -61,9 +61,9 @@ impl Read for Arc<dyn Kv> {
     fn visit(
         &self,
         table: Table,
-        span: &Span,
+        span: &KeyRange,
         direction: Direction,
-        visit: Visit<'_>,
+        visit: RowVisitor<'_>,
     ) -> Result<(), StoreError> {
         self.as_ref().visit(table, span, direction, visit)
     }
@@ -79,18 +79,24 @@ type BufferedRow<'a> = (&'a [u8], Option<&'a [u8]>);
 pub(crate) struct Overlay {
     base: Arc<dyn Kv>,
     /// The running hash of the changes that the current log entry has made.
-    pub(crate) trace: Trace,
+    pub(crate) trace: ChangeHasher,
     /// The times at which scans of the timeline can start, for each kind of timer.
     pub(crate) horizons: Horizons,
     /// The changed rows of each table. `None` marks a deleted row.
     rows: BTreeMap<Table, BTreeMap<Key, Option<Vec<u8>>>>,
     /// The key ranges that are deleted from `base`. Rows inserted there afterwards are in `rows`.
-    cleared: Vec<(Table, Span)>,
+    deleted_ranges: Vec<(Table, KeyRange)>,
 }
 
 impl Overlay {
     pub(crate) fn new(base: Arc<dyn Kv>, horizons: Horizons) -> Self {
-        Self { base, trace: Trace::default(), horizons, rows: BTreeMap::new(), cleared: Vec::new() }
+        Self {
+            base,
+            trace: ChangeHasher::default(),
+            horizons,
+            rows: BTreeMap::new(),
+            deleted_ranges: Vec::new(),
+        }
     }
 
     pub(crate) fn put(&mut self, table: Table, key: Key, value: impl Into<Vec<u8>>) {
@@ -104,17 +110,17 @@ impl Overlay {
         self.rows.entry(table).or_default().insert(key, None);
     }
 
-    pub(crate) fn delete_range(&mut self, table: Table, span: Span) {
+    pub(crate) fn delete_range(&mut self, table: Table, span: KeyRange) {
         self.trace.clear(table, &span);
         self.rows.entry(table).or_default().retain(|key, _| !span.contains(key));
-        self.cleared.push((table, span));
+        self.deleted_ranges.push((table, span));
     }
 
     /// Converts the buffered changes into a batch. Range deletions come first, followed by the
     /// changed rows in key order.
     pub(crate) fn into_batch(self) -> Batch {
         let mut batch = Batch::default();
-        for (table, span) in self.cleared {
+        for (table, span) in self.deleted_ranges {
             // All keys begin with the shard prefix, so every range that is deleted has an upper
             // bound.
             if let Some(end) = span.end {
@@ -135,18 +141,20 @@ impl Overlay {
     }
 
     /// Returns whether a buffered range deletion covers `key`.
-    fn is_cleared(&self, table: Table, key: &[u8]) -> bool {
-        self.cleared.iter().any(|(range_table, span)| *range_table == table && span.contains(key))
+    fn is_range_deleted(&self, table: Table, key: &[u8]) -> bool {
+        self.deleted_ranges
+            .iter()
+            .any(|(range_table, span)| *range_table == table && span.contains(key))
     }
 
     /// Iterates over the buffered rows in `span`, in the order `direction`. A value of `None` marks
     /// a deleted row.
     ///
     /// The iterator is lazy, because there may be thousands of rows when the caller needs only one.
-    fn own<'a>(
+    fn buffered_rows<'a>(
         &'a self,
         table: Table,
-        span: &'a Span,
+        span: &'a KeyRange,
         direction: Direction,
     ) -> Box<dyn Iterator<Item = BufferedRow<'a>> + 'a> {
         let Some(rows) = self.rows.get(&table) else { return Box::new(std::iter::empty()) };
@@ -169,7 +177,7 @@ impl Read for Overlay {
         if let Some(value) = self.rows.get(&table).and_then(|rows| rows.get(key)) {
             return Ok(value.clone());
         }
-        if self.is_cleared(table, key) {
+        if self.is_range_deleted(table, key) {
             return Ok(None);
         }
         self.base.get(table, key)
@@ -178,12 +186,12 @@ impl Read for Overlay {
     fn visit(
         &self,
         table: Table,
-        span: &Span,
+        span: &KeyRange,
         direction: Direction,
-        visit: Visit<'_>,
+        visit: RowVisitor<'_>,
     ) -> Result<(), StoreError> {
         // Merge two sorted sequences: the stored rows and the buffered changes.
-        let mut buffered = self.own(table, span, direction).peekable();
+        let mut buffered = self.buffered_rows(table, span, direction).peekable();
         let mut flow = ControlFlow::Continue(());
         self.base.visit(table, span, direction, &mut |key, value| {
             let comes_first = |buffered_key: &[u8]| match direction {
@@ -208,7 +216,7 @@ impl Read for Overlay {
             flow = match replaced {
                 Some((_, Some(change))) => visit(key, change),
                 Some((_, None)) => ControlFlow::Continue(()),
-                None if self.is_cleared(table, key) => ControlFlow::Continue(()),
+                None if self.is_range_deleted(table, key) => ControlFlow::Continue(()),
                 None => visit(key, value),
             };
 
@@ -239,7 +247,7 @@ mod tests {
     use crate::kv::memory::MemoryEngine;
     use std::path::Path;
 
-    fn keys(overlay: &Overlay, span: &Span, direction: Direction) -> Vec<u8> {
+    fn keys(overlay: &Overlay, span: &KeyRange, direction: Direction) -> Vec<u8> {
         let rows = overlay.scan(Table::Meta, span, direction, usize::MAX).expect("memory");
         rows.into_iter().map(|(key, _)| key[0]).collect()
     }
@@ -261,22 +269,22 @@ mod tests {
         overlay.put(Table::Meta, [5][..].into(), [50]);
         overlay.delete(Table::Meta, [1][..].into());
         overlay.put(Table::Meta, [8][..].into(), [80]);
-        overlay.delete_range(Table::Meta, Span::between([7], [9]));
+        overlay.delete_range(Table::Meta, KeyRange::between([7], [9]));
         overlay.put(Table::Meta, [7][..].into(), [70]);
 
-        assert_eq!(keys(&overlay, &Span::all(), Direction::Forward), [3, 4, 5, 7, 9]);
-        assert_eq!(keys(&overlay, &Span::all(), Direction::Backward), [9, 7, 5, 4, 3]);
-        assert_eq!(keys(&overlay, &Span::between([4], [9]), Direction::Backward), [7, 5, 4]);
+        assert_eq!(keys(&overlay, &KeyRange::all(), Direction::Forward), [3, 4, 5, 7, 9]);
+        assert_eq!(keys(&overlay, &KeyRange::all(), Direction::Backward), [9, 7, 5, 4, 3]);
+        assert_eq!(keys(&overlay, &KeyRange::between([4], [9]), Direction::Backward), [7, 5, 4]);
         assert_eq!(overlay.get(Table::Meta, &[7]).expect("memory"), Some(vec![70]));
         assert_eq!(overlay.get(Table::Meta, &[8]).expect("memory"), None);
 
         // Writing the batch gives the same rows that the overlay showed.
         let expected = overlay
-            .scan(Table::Meta, &Span::all(), Direction::Forward, usize::MAX)
+            .scan(Table::Meta, &KeyRange::all(), Direction::Forward, usize::MAX)
             .expect("memory");
         kv.write(overlay.into_batch()).expect("writes");
         assert_eq!(
-            kv.scan(Table::Meta, &Span::all(), Direction::Forward, 99).expect("memory"),
+            kv.scan(Table::Meta, &KeyRange::all(), Direction::Forward, 99).expect("memory"),
             expected
         );
     }

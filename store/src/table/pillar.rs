@@ -4,7 +4,7 @@
 //! inherit its labels. Secrets are keyed by name.
 
 use crate::error::StoreError;
-use crate::kv::{Direction, Key, Span, Table};
+use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::pillar::SealedSecret;
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::codec::Encoded;
@@ -92,8 +92,12 @@ pub(crate) fn secret(read: &impl Read, name: &str) -> Result<Option<SealedSecret
 ///
 /// Fails if a row cannot be read or decoded.
 pub(crate) fn secrets(read: &impl Read) -> Result<Vec<SealedSecret>, StoreError> {
-    let rows =
-        read.scan(Table::Pillar, &Span::prefix(key(SECRET, &[])), Direction::Forward, usize::MAX)?;
+    let rows = read.scan(
+        Table::Pillar,
+        &KeyRange::prefix(key(SECRET, &[])),
+        Direction::Forward,
+        usize::MAX,
+    )?;
     rows.iter().map(|(_, row)| super::decode(Table::Pillar, row)).collect()
 }
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// The stored response to the first attempt of a request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Answer {
+pub(crate) enum StoredResponse {
     /// The complete response.
     Whole(Applied),
     /// The response for an opened job, without the list of minions. That list is too large to store
@@ -22,7 +22,7 @@ pub(crate) enum Answer {
 /// The stored response to a request, with the log index at which the request was applied.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RequestRow {
-    pub(crate) answer: Answer,
+    pub(crate) answer: StoredResponse,
     /// The log index of the command that produced the response.
     pub(crate) revision: u64,
     /// The digest of the request ([`RequestId::digest`]), to detect the reuse of its id for a
@@ -47,7 +47,7 @@ pub(crate) fn get(read: &impl Read, request: RequestId) -> Result<Option<Request
     if let Some(row) = &mut found
         && row.digest != request.digest()
     {
-        row.answer = Answer::Whole(Err(CommandError::RequestIdReused));
+        row.answer = StoredResponse::Whole(Err(CommandError::RequestIdReused));
     }
     Ok(found)
 }

@@ -4,9 +4,9 @@
 //! from the one already recorded) and *orphans* (returns for unknown jobs). Conflicts and orphans
 //! are stored part by part, and such a stored part is called a *piece*.
 
-use super::timeline::{self, Due};
+use super::timeline::{self, TimerKind};
 use crate::error::StoreError;
-use crate::kv::{Direction, Key, Span, Table};
+use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use roaring::RoaringBitmap;
 use saltern_wire::codec::Encoded;
@@ -94,7 +94,7 @@ pub(crate) fn page(
     after: Option<Ordinal>,
     limit: usize,
 ) -> Result<Vec<(Ordinal, ReturnRow)>, StoreError> {
-    let mut span = Span::prefix(super::key(&[&jid.to_bytes()]));
+    let mut span = KeyRange::prefix(super::key(&[&jid.to_bytes()]));
     if let Some(after) = after {
         span.start = [&*key(jid, after), &[0]].concat();
     }
@@ -156,7 +156,7 @@ pub(crate) fn assembly(
 /// Fails if the table cannot be read or has a malformed key.
 pub(crate) fn incomplete(read: &impl Read, jid: JobId) -> Result<RoaringBitmap, StoreError> {
     let mut found = RoaringBitmap::new();
-    let mut span = Span::prefix(super::key(&[&jid.to_bytes()]));
+    let mut span = KeyRange::prefix(super::key(&[&jid.to_bytes()]));
     loop {
         let Some((first, _)) = read.scan(Table::Parts, &span, Direction::Forward, 1)?.pop() else {
             return Ok(found);
@@ -195,7 +195,7 @@ pub(crate) fn put_part(
 
 /// Deletes all stored parts of a minion's return for a job, and the row that tracks their progress.
 pub(crate) fn clear_parts(overlay: &mut Overlay, jid: JobId, ordinal: Ordinal) {
-    overlay.delete_range(Table::Parts, Span::prefix(key(jid, ordinal)));
+    overlay.delete_range(Table::Parts, KeyRange::prefix(key(jid, ordinal)));
 }
 
 /// Returns the concatenation of the stored parts of a minion's return, in the order of their
@@ -203,7 +203,7 @@ pub(crate) fn clear_parts(overlay: &mut Overlay, jid: JobId, ordinal: Ordinal) {
 ///
 /// Fails if the table cannot be read.
 pub(crate) fn join(read: &impl Read, jid: JobId, ordinal: Ordinal) -> Result<Vec<u8>, StoreError> {
-    let mut span = Span::prefix(key(jid, ordinal));
+    let mut span = KeyRange::prefix(key(jid, ordinal));
     span.start = part_key(jid, ordinal, 0).into();
     let rows = read.scan(Table::Parts, &span, Direction::Forward, usize::MAX)?;
     Ok(rows.into_iter().flat_map(|(_, body)| body).collect())
@@ -213,14 +213,14 @@ pub(crate) fn join(read: &impl Read, jid: JobId, ordinal: Ordinal) -> Result<Vec
 /// `limit`.
 ///
 /// Fails if the table cannot be read.
-pub(crate) fn conflicts(
+pub(crate) fn count_conflicts(
     read: &impl Read,
     jid: JobId,
     ordinal: Ordinal,
     limit: usize,
 ) -> Result<usize, StoreError> {
     Ok(read
-        .scan(Table::Conflicts, &Span::prefix(key(jid, ordinal)), Direction::Forward, limit)?
+        .scan(Table::Conflicts, &KeyRange::prefix(key(jid, ordinal)), Direction::Forward, limit)?
         .len())
 }
 
@@ -257,7 +257,7 @@ pub(crate) fn orphan_sender(subject: &[u8]) -> Result<Ordinal, StoreError> {
 /// Fails if the timeline or the orphans cannot be read.
 pub(crate) fn orphans_bytes_by(read: &impl Read) -> Result<BTreeMap<Ordinal, u64>, StoreError> {
     let mut bytes_by_minion = BTreeMap::new();
-    for (_, subject) in timeline::all(read, Due::Orphan)? {
+    for (_, subject) in timeline::all(read, TimerKind::Orphan)? {
         *bytes_by_minion.entry(orphan_sender(&subject)?).or_default() +=
             orphan_cost(read, &subject)?;
     }
@@ -282,8 +282,12 @@ pub(crate) fn pieces(
     jid: JobId,
     limit: usize,
 ) -> Result<Vec<(Ordinal, u16, ReturnRow)>, StoreError> {
-    let rows =
-        read.scan(table, &Span::prefix(super::key(&[&jid.to_bytes()])), Direction::Forward, limit)?;
+    let rows = read.scan(
+        table,
+        &KeyRange::prefix(super::key(&[&jid.to_bytes()])),
+        Direction::Forward,
+        limit,
+    )?;
 
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
         let part = key.last_chunk::<2>().ok_or_else(|| super::bad_key(table))?;

@@ -9,14 +9,14 @@
 //! begin.
 
 use crate::error::StoreError;
-use crate::kv::{Direction, Key, Span, Table};
+use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::LogicalTime;
 
 /// The kind of a timer in the timeline. Each kind has a persisted code, so kinds may be added but
 /// never renumbered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Due {
+pub(crate) enum TimerKind {
     /// The expiry of a pending minion key, counted from its submission. The subject is the minion
     /// id.
     PendingKey,
@@ -24,7 +24,7 @@ pub(crate) enum Due {
     /// [`super::key::denied_subject`].
     DeniedKey,
     /// The deadline by which minions must accept an open job. The subject is the jid.
-    Acceptance,
+    AcceptDeadline,
     /// The deletion of a finished job, counted from when it finished. The subject is the jid.
     Retention,
     /// The deletion of a stored response, counted from when its request was applied. The subject is
@@ -34,18 +34,18 @@ pub(crate) enum Due {
     /// is built by [`super::returns::piece_subject`].
     Orphan,
     /// The expiry of a join token. The subject is the hash of the token's secret.
-    Token,
+    JoinToken,
     /// The deadline by which a minion with a batch slot must accept the job. The subject is built
     /// by [`super::job::slot_subject`].
-    Turn,
+    SlotTimeout,
     /// The end of a batch slot's cooldown, after its minion has finished. The subject is built by
     /// [`super::job::slot_subject`].
-    Rest,
+    SlotCooldown,
     /// Work on an open job that exceeded one command's budget and was deferred to a tick. The
     /// subject is the jid.
-    More,
+    DeferredStep,
     /// The expiry of an API token. The subject is the token's id.
-    Access,
+    ApiToken,
     /// The time at which a signed-out web UI session would have expired. The subject is the
     /// session's id.
     Session,
@@ -53,20 +53,20 @@ pub(crate) enum Due {
     Enrolment,
 }
 
-impl Due {
+impl TimerKind {
     /// All kinds of timers, in the order in which a tick handles them.
     pub(crate) const ALL: [Self; 13] = [
         Self::PendingKey,
         Self::DeniedKey,
-        Self::Acceptance,
-        Self::Turn,
-        Self::Rest,
-        Self::More,
+        Self::AcceptDeadline,
+        Self::SlotTimeout,
+        Self::SlotCooldown,
+        Self::DeferredStep,
         Self::Retention,
         Self::Request,
         Self::Orphan,
-        Self::Token,
-        Self::Access,
+        Self::JoinToken,
+        Self::ApiToken,
         Self::Session,
         Self::Enrolment,
     ];
@@ -76,15 +76,15 @@ impl Due {
         match self {
             Self::PendingKey => 1,
             Self::DeniedKey => 2,
-            Self::Acceptance => 3,
+            Self::AcceptDeadline => 3,
             Self::Retention => 4,
             Self::Request => 5,
             Self::Orphan => 6,
-            Self::Token => 7,
-            Self::Turn => 8,
-            Self::Rest => 9,
-            Self::More => 10,
-            Self::Access => 11,
+            Self::JoinToken => 7,
+            Self::SlotTimeout => 8,
+            Self::SlotCooldown => 9,
+            Self::DeferredStep => 10,
+            Self::ApiToken => 11,
             Self::Session => 12,
             Self::Enrolment => 13,
         }
@@ -96,7 +96,7 @@ impl Due {
 /// Scans of the timeline start at this bound, to skip deleted rows. The bounds are only a hint.
 /// They are never stored, and the result of a scan does not depend on them.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Horizons([LogicalTime; Due::ALL.len()]);
+pub(crate) struct Horizons([LogicalTime; TimerKind::ALL.len()]);
 
 /// All horizons compare as equal, because they are only hints and must not make two equal states
 /// differ.
@@ -107,41 +107,41 @@ impl PartialEq for Horizons {
 }
 
 impl Horizons {
-    fn place(&mut self, kind: Due) -> Option<&mut LogicalTime> {
+    fn bound_mut(&mut self, kind: TimerKind) -> Option<&mut LogicalTime> {
         self.0.get_mut(usize::from(kind.code()) - 1)
     }
 
     /// Returns the time at which a scan for timers of the kind `kind` can start.
-    pub(crate) fn of(&self, kind: Due) -> LogicalTime {
+    pub(crate) fn lower_bound(&self, kind: TimerKind) -> LogicalTime {
         self.0.get(usize::from(kind.code()) - 1).copied().unwrap_or_default()
     }
 
     /// Records that there is no timer of the kind `kind` earlier than `time`.
-    pub(crate) fn found(&mut self, kind: Due, time: LogicalTime) {
-        if let Some(from) = self.place(kind) {
+    pub(crate) fn set_lower_bound(&mut self, kind: TimerKind, time: LogicalTime) {
+        if let Some(from) = self.bound_mut(kind) {
             *from = time;
         }
     }
 
     /// Lowers the bound for the kind `kind`, if necessary, to include a new timer at `time`.
-    fn put(&mut self, kind: Due, time: LogicalTime) {
-        if let Some(from) = self.place(kind) {
+    fn include(&mut self, kind: TimerKind, time: LogicalTime) {
+        if let Some(from) = self.bound_mut(kind) {
             *from = time.min(*from);
         }
     }
 }
 
-fn key(kind: Due, time: LogicalTime, subject: &[u8]) -> Key {
+fn key(kind: TimerKind, time: LogicalTime, subject: &[u8]) -> Key {
     super::key(&[&[kind.code()], &time.unix_micros().to_be_bytes(), subject])
 }
 
 /// Adds a timer of the kind `kind` for `subject` at `time`.
-pub(crate) fn put(overlay: &mut Overlay, kind: Due, time: LogicalTime, subject: &[u8]) {
-    overlay.horizons.put(kind, time);
+pub(crate) fn put(overlay: &mut Overlay, kind: TimerKind, time: LogicalTime, subject: &[u8]) {
+    overlay.horizons.include(kind, time);
     overlay.put(Table::Timeline, key(kind, time, subject), []);
 }
 
-pub(crate) fn delete(overlay: &mut Overlay, kind: Due, time: LogicalTime, subject: &[u8]) {
+pub(crate) fn delete(overlay: &mut Overlay, kind: TimerKind, time: LogicalTime, subject: &[u8]) {
     overlay.delete(Table::Timeline, key(kind, time, subject));
 }
 
@@ -150,7 +150,7 @@ pub(crate) fn delete(overlay: &mut Overlay, kind: Due, time: LogicalTime, subjec
 /// Fails if the table cannot be read.
 pub(crate) fn has(
     read: &impl Read,
-    kind: Due,
+    kind: TimerKind,
     time: LogicalTime,
     subject: &[u8],
 ) -> Result<bool, StoreError> {
@@ -158,23 +158,31 @@ pub(crate) fn has(
 }
 
 /// Returns the range of timeline keys that holds the retention timers of finished jobs.
-pub(crate) fn span_of_retention() -> Span {
-    Span::prefix(super::key(&[&[Due::Retention.code()]]))
+pub(crate) fn span_of_retention() -> KeyRange {
+    KeyRange::prefix(super::key(&[&[TimerKind::Retention.code()]]))
 }
 
 /// Deletes all timers of the kind `kind`, up to and including the one with `time` and `subject`.
-pub(crate) fn delete_upto(overlay: &mut Overlay, kind: Due, time: LogicalTime, subject: &[u8]) {
+pub(crate) fn delete_upto(
+    overlay: &mut Overlay,
+    kind: TimerKind,
+    time: LogicalTime,
+    subject: &[u8],
+) {
     let last = key(kind, time, subject);
     overlay.delete_range(
         Table::Timeline,
-        Span::between(super::key(&[&[kind.code()]]), [&*last, &[0]].concat()),
+        KeyRange::between(super::key(&[&[kind.code()]]), [&*last, &[0]].concat()),
     );
 }
 
 /// Returns the time and subject of every timer of the kind `kind`, earliest first.
 ///
 /// Fails if the table cannot be read or has a malformed key.
-pub(crate) fn all(read: &impl Read, kind: Due) -> Result<Vec<(LogicalTime, Vec<u8>)>, StoreError> {
+pub(crate) fn all(
+    read: &impl Read,
+    kind: TimerKind,
+) -> Result<Vec<(LogicalTime, Vec<u8>)>, StoreError> {
     first(read, &Horizons::default(), kind, usize::MAX)
 }
 
@@ -184,7 +192,7 @@ pub(crate) fn all(read: &impl Read, kind: Due) -> Result<Vec<(LogicalTime, Vec<u
 pub(crate) fn first(
     read: &impl Read,
     horizons: &Horizons,
-    kind: Due,
+    kind: TimerKind,
     limit: usize,
 ) -> Result<Vec<(LogicalTime, Vec<u8>)>, StoreError> {
     upto(read, horizons, kind, LogicalTime::from_unix_micros(u64::MAX - 1), limit)
@@ -197,13 +205,15 @@ pub(crate) fn first(
 pub(crate) fn upto(
     read: &impl Read,
     horizons: &Horizons,
-    kind: Due,
+    kind: TimerKind,
     end: LogicalTime,
     limit: usize,
 ) -> Result<Vec<(LogicalTime, Vec<u8>)>, StoreError> {
-    let start = super::key(&[&[kind.code()], &horizons.of(kind).unix_micros().to_be_bytes()]);
+    let start =
+        super::key(&[&[kind.code()], &horizons.lower_bound(kind).unix_micros().to_be_bytes()]);
     let end = super::key(&[&[kind.code()], &(end.unix_micros() + 1).to_be_bytes()]);
-    let rows = read.scan(Table::Timeline, &Span::between(start, end), Direction::Forward, limit)?;
+    let rows =
+        read.scan(Table::Timeline, &KeyRange::between(start, end), Direction::Forward, limit)?;
     let parse = |(key, _): &(Vec<u8>, Vec<u8>)| {
         let rest = super::subject(key).get(1..).and_then(|rest| rest.split_first_chunk::<8>());
         let (time, subject) = rest.ok_or_else(|| super::bad_key(Table::Timeline))?;
@@ -220,7 +230,7 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn what_comes_to_stand_before_a_horizon_is_found() {
+    fn a_timer_added_before_the_horizon_is_found() {
         let at = LogicalTime::from_unix_micros;
         let kv = MemoryEngine::new().open_state(Path::new("state")).expect("opens");
         let mut overlay = Overlay::new(kv, Horizons::default());
@@ -231,18 +241,18 @@ mod tests {
                 .map(|(time, _)| time.unix_micros())
         };
 
-        put(&mut overlay, Due::Acceptance, at(100), b"late");
-        overlay.horizons.found(Due::Acceptance, at(100));
-        overlay.horizons.found(Due::Token, at(u64::MAX - 1));
-        put(&mut overlay, Due::Acceptance, at(50), b"early");
-        put(&mut overlay, Due::Token, at(70), b"only");
+        put(&mut overlay, TimerKind::AcceptDeadline, at(100), b"late");
+        overlay.horizons.set_lower_bound(TimerKind::AcceptDeadline, at(100));
+        overlay.horizons.set_lower_bound(TimerKind::JoinToken, at(u64::MAX - 1));
+        put(&mut overlay, TimerKind::AcceptDeadline, at(50), b"early");
+        put(&mut overlay, TimerKind::JoinToken, at(70), b"only");
         assert_eq!(
-            (first(&overlay, Due::Acceptance), first(&overlay, Due::Token)),
+            (first(&overlay, TimerKind::AcceptDeadline), first(&overlay, TimerKind::JoinToken)),
             (Some(50), Some(70))
         );
 
-        delete(&mut overlay, Due::Acceptance, at(50), b"early");
-        assert_eq!(first(&overlay, Due::Acceptance), Some(100));
-        assert_eq!(first(&overlay, Due::More), None);
+        delete(&mut overlay, TimerKind::AcceptDeadline, at(50), b"early");
+        assert_eq!(first(&overlay, TimerKind::AcceptDeadline), Some(100));
+        assert_eq!(first(&overlay, TimerKind::DeferredStep), None);
     }
 }

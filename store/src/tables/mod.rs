@@ -25,15 +25,15 @@ use crate::command::{Applied, Command, Effect, Proposal, Reply};
 use crate::error::StoreError;
 use crate::health::StoreHealth;
 use crate::index::Index;
-use crate::kv::{Batch, Direction, Engine, Kv, Pressure, Span, Table};
-use crate::machine::{self, Tx};
+use crate::kv::{Batch, Direction, Engine, KeyRange, Kv, Table, WritePressure};
+use crate::machine::{self, Transaction};
 use crate::table;
 use crate::table::overlay::Overlay;
-use crate::tables::reclaim::Freeing;
+use crate::tables::reclaim::PendingReclaim;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use saltern_wire::codec::CodecError;
 use saltern_wire::key::KeyState;
-use saltern_wire::level::{LEVEL, Newer};
+use saltern_wire::level::{LEVEL, NewerVersionError};
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{LogIndex, LogicalTime, fault_point};
 use std::ops::ControlFlow;
@@ -44,13 +44,13 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 /// The name of the file that records which instance directory is live.
 pub(crate) const CURRENT: &str = "CURRENT";
 /// The prefix of an instance directory's name. The instance number follows it.
-pub(crate) const DIR: &str = "state-";
+pub(crate) const INSTANCE_DIR_PREFIX: &str = "state-";
 /// The number of the first instance directory of a new store.
-pub(crate) const FIRST: u64 = 1;
+pub(crate) const FIRST_INSTANCE: u64 = 1;
 
 /// A committed entry of the Raft log, ready to be applied.
 #[derive(Debug, Clone)]
-pub struct Item {
+pub struct CommittedEntry {
     /// The entry's index in the log.
     pub index: u64,
     /// The entry's full log id, in the caller's encoding.
@@ -61,7 +61,7 @@ pub struct Item {
     pub payload: Payload,
 }
 
-impl Item {
+impl CommittedEntry {
     fn is_tick(&self) -> bool {
         matches!(&self.payload, Payload::Proposal(proposal) if proposal.command == Command::Tick)
     }
@@ -98,17 +98,17 @@ pub struct AppliedEntry {
 pub struct Tables {
     engine: Arc<dyn Engine>,
     dir: PathBuf,
-    live: RwLock<Live>,
+    live: RwLock<LiveInstance>,
     /// A lock that keeps the applied index from advancing.
     ///
     /// Writers take it exclusively before they lock `live`. Readers share it when several reads
     /// must see the same log index.
-    advancing: RwLock<()>,
+    advance_lock: RwLock<()>,
     /// A lock that is held while the live instance is copied or replaced.
-    swapping: Mutex<()>,
+    swap_lock: Mutex<()>,
     /// A lock-free copy of the applied index, time and feature level in `live`, for frequent
     /// callers that must not wait while entries are applied.
-    newest: Newest,
+    latest: LatestApplied,
     /// A second handle to the live key-value instance, for calls that must not wait while entries
     /// are applied.
     kv: RwLock<Arc<dyn Kv>>,
@@ -119,13 +119,13 @@ pub struct Tables {
 ///
 /// The values are updated only after the entry's changes have become readable.
 #[derive(Default)]
-struct Newest {
+struct LatestApplied {
     applied: AtomicU64,
     time_us: AtomicU64,
     level: AtomicU32,
 }
 
-impl Newest {
+impl LatestApplied {
     fn set(&self, index: &Index) {
         self.level.store(index.level, Ordering::Release);
         self.time_us.store(index.time.unix_micros(), Ordering::Release);
@@ -135,13 +135,13 @@ impl Newest {
 
 /// The live key-value instance and its in-memory index. Installing a snapshot replaces both
 /// together.
-pub(crate) struct Live {
+pub(crate) struct LiveInstance {
     pub(crate) kv: Arc<dyn Kv>,
     pub(crate) index: Index,
     /// The number in the name of the instance's directory.
     number: u64,
     /// The purged jobs whose disk space has not been reclaimed yet.
-    pub(crate) freeing: Mutex<Freeing>,
+    pub(crate) pending_reclaim: Mutex<PendingReclaim>,
     /// Whether a write has failed, so that the in-memory index may be ahead of the stored rows.
     broken: bool,
 }
@@ -157,8 +157,8 @@ impl Tables {
         dir: &Path,
         health: StoreHealth,
     ) -> Result<Arc<Self>, StoreError> {
-        let live = health.noted(Self::open_live(engine.as_ref(), dir))?;
-        let newest = Newest::default();
+        let live = health.inspect_result(Self::open_live(engine.as_ref(), dir))?;
+        let newest = LatestApplied::default();
         newest.set(&live.index);
 
         let kv = RwLock::new(Arc::clone(&live.kv));
@@ -166,33 +166,33 @@ impl Tables {
             engine,
             dir: dir.to_path_buf(),
             live: RwLock::new(live),
-            advancing: RwLock::default(),
-            swapping: Mutex::default(),
-            newest,
+            advance_lock: RwLock::default(),
+            swap_lock: Mutex::default(),
+            latest: newest,
             kv,
             health,
         }))
     }
 
     /// Opens the instance that the `CURRENT` file in `dir` names, and removes all other instances.
-    fn open_live(engine: &dyn Engine, dir: &Path) -> Result<Live, StoreError> {
+    fn open_live(engine: &dyn Engine, dir: &Path) -> Result<LiveInstance, StoreError> {
         engine.make_dir(dir)?;
-        let number = match current(engine, dir)? {
+        let number = match read_current(engine, dir)? {
             Some(number) => number,
-            None => begin(engine, dir)?,
+            None => create_current(engine, dir)?,
         };
         let live_name = dir_name(number);
         let names = engine.list(dir)?;
 
         // Every engine leaves files in a directory that it has opened. If a later instance has no
         // directory, its data has been lost.
-        if number > FIRST && !names.contains(&live_name) {
-            return Err(missing(dir, &live_name));
+        if number > FIRST_INSTANCE && !names.contains(&live_name) {
+            return Err(missing_instance_error(dir, &live_name));
         }
 
-        let live = Live::open(engine, dir, number)?;
+        let live = LiveInstance::open(engine, dir, number)?;
         for name in names {
-            if name.starts_with(DIR) && name != live_name {
+            if name.starts_with(INSTANCE_DIR_PREFIX) && name != live_name {
                 engine.remove(&dir.join(name))?;
             }
         }
@@ -204,29 +204,29 @@ impl Tables {
     ///
     /// Fails with `Order` on a gap, with `Broken` after an earlier failure, or if a row cannot be
     /// read or written. The replica must then stop. No change of the failed call is stored.
-    pub fn apply(&self, items: &[Item]) -> Result<Vec<AppliedEntry>, StoreError> {
+    pub fn apply(&self, items: &[CommittedEntry]) -> Result<Vec<AppliedEntry>, StoreError> {
         fault_point!("apply.before");
-        let _advancing = self.advancing.write();
+        let _advancing = self.advance_lock.write();
         let mut live = self.live.write();
-        if live.broken || self.health.is_lost() {
+        if live.broken || self.health.has_fatal_error() {
             return Err(StoreError::Broken);
         }
 
         // The flag is cleared only on success, so that a panic also leaves the tables unusable.
         live.broken = true;
-        let results = live.apply(items).inspect_err(|error| self.note(error))?;
+        let results = live.apply(items).inspect_err(|error| self.report_to_health(error))?;
         fault_point!("apply.after");
         live.broken = false;
-        self.newest.set(&live.index);
+        self.latest.set(&live.index);
         Ok(results)
     }
 
     /// Returns whether applying `items` now is expected to take time only in proportion to their
     /// size. That is so if no entry is a tick (which runs expiry and retention) and no reader holds
     /// a lock.
-    pub fn applies_promptly(&self, items: &[Item]) -> bool {
-        !items.iter().any(Item::is_tick)
-            && self.advancing.try_write().is_some()
+    pub fn applies_promptly(&self, items: &[CommittedEntry]) -> bool {
+        !items.iter().any(CommittedEntry::is_tick)
+            && self.advance_lock.try_write().is_some()
             && self.live.try_write().is_some()
     }
 
@@ -244,7 +244,7 @@ impl Tables {
         }
 
         drop(result);
-        let _held = self.advancing.read();
+        let _held = self.advance_lock.read();
         (self.revision(), read())
     }
 
@@ -252,21 +252,23 @@ impl Tables {
     /// returns the error for it.
     ///
     /// Such an entry was written by a newer build. This build must not apply any later entry.
-    pub fn refuse_entry(&self, index: u64, error: &CodecError) -> StoreError {
+    pub fn report_undecodable_entry(&self, index: u64, error: &CodecError) -> StoreError {
         let what = format!("log entry {index}");
         let known = format!("the commands of feature level {LEVEL}");
         let refused = match error {
-            CodecError::Newer { found, known } => Newer::format(what, *found, *known),
+            CodecError::Newer { found, known } => NewerVersionError::format(what, *found, *known),
             CodecError::Short
             | CodecError::Kind { .. }
             | CodecError::Body { .. }
-            | CodecError::Large { .. } => {
-                Newer::of(what, format!("a command that this one cannot read ({error})"), known)
-            }
+            | CodecError::Large { .. } => NewerVersionError::new(
+                what,
+                format!("a command that this one cannot read ({error})"),
+                known,
+            ),
         };
 
         let refused = StoreError::from(refused);
-        self.note(&refused);
+        self.report_to_health(&refused);
         refused
     }
 
@@ -282,17 +284,17 @@ impl Tables {
 
     /// Returns the index of the last applied entry, or 0 before the first entry.
     pub fn applied_index(&self) -> u64 {
-        self.newest.applied.load(Ordering::Acquire)
+        self.latest.applied.load(Ordering::Acquire)
     }
 
     /// Returns the cluster's logical time as of the last applied entry.
     pub fn time(&self) -> LogicalTime {
-        LogicalTime::from_unix_micros(self.newest.time_us.load(Ordering::Acquire))
+        LogicalTime::from_unix_micros(self.latest.time_us.load(Ordering::Acquire))
     }
 
     /// Returns the cluster's feature level.
     pub fn level(&self) -> u32 {
-        self.newest.level.load(Ordering::Acquire)
+        self.latest.level.load(Ordering::Acquire)
     }
 
     /// Returns a BLAKE3 hash of all rows, which is equal on replicas that have applied the same
@@ -300,7 +302,7 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn digest(&self) -> Result<[u8; 32], StoreError> {
-        self.reading(|live| digest(live.kv.as_ref()))
+        self.read_checked(|live| digest(live.kv.as_ref()))
     }
 
     /// Returns the engine's write pressure, which shows whether it keeps up with the applied
@@ -308,7 +310,7 @@ impl Tables {
     ///
     /// Does not wait while entries are applied. The figures may be those of an instance that is
     /// about to be replaced.
-    pub fn pressure(&self) -> Pressure {
+    pub fn pressure(&self) -> WritePressure {
         let kv = Arc::clone(&self.kv.read());
         kv.pressure()
     }
@@ -318,7 +320,7 @@ impl Tables {
     /// Fails if the engine cannot write to the disk.
     pub fn flush(&self) -> Result<(), StoreError> {
         let kv = self.live().kv.clone();
-        self.health.noted(kv.flush())
+        self.health.inspect_result(kv.flush())
     }
 
     /// Writes a consistent copy of the tables into the directory `into`, without blocking reads or
@@ -328,10 +330,10 @@ impl Tables {
     /// log position.
     pub(crate) fn checkpoint(&self, into: &Path) -> Result<(), StoreError> {
         // Keep a snapshot install from deleting the instance while it is being copied.
-        let _swap_guard = self.swapping.lock();
+        let _swap_guard = self.swap_lock.lock();
         let kv = self.live().kv.clone();
-        self.health.noted(kv.flush())?;
-        self.health.noted(kv.checkpoint(into))
+        self.health.inspect_result(kv.flush())?;
+        self.health.inspect_result(kv.checkpoint(into))
     }
 
     /// Replaces all tables with the checkpoint in the directory `from`.
@@ -342,24 +344,28 @@ impl Tables {
         let subdir = self.dir.join(dir_name(number));
         self.engine.clone_dir(from, &subdir)?;
         if planted::is(Planted::SnapshotWithoutRejectedKeys) {
-            leave_out_rejected(&self.engine.open_state(&subdir)?)?;
+            delete_rejected_keys(&self.engine.open_state(&subdir)?)?;
         }
 
         // Open the copy and check it before anything is replaced.
-        let next = self.health.noted(Live::open(self.engine.as_ref(), &self.dir, number))?;
-        let found = next.standing();
+        let next = self.health.inspect_result(LiveInstance::open(
+            self.engine.as_ref(),
+            &self.dir,
+            number,
+        ))?;
+        let found = next.position();
         if found != *expected {
             let reason = format!(
                 "it stands at entry {} with the hash {:02x?}, its description says {} with {:02x?}",
                 found.applied, found.chain, expected.applied, expected.chain
             );
             let error = StoreError::corrupt("the snapshot to be installed", reason);
-            return self.health.noted(Err(error));
+            return self.health.inspect_result(Err(error));
         }
 
         // Replacing `CURRENT` commits the install. A crash before it leaves the old instance live.
-        let _swap_guard = self.swapping.lock();
-        let advancing = self.advancing.write();
+        let _swap_guard = self.swap_lock.lock();
+        let advancing = self.advance_lock.write();
         let mut live = self.live.write();
         fault_point!("snapshot.install.before", reason => {
             return Err(StoreError::Engine { doing: "installing a snapshot", path: subdir, cause: reason });
@@ -371,7 +377,7 @@ impl Tables {
         // them.
         let old = std::mem::replace(&mut *live, next);
         *self.kv.write() = Arc::clone(&live.kv);
-        self.newest.set(&live.index);
+        self.latest.set(&live.index);
         drop((live, advancing));
         let subdir = self.dir.join(dir_name(old.number));
         drop(old);
@@ -380,11 +386,11 @@ impl Tables {
 
     /// Reports `error` to the store's health if it indicates a disk failure, corruption or a newer
     /// format.
-    fn note(&self, error: &StoreError) {
-        if error.is_of_the_disk() {
-            self.health.fail(error);
+    fn report_to_health(&self, error: &StoreError) {
+        if error.is_local_io_failure() {
+            self.health.record_write_failure(error);
         }
-        self.health.doubt(error);
+        self.health.record_bad_data(error);
     }
 
     /// Runs `read` on the live instance, and reports any corruption that it finds to the store's
@@ -392,14 +398,14 @@ impl Tables {
     ///
     /// Once corruption has been reported, every call fails with `Broken`, so that bad data is never
     /// served.
-    pub(crate) fn reading<T>(
+    pub(crate) fn read_checked<T>(
         &self,
-        read: impl FnOnce(&Live) -> Result<T, StoreError>,
+        read: impl FnOnce(&LiveInstance) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        if self.health.cause().is_some() {
+        if self.health.corruption().is_some() {
             return Err(StoreError::Broken);
         }
-        self.health.noted(read(&self.live()))
+        self.health.inspect_result(read(&self.live()))
     }
 
     /// Returns the record of this replica's corruption and disk failures.
@@ -408,12 +414,12 @@ impl Tables {
     }
 
     /// Locks the live instance and its in-memory index for reading.
-    pub(crate) fn live(&self) -> RwLockReadGuard<'_, Live> {
+    pub(crate) fn live(&self) -> RwLockReadGuard<'_, LiveInstance> {
         self.live.read()
     }
 
     /// Locks the live instance for reading, or returns `None` if another thread is changing it.
-    pub(crate) fn try_live(&self) -> Option<RwLockReadGuard<'_, Live>> {
+    pub(crate) fn try_live(&self) -> Option<RwLockReadGuard<'_, LiveInstance>> {
         self.live.try_read()
     }
 }
@@ -445,7 +451,7 @@ impl Position {
 /// Deletes the rejected minion keys from a snapshot that is about to be installed.
 ///
 /// This is a planted bug, which tests switch on to prove that the checkers catch it.
-fn leave_out_rejected(kv: &Arc<dyn Kv>) -> Result<(), StoreError> {
+fn delete_rejected_keys(kv: &Arc<dyn Kv>) -> Result<(), StoreError> {
     let mut batch = Batch::default();
     for record in
         table::key::all(kv)?.into_iter().filter(|record| record.state == KeyState::Rejected)
@@ -457,53 +463,53 @@ fn leave_out_rejected(kv: &Arc<dyn Kv>) -> Result<(), StoreError> {
     kv.flush()
 }
 
-impl Live {
+impl LiveInstance {
     fn open(engine: &dyn Engine, dir: &Path, number: u64) -> Result<Self, StoreError> {
         let kv = engine.open_state(&dir.join(dir_name(number)))?;
         let index = Index::load(&kv)?;
-        Ok(Self { kv, index, number, freeing: Mutex::default(), broken: false })
+        Ok(Self { kv, index, number, pending_reclaim: Mutex::default(), broken: false })
     }
 
     /// Applies `items` to the in-memory index, and writes all changed rows in one atomic batch.
-    fn apply(&mut self, items: &[Item]) -> Result<Vec<AppliedEntry>, StoreError> {
-        let Self { kv, index, freeing, .. } = self;
+    fn apply(&mut self, items: &[CommittedEntry]) -> Result<Vec<AppliedEntry>, StoreError> {
+        let Self { kv, index, pending_reclaim: freeing, .. } = self;
         let horizons = index.horizons.clone();
-        let mut tx = Tx::new(Overlay::new(kv.clone(), horizons), index);
+        let mut tx = Transaction::new(Overlay::new(kv.clone(), horizons), index);
         let mut results = Vec::with_capacity(items.len());
         for item in items {
-            results.push(apply_item(&mut tx, item)?);
+            results.push(apply_entry(&mut tx, item)?);
         }
 
         machine::finish(&mut tx);
         if let Some(membership) = &tx.index.membership
             && items.iter().any(|item| matches!(item.payload, Payload::Membership(_)))
         {
-            table::meta::put_bytes(&mut tx.over, table::meta::MEMBERSHIP, membership);
+            table::meta::put_bytes(&mut tx.overlay, table::meta::MEMBERSHIP, membership);
         }
 
         freeing.get_mut().add(tx.freed);
-        tx.index.horizons = tx.over.horizons.clone();
-        kv.write(tx.over.into_batch())?;
+        tx.index.horizons = tx.overlay.horizons.clone();
+        kv.write(tx.overlay.into_batch())?;
         Ok(results)
     }
 
-    fn standing(&self) -> Position {
+    fn position(&self) -> Position {
         Position::of(&self.index)
     }
 }
 
 pub(crate) fn dir_name(number: u64) -> String {
-    format!("{DIR}{number}")
+    format!("{INSTANCE_DIR_PREFIX}{number}")
 }
 
 /// Returns the corruption error for a live instance directory `subdir` that is missing from `dir`.
-pub(crate) fn missing(dir: &Path, subdir: &str) -> StoreError {
+pub(crate) fn missing_instance_error(dir: &Path, subdir: &str) -> StoreError {
     StoreError::corrupt(format!("the state in {}", dir.display()), format!("{subdir} is missing"))
 }
 
 /// Returns the corruption error for a `dir` that has the instance directory `subdir` but no
 /// `CURRENT` file.
-pub(crate) fn headless(dir: &Path, subdir: &str) -> StoreError {
+pub(crate) fn missing_current_error(dir: &Path, subdir: &str) -> StoreError {
     let path = dir.join(CURRENT);
     StoreError::corrupt(
         format!("the file {}", path.display()),
@@ -520,7 +526,7 @@ pub(crate) fn current_text(number: u64) -> String {
 
 /// Returns the number of the live instance from the `CURRENT` file in `dir`, or `None` if there is
 /// no such file. Fails with `Corrupt` if the file's content is invalid.
-pub(crate) fn current(engine: &dyn Engine, dir: &Path) -> Result<Option<u64>, StoreError> {
+pub(crate) fn read_current(engine: &dyn Engine, dir: &Path) -> Result<Option<u64>, StoreError> {
     let path = dir.join(CURRENT);
     if engine.file_len(&path)?.is_none() {
         return Ok(None);
@@ -528,7 +534,7 @@ pub(crate) fn current(engine: &dyn Engine, dir: &Path) -> Result<Option<u64>, St
 
     let text = String::from_utf8_lossy(&engine.read_file(&path, 0, 64)?).into_owned();
     let name = text.split_once(' ').map_or("", |(name, _)| name);
-    let number = name.strip_prefix(DIR).and_then(|digits| digits.parse().ok());
+    let number = name.strip_prefix(INSTANCE_DIR_PREFIX).and_then(|digits| digits.parse().ok());
     match number {
         // Comparing the whole text also verifies the checksum.
         Some(number) if current_text(number) == text => Ok(Some(number)),
@@ -543,16 +549,18 @@ pub(crate) fn current(engine: &dyn Engine, dir: &Path) -> Result<Option<u64>, St
 ///
 /// Fails with `Corrupt` if an instance directory already exists, because `CURRENT` is always
 /// created before the first directory.
-fn begin(engine: &dyn Engine, dir: &Path) -> Result<u64, StoreError> {
-    if let Some(name) = engine.list(dir)?.into_iter().find(|name| name.starts_with(DIR)) {
-        return Err(headless(dir, &name));
+fn create_current(engine: &dyn Engine, dir: &Path) -> Result<u64, StoreError> {
+    if let Some(name) =
+        engine.list(dir)?.into_iter().find(|name| name.starts_with(INSTANCE_DIR_PREFIX))
+    {
+        return Err(missing_current_error(dir, &name));
     }
-    engine.replace_file(&dir.join(CURRENT), current_text(FIRST).as_bytes())?;
-    Ok(FIRST)
+    engine.replace_file(&dir.join(CURRENT), current_text(FIRST_INSTANCE).as_bytes())?;
+    Ok(FIRST_INSTANCE)
 }
 
 /// Reads the log position up to which the tables in `kv` have applied entries.
-pub(crate) fn standing_of(kv: &Arc<dyn Kv>) -> Result<Position, StoreError> {
+pub(crate) fn read_position(kv: &Arc<dyn Kv>) -> Result<Position, StoreError> {
     Ok(Position::of(&Index::load(kv)?))
 }
 
@@ -585,7 +593,7 @@ pub(crate) fn digest(kv: &dyn Kv) -> Result<[u8; 32], StoreError> {
     let mut hasher = blake3::Hasher::new();
     for table in Table::OF_STATE {
         hasher.update(table.name().as_bytes());
-        kv.visit(table, &Span::all(), Direction::Forward, &mut |key, value| {
+        kv.visit(table, &KeyRange::all(), Direction::Forward, &mut |key, value| {
             for field in [key, value] {
                 hasher.update(&(field.len() as u64).to_be_bytes());
                 hasher.update(field);
@@ -598,7 +606,10 @@ pub(crate) fn digest(kv: &dyn Kv) -> Result<[u8; 32], StoreError> {
 
 /// Applies one log entry within `tx`. Fails with `Order` unless it directly follows the last
 /// applied entry.
-fn apply_item(tx: &mut Tx<'_>, item: &Item) -> Result<AppliedEntry, StoreError> {
+fn apply_entry(
+    tx: &mut Transaction<'_>,
+    item: &CommittedEntry,
+) -> Result<AppliedEntry, StoreError> {
     let last = tx.index.applied;
     if tx.index.position.is_some() && item.index != last + 1 {
         return Err(StoreError::Order { last, found: item.index });
@@ -618,7 +629,7 @@ fn apply_item(tx: &mut Tx<'_>, item: &Item) -> Result<AppliedEntry, StoreError> 
         }
     };
 
-    tx.index.chain.advance(item.index, &mut tx.over.trace, item.is_tick());
+    tx.index.chain.advance(item.index, &mut tx.overlay.trace, item.is_tick());
     tx.index.applied = item.index;
     tx.index.position = Some(item.position.clone());
 

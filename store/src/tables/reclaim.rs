@@ -6,8 +6,8 @@
 //! change.
 
 use crate::error::StoreError;
-use crate::kv::{Direction, Kv, Span, Table};
-use crate::table::job::{self, Freed, UNDER_JID, widen};
+use crate::kv::{Direction, KeyRange, Kv, Table};
+use crate::table::job::{self, PurgedJobRange, TABLES_BY_JID, widen};
 use crate::table::{self, timeline};
 use crate::tables::Tables;
 use std::ops::ControlFlow;
@@ -15,16 +15,16 @@ use std::sync::Arc;
 
 /// The purged jobs of one instance whose disk space has not been reclaimed yet.
 #[derive(Debug, Default)]
-pub(crate) struct Freeing {
+pub(crate) struct PendingReclaim {
     /// The range of jobs that were purged since space was last reclaimed.
-    freed: Freed,
+    freed: PurgedJobRange,
     /// Whether space has been reclaimed at least once since the instance was opened.
-    looked: bool,
+    has_run: bool,
 }
 
-impl Freeing {
+impl PendingReclaim {
     /// Adds the range of jobs that one call of `apply` has purged.
-    pub(crate) fn add(&mut self, freed: Freed) {
+    pub(crate) fn add(&mut self, freed: PurgedJobRange) {
         if let Some(range) = freed {
             widen(&mut self.freed, range);
         }
@@ -35,10 +35,10 @@ impl Freeing {
     ///
     /// The first call returns all keys below the oldest stored job, because an earlier process may
     /// have purged jobs without compacting.
-    fn take(&mut self, kv: &Arc<dyn Kv>) -> Result<Option<Span>, StoreError> {
-        if !self.looked {
-            self.looked = true;
-            return before_all(kv).map(Some);
+    fn take(&mut self, kv: &Arc<dyn Kv>) -> Result<Option<KeyRange>, StoreError> {
+        if !self.has_run {
+            self.has_run = true;
+            return range_before_oldest_job(kv).map(Some);
         }
         let freed = self.freed.take();
         Ok(freed.map(|(first, last)| job::span(first, last)))
@@ -55,11 +55,11 @@ impl Tables {
     pub fn reclaim(&self) -> Result<bool, StoreError> {
         let (kv, span) = {
             let live = self.live();
-            let span = live.freeing.lock().take(&live.kv)?;
+            let span = live.pending_reclaim.lock().take(&live.kv)?;
             (live.kv.clone(), span)
         };
         let Some(span) = span else { return Ok(false) };
-        for table in UNDER_JID {
+        for table in TABLES_BY_JID {
             kv.compact(table, &span)?;
         }
 
@@ -77,15 +77,15 @@ impl Tables {
 }
 
 /// Returns the range of all keys below the oldest stored job, or of all keys if no job is stored.
-fn before_all(kv: &Arc<dyn Kv>) -> Result<Span, StoreError> {
+fn range_before_oldest_job(kv: &Arc<dyn Kv>) -> Result<KeyRange, StoreError> {
     let mut first = None;
-    kv.visit(Table::Jobs, &Span::all(), Direction::Forward, &mut |key, _| {
+    kv.visit(Table::Jobs, &KeyRange::all(), Direction::Forward, &mut |key, _| {
         first = Some(key.to_vec());
         ControlFlow::Break(())
     })?;
-    let all = Span::prefix(table::key(&[]));
+    let all = KeyRange::prefix(table::key(&[]));
     Ok(match first {
-        Some(first) => Span::between(all.start, first),
+        Some(first) => KeyRange::between(all.start, first),
         None => all,
     })
 }

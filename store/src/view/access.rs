@@ -3,8 +3,8 @@
 use crate::command::{Command, CommandError};
 use crate::error::StoreError;
 use crate::machine::access;
-use crate::table::access::AccessRow;
-use crate::table::timeline::{self, Due};
+use crate::table::access::ApiTokenRow;
+use crate::table::timeline::{self, TimerKind};
 use crate::tables::Tables;
 use saltern_wire::LogicalTime;
 use saltern_wire::access::{Actor, TokenId, TokenRecord};
@@ -12,7 +12,7 @@ use saltern_wire::crypto::PublicKey;
 
 /// A stored API token, with the public key that authenticates it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HeldToken {
+pub struct StoredToken {
     /// The public key that is derived from the token's secret.
     pub public_key: PublicKey,
     /// The token's id, name, permissions and lifetime.
@@ -22,16 +22,17 @@ pub struct HeldToken {
 impl Tables {
     /// Returns the API token `id`, if it exists. The token may have expired, because expired tokens
     /// are only deleted by the next tick.
-    pub fn token(&self, id: TokenId) -> Option<HeldToken> {
+    pub fn token(&self, id: TokenId) -> Option<StoredToken> {
         let live = self.live();
         let row = live.index.access.get(&id)?;
-        Some(HeldToken { public_key: row.public_key, record: record(id, row) })
+        Some(StoredToken { public_key: row.public_key, record: token_record(id, row) })
     }
 
     /// Returns all API tokens, sorted by name.
     pub fn tokens(&self) -> Vec<TokenRecord> {
         let live = self.live();
-        let mut all: Vec<_> = live.index.access.iter().map(|(id, row)| record(*id, row)).collect();
+        let mut all: Vec<_> =
+            live.index.access.iter().map(|(id, row)| token_record(*id, row)).collect();
         all.sort_by(|left, right| left.name.cmp(&right.name));
         all
     }
@@ -44,7 +45,7 @@ impl Tables {
         session: &[u8; 16],
         until: LogicalTime,
     ) -> Result<bool, StoreError> {
-        self.reading(|live| timeline::has(&live.kv, Due::Session, until, session))
+        self.read_checked(|live| timeline::has(&live.kv, TimerKind::Session, until, session))
     }
 
     /// Checks whether `actor` is allowed to run `command` at `time`, according to this replica. The
@@ -52,17 +53,17 @@ impl Tables {
     ///
     /// The inner error is the reason for a denial. The outer error means that the tables cannot be
     /// read.
-    pub fn permit(
+    pub fn authorize(
         &self,
         actor: &Actor,
         command: &Command,
         time: LogicalTime,
     ) -> Result<Result<(), CommandError>, StoreError> {
-        self.reading(|live| access::permit(&live.kv, &live.index, time, actor, command))
+        self.read_checked(|live| access::authorize(&live.kv, &live.index, time, actor, command))
     }
 }
 
-fn record(id: TokenId, row: &AccessRow) -> TokenRecord {
+fn token_record(id: TokenId, row: &ApiTokenRow) -> TokenRecord {
     TokenRecord {
         id,
         name: row.name.clone(),

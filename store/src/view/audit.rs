@@ -11,15 +11,15 @@ use std::ops::ControlFlow;
 
 /// The maximum number of audit entries that are scanned for one page, so that a filter that matches
 /// nothing does not lock the tables for long.
-const LOOKED_MAX: usize = 4096;
+const SCANNED_MAX: usize = 4096;
 
 /// One page of the audit log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AuditPiece {
+pub struct AuditScanPage {
     /// The entries that matched the filter, in the requested order.
     pub entries: Vec<AuditEntry>,
     /// The number of the last scanned entry, to continue from. `None` if no entries remain.
-    pub upto: Option<u64>,
+    pub resume_from: Option<u64>,
     /// The first and last entry of the whole audit log.
     pub head: AuditHead,
 }
@@ -44,8 +44,8 @@ impl Tables {
         before: Option<u64>,
         limit: usize,
         filter: &dyn Fn(&AuditEntry) -> bool,
-    ) -> Result<AuditPiece, StoreError> {
-        self.reading(|live| {
+    ) -> Result<AuditScanPage, StoreError> {
+        self.read_checked(|live| {
             let head = audit::head(&live.kv)?;
             let first = after.map_or(head.first, |after| after.saturating_add(1).max(head.first));
             let last = before.map_or(head.last, |before| before.saturating_sub(1).min(head.last));
@@ -55,7 +55,7 @@ impl Tables {
             let mut scanned = 0;
             let mut upto = None;
             if first > last || limit == 0 {
-                return Ok(AuditPiece { entries, upto, head });
+                return Ok(AuditScanPage { entries, resume_from: upto, head });
             }
 
             // Scan until the page is full or the scan limit is reached, and note where the next
@@ -67,7 +67,7 @@ impl Tables {
                 if filter(&entry) {
                     entries.push(entry);
                 }
-                if entries.len() < limit && scanned < LOOKED_MAX {
+                if entries.len() < limit && scanned < SCANNED_MAX {
                     return ControlFlow::Continue(());
                 }
 
@@ -75,7 +75,7 @@ impl Tables {
                 ControlFlow::Break(())
             })?;
 
-            Ok(AuditPiece { entries, upto, head })
+            Ok(AuditScanPage { entries, resume_from: upto, head })
         })
     }
 }

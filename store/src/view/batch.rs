@@ -6,7 +6,7 @@ use crate::kv::Kv;
 use crate::table::job::{self, JobRow};
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
-use saltern_wire::batch::{BatchView, JobStatus, SlotVerdict, TURN_CLOSES_MS};
+use saltern_wire::batch::{BatchView, JobStatus, OFFER_CUTOFF_MS, SlotVerdict};
 use saltern_wire::cast;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ impl Tables {
         live.index.open.get(jid).map(|open| Offers {
             opened: open.opened,
             expires: open.expires,
-            groups: groups(open),
+            groups: offer_groups(open),
         })
     }
 
@@ -42,7 +42,7 @@ impl Tables {
     /// open.
     pub fn batch_of(&self, jid: &JobId) -> Option<BatchView> {
         let live = self.live();
-        live.index.open.get(jid).and_then(view)
+        live.index.open.get(jid).and_then(open_batch_view)
     }
 
     /// Returns whether the minion `ordinal` may start the batched job `jid`.
@@ -67,18 +67,18 @@ impl Tables {
 
 /// Groups the minions that may be offered the job `open` by the deadline for that offer. A killed
 /// job has no groups.
-fn groups(open: &OpenJob) -> Vec<(LogicalTime, RoaringBitmap)> {
+fn offer_groups(open: &OpenJob) -> Vec<(LogicalTime, RoaringBitmap)> {
     if open.is_killed() {
         return Vec::new();
     }
     let Some(batch) = &open.batch else { return vec![(open.expires, open.waiting.clone())] };
 
     // Offers stop shortly before a slot times out, so that the minion still has time to claim it.
-    let margin_ms = TURN_CLOSES_MS.min(batch.policy.slot_timeout_ms.saturating_sub(1));
+    let margin_ms = OFFER_CUTOFF_MS.min(batch.policy.slot_timeout_ms.saturating_sub(1));
     let margin_us = cast::micros(Duration::from_millis(margin_ms));
 
     let mut groups: BTreeMap<LogicalTime, RoaringBitmap> = BTreeMap::new();
-    for (ordinal, slot_deadline) in &batch.turns {
+    for (ordinal, slot_deadline) in &batch.slot_deadlines {
         let until =
             LogicalTime::from_unix_micros(slot_deadline.unix_micros().saturating_sub(margin_us));
         groups.entry(until).or_default().insert(*ordinal);
@@ -87,21 +87,21 @@ fn groups(open: &OpenJob) -> Vec<(LogicalTime, RoaringBitmap)> {
 }
 
 /// Returns the batch progress of the job `open`, or `None` if it is not batched.
-fn view(open: &OpenJob) -> Option<BatchView> {
+fn open_batch_view(open: &OpenJob) -> Option<BatchView> {
     let count = |number: u64| cast::saturating::<u32>(number);
     open.batch.as_ref().map(|batch| BatchView {
         policy: batch.policy,
-        slots: count(batch.width),
-        held: count(open.held.len()),
+        slots: count(batch.size),
+        held: count(open.queued.len()),
         running: count(open.running()),
-        cooling_down: count(batch.rests.len() as u64),
-        status: open.stand,
+        cooling_down: count(batch.cooldowns.len() as u64),
+        status: open.status,
     })
 }
 
 /// Returns the batch progress of the job `jid`, whether it is open or finished. Returns `None` if
 /// it is not batched.
-pub(super) fn stands(
+pub(super) fn batch_progress(
     kv: &Arc<dyn Kv>,
     index: &Index,
     jid: JobId,
@@ -109,11 +109,11 @@ pub(super) fn stands(
 ) -> Result<Option<BatchView>, StoreError> {
     let Some(policy) = row.batch_policy else { return Ok(None) };
     if let Some(open) = index.open.get(&jid) {
-        return Ok(view(open));
+        return Ok(open_batch_view(open));
     }
 
-    let ending = job::end(kv, jid)?.and_then(|end| end.ending);
-    let slots = cast::saturating::<u32>(policy.size.of(row.expected.len()));
+    let ending = job::get_end(kv, jid)?.and_then(|end| end.ending);
+    let slots = cast::saturating::<u32>(policy.size.slot_count(row.expected.len()));
     let status = JobStatus { paused: false, end_reason: ending };
     Ok(Some(BatchView { policy, slots, held: 0, running: 0, cooling_down: 0, status }))
 }

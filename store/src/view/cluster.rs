@@ -4,7 +4,7 @@
 use crate::command::{Applied, Reply};
 use crate::error::StoreError;
 use crate::machine;
-use crate::table::request::Answer;
+use crate::table::request::StoredResponse;
 use crate::table::{job, master, meta, request};
 use crate::tables::Tables;
 use saltern_wire::crypto::threshold::Custody;
@@ -48,7 +48,7 @@ pub struct JoinedMaster {
 impl JoinedMaster {
     /// Returns whether the master is listed and has finished joining, which includes catching up
     /// with the log.
-    pub fn serves(&self) -> bool {
+    pub fn is_serving(&self) -> bool {
         self.state.is_some_and(|state| state != MasterState::Joining)
     }
 }
@@ -56,11 +56,11 @@ impl JoinedMaster {
 /// The current and the desired epoch of the state secret, the key that the masters share. The
 /// secret itself is never stored in the replicated state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Secrets {
+pub struct SecretEpochs {
     /// The epoch of the current secret, which is the number of rotations so far.
     pub epoch: u64,
     /// The desired epoch. It is greater than `epoch` while a rotation is due.
-    pub wanted: u64,
+    pub desired_epoch: u64,
 }
 
 /// The numbers of accepted minions, pending keys and open jobs in the cluster.
@@ -99,10 +99,10 @@ impl Tables {
     /// share.
     ///
     /// Fails if the tables cannot be read.
-    pub fn secrets(&self) -> Result<Secrets, StoreError> {
-        self.reading(|live| {
+    pub fn secret_epochs(&self) -> Result<SecretEpochs, StoreError> {
+        self.read_checked(|live| {
             let row = meta::secrets(&live.kv)?;
-            Ok(Secrets { epoch: row.epoch, wanted: row.wanted })
+            Ok(SecretEpochs { epoch: row.epoch, desired_epoch: row.wanted })
         })
     }
 
@@ -111,7 +111,7 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn drawn_secret(&self) -> Result<Option<crate::secret::DrawnSecret>, StoreError> {
-        self.reading(|live| Ok(meta::secrets(&live.kv)?.drawn))
+        self.read_checked(|live| Ok(meta::secrets(&live.kv)?.drawn))
     }
 
     /// Returns the record of who holds the CA's private key, or `None` before the cluster is
@@ -119,14 +119,14 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn ca_custody(&self) -> Result<Option<Custody>, StoreError> {
-        self.reading(|live| meta::ca_custody(&live.kv))
+        self.read_checked(|live| meta::ca_custody(&live.kv))
     }
 
     /// Returns the next master list if one has been committed but not yet signed by the CA.
     ///
     /// Fails if the tables cannot be read.
     pub fn planned_master_list(&self) -> Result<Option<MasterList>, StoreError> {
-        self.reading(|live| meta::plan(&live.kv))
+        self.read_checked(|live| meta::plan(&live.kv))
     }
 
     /// Returns the current master list, signed by the CA, or `None` if there is none yet.
@@ -138,9 +138,10 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn masters(&self) -> Result<Vec<JoinedMaster>, StoreError> {
-        self.reading(|live| {
+        self.read_checked(|live| {
             let rows = master::all(&live.kv)?;
-            let master_list = live.index.master_list.as_ref().and_then(|signed| signed.peek().ok());
+            let master_list =
+                live.index.master_list.as_ref().and_then(|signed| signed.decode_unverified().ok());
             let joined = |(master, row): (MasterId, master::MasterRow)| JoinedMaster {
                 master,
                 name: row.name,
@@ -164,8 +165,11 @@ impl Tables {
     /// or used up.
     ///
     /// Fails if the tables cannot be read.
-    pub fn token_ends(&self, secret_hash: &[u8; 32]) -> Result<Option<LogicalTime>, StoreError> {
-        self.reading(|live| Ok(master::token(&live.kv, secret_hash)?.map(|row| row.expires)))
+    pub fn join_token_expiry(
+        &self,
+        secret_hash: &[u8; 32],
+    ) -> Result<Option<LogicalTime>, StoreError> {
+        self.read_checked(|live| Ok(master::token(&live.kv, secret_hash)?.map(|row| row.expires)))
     }
 
     /// Returns the numbers of accepted minions, pending keys and open jobs.
@@ -185,12 +189,15 @@ impl Tables {
     /// different request.
     ///
     /// Fails if the tables cannot be read.
-    pub fn answer_to(&self, request: RequestId) -> Result<Option<(LogIndex, Applied)>, StoreError> {
-        self.reading(|live| {
+    pub fn stored_reply(
+        &self,
+        request: RequestId,
+    ) -> Result<Option<(LogIndex, Applied)>, StoreError> {
+        self.read_checked(|live| {
             let Some(row) = request::get(&live.kv, request)? else { return Ok(None) };
             let applied = match row.answer {
-                Answer::Whole(applied) => applied,
-                Answer::Opened(jid) => {
+                StoredResponse::Whole(applied) => applied,
+                StoredResponse::Opened(jid) => {
                     let expected =
                         job::get(&live.kv, jid)?.map(|row| row.expected).unwrap_or_default();
                     let names = expected
@@ -212,6 +219,6 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn next_due(&self) -> Result<Option<LogicalTime>, StoreError> {
-        self.reading(|live| machine::next_due(&live.kv, &live.index))
+        self.read_checked(|live| machine::next_due(&live.kv, &live.index))
     }
 }

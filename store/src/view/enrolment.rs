@@ -11,13 +11,13 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn enrolment(&self, id: TokenId) -> Result<Option<Enrolment>, StoreError> {
-        self.reading(|live| enrolment::get(&live.kv, id))
+        self.read_checked(|live| enrolment::get(&live.kv, id))
     }
 
     /// Returns all enrolments (tokens and grain values that let new minions join), sorted by id.
     ///
     /// Fails if the tables cannot be read.
     pub fn enrolments(&self) -> Result<Vec<Enrolment>, StoreError> {
-        self.reading(|live| enrolment::all(&live.kv))
+        self.read_checked(|live| enrolment::all(&live.kv))
     }
 }

@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 impl Tables {
     /// Returns all environments, sorted by tree (files or pillar) and name.
     pub fn environments(&self) -> Vec<EnvironmentRecord> {
-        self.live().index.environments.values().filter_map(record).collect()
+        self.live().index.environments.values().filter_map(environment_record).collect()
     }
 
     /// Returns the environment `name` of the file or pillar tree, if it exists.
     pub fn environment(&self, tree: TreeKind, name: &Environment) -> Option<EnvironmentRecord> {
-        self.live().index.environments.get(&(tree, name.clone())).and_then(record)
+        self.live().index.environments.get(&(tree, name.clone())).and_then(environment_record)
     }
 
     /// Returns the current git commit of every file and pillar environment.
@@ -35,19 +35,19 @@ impl Tables {
 
     /// Returns the git commits of `tree` that every master must store: the recent revisions of each
     /// environment, and those that open jobs refer to.
-    pub fn usable(&self, tree: TreeKind) -> BTreeSet<ObjectId> {
-        self.live().index.usable(tree).collect()
+    pub fn usable_revisions(&self, tree: TreeKind) -> BTreeSet<ObjectId> {
+        self.live().index.usable_revisions(tree).collect()
     }
 
     /// Returns whether `commit` is a revision of `tree` that every master must store, because it is
     /// recent or an open job refers to it.
     pub fn is_usable(&self, tree: TreeKind, commit: ObjectId) -> bool {
-        self.live().index.usable(tree).any(|usable| usable == commit)
+        self.live().index.usable_revisions(tree).any(|usable| usable == commit)
     }
 }
 
 /// Converts a stored environment to its public form. Returns `None` if it has no revision.
-fn record(row: &EnvironmentRow) -> Option<EnvironmentRecord> {
+fn environment_record(row: &EnvironmentRow) -> Option<EnvironmentRecord> {
     let current = row.current()?.clone();
     let earlier = row.revisions.iter().skip(1).cloned().collect();
     Some(EnvironmentRecord { tree: row.tree, name: row.name.clone(), current, earlier })

@@ -72,7 +72,7 @@ pub struct JobSummary {
 
 /// An open job for which a particular minion has not returned yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Owed {
+pub struct OutstandingJob {
     /// The job's id.
     pub jid: JobId,
     /// Whether the minion has already stored the job on disk. If so, the job is not offered again.
@@ -108,7 +108,7 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn job(&self, jid: &JobId) -> Result<Option<JobRecord>, StoreError> {
-        self.reading(|live| {
+        self.read_checked(|live| {
             let Some(row) = job::get(&live.kv, *jid)? else { return Ok(None) };
 
             let mut accepted = RoaringBitmap::new();
@@ -130,17 +130,17 @@ impl Tables {
                 };
             }
 
-            let batch = batch::stands(&live.kv, &live.index, *jid, &row)?;
+            let batch = batch::batch_progress(&live.kv, &live.index, *jid, &row)?;
             Ok(Some(JobRecord {
                 jid: *jid,
-                job: peek(*jid, &row.job)?,
+                job: decode_job(*jid, &row.job)?,
                 signed: row.job,
                 opened: row.opened,
                 revision: LogIndex(row.revision),
                 expected: row.expected,
                 accepted,
                 answered,
-                done: job::end(&live.kv, *jid)?.map(|end| end.done),
+                done: job::get_end(&live.kv, *jid)?.map(|end| end.done),
                 batch,
             }))
         })
@@ -149,8 +149,8 @@ impl Tables {
     /// Returns the time at which the job `jid` was opened, or `None` if it is not stored.
     ///
     /// Fails if the tables cannot be read.
-    pub fn opened(&self, jid: &JobId) -> Result<Option<LogicalTime>, StoreError> {
-        self.reading(|live| Ok(job::get(&live.kv, *jid)?.map(|row| row.opened)))
+    pub fn job_opened_at(&self, jid: &JobId) -> Result<Option<LogicalTime>, StoreError> {
+        self.read_checked(|live| Ok(job::get(&live.kv, *jid)?.map(|row| row.opened)))
     }
 
     /// Returns the job `jid` in the signed form that is offered to minions, or `None` if it is not
@@ -158,7 +158,7 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn signed_job(&self, jid: &JobId) -> Result<Option<Signed<Job>>, StoreError> {
-        self.reading(|live| Ok(job::get(&live.kv, *jid)?.map(|row| row.job)))
+        self.read_checked(|live| Ok(job::get(&live.kv, *jid)?.map(|row| row.job)))
     }
 
     /// Returns the progress of each minion that the job `jid` targets, sorted by ordinal. The list
@@ -166,7 +166,7 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn progress(&self, jid: &JobId) -> Result<Vec<(Ordinal, MinionId, Progress)>, StoreError> {
-        self.reading(|live| {
+        self.read_checked(|live| {
             let Some(row) = job::get(&live.kv, *jid)? else { return Ok(Vec::new()) };
             let mut stored = job::progress_of(&live.kv, *jid)?.into_iter().peekable();
 
@@ -175,7 +175,7 @@ impl Tables {
             for ordinal in row.expected.iter().map(Ordinal) {
                 let progress = match stored.next_if(|(other, _)| *other == ordinal) {
                     Some((_, progress_row)) => progress_row.progress,
-                    None => untouched(&row),
+                    None => initial_progress(&row),
                 };
                 if let Some(minion) = live.index.names.get(&ordinal) {
                     minions.push((ordinal, minion.clone(), progress));
@@ -194,12 +194,12 @@ impl Tables {
         jid: &JobId,
         ordinal: Ordinal,
     ) -> Result<Option<(Progress, LogicalTime)>, StoreError> {
-        self.reading(|live| {
+        self.read_checked(|live| {
             if let Some(row) = job::progress(&live.kv, *jid, ordinal)? {
                 return Ok(Some((row.progress, row.since)));
             }
             let row = job::get(&live.kv, *jid)?.filter(|row| row.expected.contains(ordinal.0));
-            Ok(row.map(|row| (untouched(&row), row.opened)))
+            Ok(row.map(|row| (initial_progress(&row), row.opened)))
         })
     }
 
@@ -229,10 +229,10 @@ impl Tables {
         after: Option<Ordinal>,
         limit: usize,
     ) -> Result<Vec<ReturnRecord>, StoreError> {
-        self.reading(|live| {
+        self.read_checked(|live| {
             let rows = returns::page(&live.kv, *jid, after, limit)?;
             rows.iter()
-                .map(|(ordinal, row)| record(&live.kv, &live.index, *jid, *ordinal, row))
+                .map(|(ordinal, row)| return_record(&live.kv, &live.index, *jid, *ordinal, row))
                 .collect()
         })
     }
@@ -245,9 +245,9 @@ impl Tables {
         jid: &JobId,
         ordinal: Ordinal,
     ) -> Result<Option<ReturnRecord>, StoreError> {
-        self.reading(|live| {
+        self.read_checked(|live| {
             let row = returns::get(&live.kv, *jid, ordinal)?;
-            row.map(|row| record(&live.kv, &live.index, *jid, ordinal, &row)).transpose()
+            row.map(|row| return_record(&live.kv, &live.index, *jid, ordinal, &row)).transpose()
         })
     }
 
@@ -256,14 +256,14 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn conflicts_of(&self, jid: &JobId, ordinal: Ordinal) -> Result<usize, StoreError> {
-        self.reading(|live| returns::conflicts(&live.kv, *jid, ordinal, usize::MAX))
+        self.read_checked(|live| returns::count_conflicts(&live.kv, *jid, ordinal, usize::MAX))
     }
 
     /// Reads up to `limit` parts of returns that arrived for `jid` while no such job was stored.
     ///
     /// Fails if the tables cannot be read.
     pub fn orphans(&self, jid: &JobId, limit: usize) -> Result<Vec<OrphanPart>, StoreError> {
-        self.reading(|live| {
+        self.read_checked(|live| {
             let stored_parts = returns::pieces(&live.kv, Table::Orphans, *jid, limit)?;
             let to_orphan = |(ordinal, part, row): (Ordinal, u16, returns::ReturnRow)| {
                 let minion = live.index.names.get(&ordinal)?.clone();
@@ -292,7 +292,7 @@ impl Tables {
         limit: usize,
         only_open: bool,
     ) -> Result<Vec<JobSummary>, StoreError> {
-        self.reading(|live| {
+        self.read_checked(|live| {
             let rows = if only_open {
                 let newest_first = live.index.open.keys().rev().copied();
                 let jids = newest_first.filter(|jid| before.is_none_or(|before| *jid < before));
@@ -325,7 +325,7 @@ impl Tables {
         let mut scanned = 0;
         while scanned < scanned_max && !remaining.is_empty() {
             let page_size = JOBS_PER_PAGE.min(scanned_max - scanned);
-            let rows = self.reading(|live| job::newest(&live.kv, before, page_size))?;
+            let rows = self.read_checked(|live| job::newest(&live.kv, before, page_size))?;
             let Some((last, _)) = rows.last() else { break };
             before = Some(*last);
             scanned += rows.len();
@@ -356,7 +356,7 @@ impl Tables {
     /// Batched jobs in which the minion has no slot yet are left out.
     ///
     /// This checks every open job, but only in its in-memory bitmaps.
-    pub fn open_jobs_for(&self, ordinal: Ordinal) -> Vec<Owed> {
+    pub fn open_jobs_for(&self, ordinal: Ordinal) -> Vec<OutstandingJob> {
         let live = self.live();
         let jobs = live.index.open.iter();
         let jobs = jobs.filter(|(_, open)| {
@@ -364,7 +364,7 @@ impl Tables {
             may_accept || open.accepted.contains(ordinal.0)
         });
 
-        let jobs = jobs.map(|(jid, open)| Owed {
+        let jobs = jobs.map(|(jid, open)| OutstandingJob {
             jid: *jid,
             accepted: open.accepted.contains(ordinal.0),
             opened: open.opened,
@@ -394,12 +394,12 @@ impl Tables {
 }
 
 /// Decodes a stored job without verifying its signature. Fails with `Corrupt` if it is malformed.
-fn peek(jid: JobId, job: &Signed<Job>) -> Result<Job, StoreError> {
-    job.peek().map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))
+fn decode_job(jid: JobId, job: &Signed<Job>) -> Result<Job, StoreError> {
+    job.decode_unverified().map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))
 }
 
 /// Builds the public record of a return from its stored `row`, adding the minion's id.
-fn record(
+fn return_record(
     kv: &Arc<dyn Kv>,
     index: &Index,
     jid: JobId,
@@ -418,8 +418,8 @@ fn record(
 }
 
 /// Returns the progress of a targeted minion that has no progress row yet.
-fn untouched(row: &job::JobRow) -> Progress {
-    if row.holds() { Progress::Held } else { Progress::Waiting }
+fn initial_progress(row: &job::JobRow) -> Progress {
+    if row.queues_minions() { Progress::Held } else { Progress::Waiting }
 }
 
 /// Builds the list entry for the job `jid`. Fails with `Corrupt` if the job is neither open nor
@@ -432,7 +432,7 @@ fn summary(
 ) -> Result<JobSummary, StoreError> {
     let (returned, done) = match index.open.get(&jid) {
         Some(open) => (open.returned, None),
-        None => match job::end(kv, jid)? {
+        None => match job::get_end(kv, jid)? {
             Some(end) => (end.returned, Some(end.done)),
             None => {
                 return Err(StoreError::corrupt(
@@ -444,10 +444,10 @@ fn summary(
     };
 
     let targeted = cast::saturating::<u32>(row.expected.len());
-    let batch = batch::stands(kv, index, jid, &row)?;
+    let batch = batch::batch_progress(kv, index, jid, &row)?;
     Ok(JobSummary {
         jid,
-        job: peek(jid, &row.job)?,
+        job: decode_job(jid, &row.job)?,
         opened: row.opened,
         targeted,
         returned,

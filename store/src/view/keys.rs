@@ -46,14 +46,14 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn denied(&self) -> Result<Vec<KeyRecord>, StoreError> {
-        self.reading(|live| table::key::denied_all(&live.kv))
+        self.read_checked(|live| table::key::denied_all(&live.kv))
     }
 
     /// Returns the denied keys of `minion`.
     ///
     /// Fails if the tables cannot be read.
     pub fn denied_of(&self, minion: &MinionId) -> Result<Vec<KeyRecord>, StoreError> {
-        self.reading(|live| table::key::denied_of(&live.kv, minion))
+        self.read_checked(|live| table::key::denied_of(&live.kv, minion))
     }
 
     /// Returns the id of the minion with this ordinal, if its key is currently accepted.

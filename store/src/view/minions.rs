@@ -32,7 +32,7 @@ pub struct FactsRecord {
 /// have set.
 ///
 /// Grains are read through this function, so that no reader sees labels that a minion made up.
-fn labelled(read: &impl Read, ordinal: Ordinal) -> Result<Option<FactsRecord>, StoreError> {
+fn read_with_labels(read: &impl Read, ordinal: Ordinal) -> Result<Option<FactsRecord>, StoreError> {
     let Some(row) = facts::get(read, ordinal)? else { return Ok(None) };
     let facts::FactsRow { incarnation, enrolled, reported, version, mut facts, history: _ } = row;
     set_labels(&mut facts, &pillar::labels(read, ordinal)?);
@@ -46,7 +46,7 @@ impl Tables {
     /// Fails if the tables cannot be read.
     pub fn facts(&self, minion: &MinionId) -> Result<Option<FactsRecord>, StoreError> {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(None) };
-        self.reading(|live| labelled(&live.kv, ordinal))
+        self.read_checked(|live| read_with_labels(&live.kv, ordinal))
     }
 
     /// Returns the latest mine values of `function` from the accepted minions among `minions`,
@@ -58,13 +58,13 @@ impl Tables {
         minions: &RoaringBitmap,
         function: &str,
     ) -> Result<Vec<MineEntry>, StoreError> {
-        self.reading(|live| {
+        self.read_checked(|live| {
             let mut entries = Vec::new();
             for number in minions & &live.index.accepted {
                 let Some(minion) = live.index.names.get(&Ordinal(number)) else { continue };
                 let Some(row) = mine::get(&live.kv, Ordinal(number), function)? else { continue };
                 if let Some(value) = row.value {
-                    entries.push(entry(minion, function.into(), value, row.stamp));
+                    entries.push(mine_entry(minion, function.into(), value, row.stamp));
                 }
             }
 
@@ -79,16 +79,16 @@ impl Tables {
     /// Fails if the tables cannot be read.
     pub fn mine_of(&self, minion: &MinionId) -> Result<Vec<MineEntry>, StoreError> {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(Vec::new()) };
-        let rows = self.reading(|live| mine::of(&live.kv, ordinal))?;
+        let rows = self.read_checked(|live| mine::all_of_minion(&live.kv, ordinal))?;
         let to_entry = |(function, row): (String, mine::MineRow)| {
-            Some(entry(minion, function, row.value?, row.stamp))
+            Some(mine_entry(minion, function, row.value?, row.stamp))
         };
         Ok(rows.into_iter().filter_map(to_entry).collect())
     }
 }
 
 /// Builds a mine entry, splitting the `stored` value into the data and its `allow_tgt`.
-fn entry(minion: &MinionId, function: String, stored: Value, stamp: MineStamp) -> MineEntry {
-    let (value, readers) = saltern_wire::mine::open(stored);
+fn mine_entry(minion: &MinionId, function: String, stored: Value, stamp: MineStamp) -> MineEntry {
+    let (value, readers) = saltern_wire::mine::unwrap_restricted(stored);
     MineEntry { minion: minion.clone(), function, value, stamp, readers }
 }

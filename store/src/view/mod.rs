@@ -16,11 +16,11 @@ mod minions;
 mod pillar;
 mod targets;
 
-pub use access::HeldToken;
-pub use audit::AuditPiece;
+pub use access::StoredToken;
+pub use audit::AuditScanPage;
 pub use batch::Offers;
-pub use cluster::{CertificateAuthority, Counts, JoinedMaster, Secrets};
-pub use jobs::{JobRecord, JobSummary, OrphanPart, Owed};
+pub use cluster::{CertificateAuthority, Counts, JoinedMaster, SecretEpochs};
+pub use jobs::{JobRecord, JobSummary, OrphanPart, OutstandingJob};
 pub use minions::FactsRecord;
 pub use targets::{MineReader, SelectError};
 

@@ -13,14 +13,14 @@ impl Tables {
     /// Fails if the tables cannot be read.
     pub fn labels(&self, minion: &MinionId) -> Result<Labels, StoreError> {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(Labels::new()) };
-        self.reading(|live| pillar::labels(&live.kv, ordinal))
+        self.read_checked(|live| pillar::labels(&live.kv, ordinal))
     }
 
     /// Returns the labels of the minion `ordinal`, or `None` if it never had any.
     ///
     /// Fails if the tables cannot be read.
     pub fn labels_if_any(&self, ordinal: Ordinal) -> Result<Option<Labels>, StoreError> {
-        self.reading(|live| pillar::labels_if_any(&live.kv, ordinal))
+        self.read_checked(|live| pillar::labels_if_any(&live.kv, ordinal))
     }
 
     /// Returns the grains of `minion`, including its labels. A minion that has not reported any
@@ -48,7 +48,7 @@ impl Tables {
         time: LogicalTime,
     ) -> Result<Option<Map>, StoreError> {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(None) };
-        let row = self.reading(|live| facts::get(&live.kv, ordinal))?;
+        let row = self.read_checked(|live| facts::get(&live.kv, ordinal))?;
         let mut grains = row.and_then(|row| row.history().at(time, row.facts));
         if let Some(grains) = &mut grains {
             set_labels(grains, &Labels::new());
@@ -60,14 +60,14 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn sealed_secret(&self, name: &str) -> Result<Option<SealedSecret>, StoreError> {
-        self.reading(|live| pillar::secret(&live.kv, name))
+        self.read_checked(|live| pillar::secret(&live.kv, name))
     }
 
     /// Returns all encrypted pillar secrets, sorted by name.
     ///
     /// Fails if the tables cannot be read.
     pub fn sealed_secrets(&self) -> Result<Vec<SealedSecret>, StoreError> {
-        self.reading(|live| pillar::secrets(&live.kv))
+        self.read_checked(|live| pillar::secrets(&live.kv))
     }
 
     /// Returns the time at which a pillar secret or its set of readers last changed, or `None` if
@@ -75,6 +75,6 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn secrets_changed(&self) -> Result<Option<LogicalTime>, StoreError> {
-        self.reading(|live| pillar::secrets_changed(&live.kv))
+        self.read_checked(|live| pillar::secrets_changed(&live.kv))
     }
 }

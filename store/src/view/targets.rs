@@ -8,7 +8,7 @@
 use crate::error::StoreError;
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
-use saltern_wire::access::Sight;
+use saltern_wire::access::ReadScope;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::target::{Budget, Matcher, OverBudget, Target, TargetError};
 use saltern_wire::{Map, MinionId};
@@ -96,12 +96,13 @@ impl Tables {
     pub fn select(
         &self,
         matcher: &Matcher,
-        scope: &Sight,
+        scope: &ReadScope,
         budget: &mut Budget,
     ) -> Result<RoaringBitmap, SelectError> {
         // A plain list of ids is looked up directly.
-        if let Some(listed) = matcher.listed() {
-            let ids = listed.filter_map(|name| MinionId::new(name).ok()).filter(|id| scope.has(id));
+        if let Some(listed) = matcher.literal_ids() {
+            let ids =
+                listed.filter_map(|name| MinionId::new(name).ok()).filter(|id| scope.contains(id));
             return Ok(ids
                 .filter_map(|id| self.ordinal_of(&id))
                 .map(|ordinal| ordinal.0)
@@ -112,7 +113,7 @@ impl Tables {
         let accepted = self.accepted();
         let mut found = RoaringBitmap::new();
         let mut costliest = (0, None);
-        for (ordinal, id) in accepted.iter().filter(|(_, id)| scope.has(id)) {
+        for (ordinal, id) in accepted.iter().filter(|(_, id)| scope.contains(id)) {
             let grains = if matcher.needs_grains() { self.grains(id)? } else { Map::new() };
             let steps_before = budget.steps();
             let is_match = matcher.matches(id, &grains, budget);
@@ -163,7 +164,7 @@ impl Tables {
                     continue;
                 }
 
-                bytes += weight(&entry);
+                bytes += response_bytes(&entry);
                 if bytes > bytes_max {
                     return Err(SelectError::Large { function: function.into(), bytes_max });
                 }
@@ -177,7 +178,7 @@ impl Tables {
 }
 
 /// Returns the approximate size of `entry` in a response, in bytes.
-fn weight(entry: &MineEntry) -> usize {
+fn response_bytes(entry: &MineEntry) -> usize {
     let readers = entry.readers.as_ref().map_or(0, |readers| readers.expression.len());
     entry.value.to_string().len()
         + entry.minion.as_str().len()
@@ -214,7 +215,7 @@ impl ReadCheck<'_> {
         let steps_before = budget.steps();
         let verdict = match readers.stored_matcher(budget) {
             Ok(matcher) => matcher.matches(minion, grains, budget),
-            Err(TargetError::Cost(over)) => Err(over),
+            Err(TargetError::TooExpensive(over)) => Err(over),
             Err(_) => Ok(false),
         };
 

@@ -1,7 +1,10 @@
 //! Tests of authorisation when a command is applied. Only the permissions that the tables hold at
 //! that log position count.
 
-use crate::world::{Bench, World, accept, bootstrap_at, digest, id, job, set, sign, submit, take};
+use crate::world::{
+    TestReplica, TestStorage, accept_job, accept_key, bootstrap_at, digest, job, minion_id,
+    set_setting, sign, submit_key,
+};
 use saltern_store::command::{
     AccessCommand, Applied, Command, CommandError, JobCommand, MasterCommand, Reply,
 };
@@ -17,7 +20,7 @@ fn token(number: u8) -> ApiToken {
 }
 
 /// Builds the command that creates the API token `number`.
-fn create(number: u8, name: &str, grant: Grant, ttl_ms: u64) -> Command {
+fn create_token(number: u8, name: &str, grant: Grant, ttl_ms: u64) -> Command {
     let token = token(number);
     let id = token.id;
     let public_key = token.public_key();
@@ -26,7 +29,11 @@ fn create(number: u8, name: &str, grant: Grant, ttl_ms: u64) -> Command {
 
 fn operator(functions: &[&str], targets: &[&str]) -> Grant {
     let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-    Grant { functions: texts(functions), targets: texts(targets), ..Grant::of(Role::Operator) }
+    Grant {
+        functions: texts(functions),
+        targets: texts(targets),
+        ..Grant::from_role(Role::Operator)
+    }
 }
 
 /// Returns an actor with the API token `number`. The actor claims the admin role, which the store
@@ -41,26 +48,34 @@ fn root() -> Actor {
 
 /// Creates a replica with the accepted minions web1, web2 and db1 (ordinals 1 to 3) and three API
 /// tokens. `ci` (1) may run `test.*` on `web*`, `eve` (2) is a viewer, and `ann` (3) is an admin.
-fn world(storage: &Bench) -> World {
-    let mut replica = World::new(storage);
+fn replica_with_tokens(storage: &TestStorage) -> TestReplica {
+    let mut replica = TestReplica::new(storage);
     replica.run(bootstrap_at(LEVEL)).unwrap();
     replica.enrol(&["web1", "web2", "db1"]);
-    replica.run_as(root(), create(1, "ci", operator(&["test.*"], &["web*"]), 3_600_000)).unwrap();
-    replica.run_as(root(), create(2, "eve", Grant::viewer(), 3_600_000)).unwrap();
-    replica.run_as(root(), create(3, "ann", Grant::admin(), 3_600_000)).unwrap();
+    replica
+        .run_as(root(), create_token(1, "ci", operator(&["test.*"], &["web*"]), 3_600_000))
+        .unwrap();
+    replica.run_as(root(), create_token(2, "eve", Grant::viewer(), 3_600_000)).unwrap();
+    replica.run_as(root(), create_token(3, "ann", Grant::admin(), 3_600_000)).unwrap();
     replica
 }
 
 /// Opens a job that runs `function` on the minions `ordinals`, as `actor`. `slot` makes the jid
 /// unique.
-fn open(replica: &mut World, actor: Actor, slot: u64, function: &str, ordinals: &[u32]) -> Applied {
+fn open_job_as(
+    replica: &mut TestReplica,
+    actor: Actor,
+    slot: u64,
+    function: &str,
+    ordinals: &[u32],
+) -> Applied {
     let mut job = job(replica.now, slot, ordinals, 60_000);
     job.function = function.into();
     replica.run_as(actor, Command::Job(JobCommand::Open { job: sign(&job) }))
 }
 
 /// Asserts that a command was denied with a reason that contains `expected`.
-fn denied(applied: Applied, expected: &str) {
+fn assert_denied(applied: Applied, expected: &str) {
     match applied {
         Err(CommandError::Denied(reason)) => {
             assert!(reason.contains(expected), "{expected}: {reason}")
@@ -70,47 +85,59 @@ fn denied(applied: Applied, expected: &str) {
 }
 
 #[test]
-fn an_operator_runs_what_its_patterns_name_on_whom_they_name_and_nothing_else() {
-    for storage in Bench::both() {
-        let mut replica = world(&storage);
+fn an_operator_may_only_run_its_allowed_functions_on_its_allowed_minions() {
+    for storage in TestStorage::both() {
+        let mut replica = replica_with_tokens(&storage);
         let ci = || bearer(1, "ci");
         assert!(matches!(
-            open(&mut replica, ci(), 1, "test.ping", &[1, 2]),
+            open_job_as(&mut replica, ci(), 1, "test.ping", &[1, 2]),
             Ok(Reply::Opened { .. })
         ));
 
-        denied(open(&mut replica, ci(), 2, "cmd.run", &[1]), "may not run cmd.run");
-        denied(open(&mut replica, ci(), 3, "test.ping", &[1, 3]), "may not reach db1");
-        denied(open(&mut replica, ci(), 4, "test.ping", &[]), "empty target set");
-        denied(open(&mut replica, ci(), 5, "test.ping", &[1, 77]), "a minion without a name");
-        denied(replica.run_as(ci(), accept("web1")), "needs the role admin");
-        denied(replica.run_as(ci(), set("keep_jobs_seconds", json!(1))), "needs the role admin");
-        denied(
-            open(&mut replica, bearer(2, "eve"), 6, "test.ping", &[1]),
+        assert_denied(open_job_as(&mut replica, ci(), 2, "cmd.run", &[1]), "may not run cmd.run");
+        assert_denied(
+            open_job_as(&mut replica, ci(), 3, "test.ping", &[1, 3]),
+            "may not reach db1",
+        );
+        assert_denied(open_job_as(&mut replica, ci(), 4, "test.ping", &[]), "empty target set");
+        assert_denied(
+            open_job_as(&mut replica, ci(), 5, "test.ping", &[1, 77]),
+            "a minion without a name",
+        );
+        assert_denied(replica.run_as(ci(), accept_key("web1")), "needs the role admin");
+        assert_denied(
+            replica.run_as(ci(), set_setting("keep_jobs_seconds", json!(1))),
+            "needs the role admin",
+        );
+        assert_denied(
+            open_job_as(&mut replica, bearer(2, "eve"), 6, "test.ping", &[1]),
             "needs the role operator",
         );
         assert!(matches!(
-            open(&mut replica, bearer(3, "ann"), 7, "cmd.run", &[3]),
+            open_job_as(&mut replica, bearer(3, "ann"), 7, "cmd.run", &[3]),
             Ok(Reply::Opened { .. })
         ));
         assert!(
-            matches!(open(&mut replica, root(), 8, "cmd.run", &[]), Err(CommandError::NoTargets)),
+            matches!(
+                open_job_as(&mut replica, root(), 8, "cmd.run", &[]),
+                Err(CommandError::NoTargets)
+            ),
             "not a matter of rights"
         );
     }
 }
 
 #[test]
-fn only_an_actor_that_may_run_a_job_may_hold_and_end_it() {
-    let mut replica = world(&Bench::memory());
-    let jid = |replica: &World, slot| JobId::mint(replica.now, slot);
-    open(&mut replica, root(), 1, "test.ping", &[1, 2]).unwrap();
-    open(&mut replica, root(), 2, "cmd.run", &[1]).unwrap();
+fn only_an_actor_that_may_run_a_job_may_kill_it() {
+    let mut replica = replica_with_tokens(&TestStorage::memory());
+    let jid = |replica: &TestReplica, slot| JobId::mint(replica.now, slot);
+    open_job_as(&mut replica, root(), 1, "test.ping", &[1, 2]).unwrap();
+    open_job_as(&mut replica, root(), 2, "cmd.run", &[1]).unwrap();
     let own = jid(&replica, 1);
     let other = jid(&replica, 2);
     let end = |jid| Command::Job(JobCommand::End { jid, by: "ci".into() });
 
-    let kill = |replica: &mut World, slot, jid: JobId, ordinals: &[u32]| {
+    let kill = |replica: &mut TestReplica, slot, jid: JobId, ordinals: &[u32]| {
         let mut job = job(replica.now, slot, ordinals, 60_000);
         job.function = "saltutil.kill_job".into();
         job.arguments = vec![Value::String(jid.to_string())];
@@ -119,9 +146,9 @@ fn only_an_actor_that_may_run_a_job_may_hold_and_end_it() {
 
     // `ci` can neither kill a job whose function it may not run, nor kill on a minion outside its
     // targets.
-    denied(replica.run_as(bearer(1, "ci"), end(other)), "may not run cmd.run");
-    denied(kill(&mut replica, 3, other, &[1]), "may not run cmd.run");
-    denied(kill(&mut replica, 4, own, &[3]), "may not reach db1");
+    assert_denied(replica.run_as(bearer(1, "ci"), end(other)), "may not run cmd.run");
+    assert_denied(kill(&mut replica, 3, other, &[1]), "may not run cmd.run");
+    assert_denied(kill(&mut replica, 4, own, &[3]), "may not reach db1");
 
     // Passing the jid as a keyword argument does not bypass the check.
     let mut named = job(replica.now, 7, &[1], 60_000);
@@ -129,11 +156,11 @@ fn only_an_actor_that_may_run_a_job_may_hold_and_end_it() {
     named.arguments = Vec::new();
     named.keywords = Map::from_iter([("jid".to_owned(), other.to_string().into())]);
     let named = Command::Job(JobCommand::Open { job: sign(&named) });
-    denied(replica.run_as(bearer(1, "ci"), named), "may not run cmd.run");
+    assert_denied(replica.run_as(bearer(1, "ci"), named), "may not run cmd.run");
 
     // An unknown jid grants nothing, but a job that `ci` could have started may be killed.
     let absent = jid(&replica, 99);
-    denied(kill(&mut replica, 5, absent, &[1]), "may not run saltutil.kill_job");
+    assert_denied(kill(&mut replica, 5, absent, &[1]), "may not run saltutil.kill_job");
     assert!(matches!(kill(&mut replica, 6, own, &[1]), Ok(Reply::Opened { .. })));
     assert_eq!(replica.run_as(bearer(1, "ci"), end(own)), Ok(Reply::Done));
 }
@@ -142,9 +169,12 @@ fn only_an_actor_that_may_run_a_job_may_hold_and_end_it() {
 /// its value.
 #[test]
 fn an_actor_may_send_to_the_mine_only_functions_that_it_may_run() {
-    let mut replica = world(&Bench::memory());
+    let mut replica = replica_with_tokens(&TestStorage::memory());
     replica
-        .run_as(root(), create(9, "miner", operator(&["mine.*", "test.*"], &["*"]), 3_600_000))
+        .run_as(
+            root(),
+            create_token(9, "miner", operator(&["mine.*", "test.*"], &["*"]), 3_600_000),
+        )
         .unwrap();
 
     let mut send = |slot, arguments: &[&str], keywords: &[(&str, &str)]| {
@@ -157,35 +187,38 @@ fn an_actor_may_send_to_the_mine_only_functions_that_it_may_run() {
         replica.run_as(bearer(9, "miner"), Command::Job(JobCommand::Open { job: sign(&job) }))
     };
 
-    denied(send(1, &["cmd.run", "id"], &[]), "may not run cmd.run");
-    denied(send(2, &["x", "id"], &[("mine_function", "cmd.run")]), "may not run cmd.run");
-    denied(send(3, &[], &[("name", "cmd.run"), ("cmd", "id")]), "may not run cmd.run");
+    assert_denied(send(1, &["cmd.run", "id"], &[]), "may not run cmd.run");
+    assert_denied(send(2, &["x", "id"], &[("mine_function", "cmd.run")]), "may not run cmd.run");
+    assert_denied(send(3, &[], &[("name", "cmd.run"), ("cmd", "id")]), "may not run cmd.run");
     assert!(matches!(send(4, &["x"], &[("mine_function", "test.ping")]), Ok(Reply::Opened { .. })));
 }
 
 #[test]
-fn a_token_that_was_revoked_or_has_ended_does_nothing_from_that_entry_on() {
-    for storage in Bench::both() {
-        let mut replica = world(&storage);
+fn a_revoked_or_expired_token_is_denied_at_once() {
+    for storage in TestStorage::both() {
+        let mut replica = replica_with_tokens(&storage);
         let revoke = |number| Command::Access(AccessCommand::Revoke { id: token(number).id });
-        denied(replica.run_as(bearer(1, "ci"), revoke(2)), "needs the role admin");
+        assert_denied(replica.run_as(bearer(1, "ci"), revoke(2)), "needs the role admin");
         assert_eq!(replica.run_as(bearer(3, "ann"), revoke(1)), Ok(Reply::Done));
 
-        denied(open(&mut replica, bearer(1, "ci"), 1, "test.ping", &[1]), "was revoked");
+        assert_denied(
+            open_job_as(&mut replica, bearer(1, "ci"), 1, "test.ping", &[1]),
+            "was revoked",
+        );
         assert!(matches!(replica.run_as(root(), revoke(1)), Err(CommandError::NotFound(_))));
 
         // An expired token is denied even before a tick has deleted it.
-        replica.pass(3_601);
-        assert!(replica.state.token(token(3).id).is_some());
+        replica.advance_seconds(3_601);
+        assert!(replica.tables.token(token(3).id).is_some());
 
-        denied(replica.run_as(bearer(3, "ann"), submit("web9")), "has ended");
+        assert_denied(replica.run_as(bearer(3, "ann"), submit_key("web9")), "has ended");
         replica.run(Command::Tick).unwrap();
-        assert_eq!(replica.state.tokens(), []);
+        assert_eq!(replica.tables.tokens(), []);
 
-        let expected = digest(&replica.state);
-        replica.state.flush().unwrap();
+        let expected = digest(&replica.tables);
+        replica.tables.flush().unwrap();
         drop(replica);
-        assert_eq!(digest(&storage.state()), expected, "what is in memory is on the disk");
+        assert_eq!(digest(&storage.open_tables()), expected, "what is in memory is on the disk");
     }
 }
 
@@ -193,64 +226,64 @@ fn a_token_that_was_revoked_or_has_ended_does_nothing_from_that_entry_on() {
 /// offline minion comes back.
 #[test]
 fn revoking_a_token_ends_its_jobs_for_minions_that_have_not_accepted_them() {
-    for storage in Bench::both() {
-        let mut replica = world(&storage);
+    for storage in TestStorage::both() {
+        let mut replica = replica_with_tokens(&storage);
         for slot in 1..=3 {
-            open(&mut replica, bearer(1, "ci"), slot, "test.ping", &[1, 2]).unwrap();
+            open_job_as(&mut replica, bearer(1, "ci"), slot, "test.ping", &[1, 2]).unwrap();
         }
 
         // Minion 1 accepts the first of the token's three jobs. Root opens a fourth, and revokes
         // the token.
-        let jids = replica.state.open_jobs();
-        open(&mut replica, root(), 4, "test.ping", &[1]).unwrap();
-        replica.run(take(jids[0], 1)).unwrap();
+        let jids = replica.tables.open_jobs();
+        open_job_as(&mut replica, root(), 4, "test.ping", &[1]).unwrap();
+        replica.run(accept_job(jids[0], 1)).unwrap();
         replica.run_as(root(), Command::Access(AccessCommand::Revoke { id: token(1).id })).unwrap();
         let outstanding =
-            |replica: &World, ordinal| replica.state.open_jobs_for(Ordinal(ordinal)).len();
+            |replica: &TestReplica, ordinal| replica.tables.open_jobs_for(Ordinal(ordinal)).len();
         assert_eq!(
             (outstanding(&replica, 1), outstanding(&replica, 2)),
             (2, 0),
             "what it runs, and that of root"
         );
         assert!(jids.iter().all(|jid| {
-            replica.state.offers_of(jid).is_some_and(|offers| offers.groups.is_empty())
+            replica.tables.offers_of(jid).is_some_and(|offers| offers.groups.is_empty())
         }));
 
         replica.run(Command::Tick).unwrap();
-        assert_eq!(replica.state.open_jobs().len(), 2, "one runs, one is root's");
+        assert_eq!(replica.tables.open_jobs().len(), 2, "one runs, one is root's");
         let progress_of =
-            |jid| replica.state.progress(jid).unwrap().into_iter().map(|(.., progress)| progress);
+            |jid| replica.tables.progress(jid).unwrap().into_iter().map(|(.., progress)| progress);
         assert_eq!(progress_of(&jids[1]).collect::<Vec<_>>(), [Progress::Killed; 2]);
 
-        let expected = digest(&replica.state);
-        replica.state.flush().unwrap();
+        let expected = digest(&replica.tables);
+        replica.tables.flush().unwrap();
         drop(replica);
-        assert_eq!(digest(&storage.state()), expected, "what is in memory is on the disk");
+        assert_eq!(digest(&storage.open_tables()), expected, "what is in memory is on the disk");
     }
 }
 
 #[test]
-fn one_operator_leaves_places_for_the_jobs_of_others() {
-    let mut replica = world(&Bench::memory());
-    replica.run(set("open_jobs_max", json!(10))).unwrap();
+fn one_token_cannot_use_up_the_limit_of_open_jobs() {
+    let mut replica = replica_with_tokens(&TestStorage::memory());
+    replica.run(set_setting("open_jobs_max", json!(10))).unwrap();
     let refused = (1..=10)
-        .find_map(|slot| open(&mut replica, bearer(1, "ci"), slot, "test.ping", &[1]).err());
+        .find_map(|slot| open_job_as(&mut replica, bearer(1, "ci"), slot, "test.ping", &[1]).err());
     let refused = refused.expect("it does not get all").to_string();
     assert!(refused.starts_with("5 jobs of this token are open"), "{refused}");
 
-    open(&mut replica, bearer(3, "ann"), 21, "test.ping", &[1]).unwrap();
+    open_job_as(&mut replica, bearer(3, "ann"), 21, "test.ping", &[1]).unwrap();
     for slot in 31..=34 {
-        open(&mut replica, root(), slot, "test.ping", &[1]).unwrap();
+        open_job_as(&mut replica, root(), slot, "test.ping", &[1]).unwrap();
     }
 
-    let refused = open(&mut replica, root(), 35, "test.ping", &[1]).unwrap_err().to_string();
+    let refused = open_job_as(&mut replica, root(), 35, "test.ping", &[1]).unwrap_err().to_string();
     assert!(refused.starts_with("10 jobs are open"), "{refused}");
 }
 
 #[test]
-fn a_signed_out_session_is_known_until_it_would_have_ended() {
-    let mut replica = world(&Bench::memory());
-    let until = |seconds| world_time(&replica, seconds);
+fn a_sign_out_is_stored_until_the_session_would_have_expired() {
+    let mut replica = replica_with_tokens(&TestStorage::memory());
+    let until = |seconds| seconds_from_now(&replica, seconds);
     let end = until(3600);
     let beyond = until(48 * 3600);
     let sign_out = |session, until| Command::Access(AccessCommand::SignOut { session, until });
@@ -260,29 +293,30 @@ fn a_signed_out_session_is_known_until_it_would_have_ended() {
         "nothing is kept for ever"
     );
 
-    let is_out = |replica: &World, session| replica.state.has_signed_out(&session, end).unwrap();
+    let is_out =
+        |replica: &TestReplica, session| replica.tables.has_signed_out(&session, end).unwrap();
     assert_eq!((is_out(&replica, [7; 16]), is_out(&replica, [8; 16])), (true, false));
-    replica.pass(3601);
+    replica.advance_seconds(3601);
     replica.run(Command::Tick).unwrap();
     assert!(!is_out(&replica, [7; 16]), "its cookie is too old by itself");
 }
 
-fn world_time(replica: &World, seconds: u64) -> LogicalTime {
+fn seconds_from_now(replica: &TestReplica, seconds: u64) -> LogicalTime {
     replica.now.plus(Duration::from_secs(seconds))
 }
 
 #[test]
-fn tokens_are_bounded_named_once_and_of_a_life_that_ends() {
-    let mut replica = world(&Bench::memory());
+fn invalid_duplicate_and_excess_tokens_are_refused() {
+    let mut replica = replica_with_tokens(&TestStorage::memory());
     let many = vec!["*"; 65];
     for (command, message) in [
-        (create(9, "ci", Grant::viewer(), 60_000), "\"ci\""),
-        (create(1, "other", Grant::viewer(), 60_000), "or this id"),
-        (create(9, "a b", Grant::viewer(), 60_000), "\"a b\""),
-        (create(9, "x", operator(&["*"], &[]), 60_000), "pattern of targets"),
-        (create(9, "x", operator(&many, &["*"]), 60_000), "65"),
-        (create(9, "x", Grant::admin(), 0), "0 ms"),
-        (create(9, "x", Grant::admin(), 400 * 24 * 3_600_000), "366 days"),
+        (create_token(9, "ci", Grant::viewer(), 60_000), "\"ci\""),
+        (create_token(1, "other", Grant::viewer(), 60_000), "or this id"),
+        (create_token(9, "a b", Grant::viewer(), 60_000), "\"a b\""),
+        (create_token(9, "x", operator(&["*"], &[]), 60_000), "pattern of targets"),
+        (create_token(9, "x", operator(&many, &["*"]), 60_000), "65"),
+        (create_token(9, "x", Grant::admin(), 0), "0 ms"),
+        (create_token(9, "x", Grant::admin(), 400 * 24 * 3_600_000), "366 days"),
     ] {
         let refused = replica.run(command).unwrap_err().to_string();
         assert!(refused.contains(message), "{message}: {refused}");
@@ -315,38 +349,38 @@ fn tokens_are_bounded_named_once_and_of_a_life_that_ends() {
 }
 
 #[test]
-fn tokens_and_join_tokens_do_not_meet() {
-    for storage in Bench::both() {
-        let mut replica = world(&storage);
+fn api_tokens_and_join_tokens_are_stored_separately() {
+    for storage in TestStorage::both() {
+        let mut replica = replica_with_tokens(&storage);
         let join = MasterCommand::Token { secret_hash: [b'a'; 32], ttl_ms: 3_600_000, uses: 1 };
         replica.run(Command::Master(join)).unwrap();
-        assert_eq!(replica.state.tokens().len(), 3);
-        assert!(replica.state.token_ends(&[b'a'; 32]).unwrap().is_some());
+        assert_eq!(replica.tables.tokens().len(), 3);
+        assert!(replica.tables.join_token_expiry(&[b'a'; 32]).unwrap().is_some());
 
         let names: Vec<_> = replica
-            .state
+            .tables
             .tokens()
             .into_iter()
             .map(|record| (record.name, record.created_by))
             .collect();
         assert_eq!(names, ["ann", "ci", "eve"].map(|name| (name.to_owned(), "root".to_owned())));
-        assert_eq!(replica.state.ordinal_of(&id("web1")).map(|ordinal| ordinal.0), Some(1));
+        assert_eq!(replica.tables.ordinal_of(&minion_id("web1")).map(|ordinal| ordinal.0), Some(1));
     }
 }
 
 mod audit {
     use super::*;
     use saltern_store::command::AuditCommand;
-    use saltern_wire::audit::{AuditEntry, Chain};
+    use saltern_wire::audit::{AuditEntry, ChainVerifier};
 
-    fn all(replica: &World) -> Vec<AuditEntry> {
-        replica.state.audit(Some(0), None, usize::MAX, &|_| true).unwrap().entries
+    fn audit_entries(replica: &TestReplica) -> Vec<AuditEntry> {
+        replica.tables.audit(Some(0), None, usize::MAX, &|_| true).unwrap().entries
     }
 
     /// Asserts that the hash chain of the audit log is intact from its first entry to its last.
-    fn verify(replica: &World) {
-        let page = replica.state.audit(Some(0), None, usize::MAX, &|_| true).unwrap();
-        let mut chain = Chain::default();
+    fn verify(replica: &TestReplica) {
+        let page = replica.tables.audit(Some(0), None, usize::MAX, &|_| true).unwrap();
+        let mut chain = ChainVerifier::default();
         page.entries.iter().try_for_each(|entry| chain.push(entry)).unwrap();
         chain.finish(&page.head).unwrap();
         assert_eq!(
@@ -356,12 +390,12 @@ mod audit {
     }
 
     #[test]
-    fn who_did_what_is_noted_once_with_what_became_of_it() {
-        for storage in Bench::both() {
-            let mut replica = world(&storage);
-            open(&mut replica, bearer(1, "ci"), 1, "test.ping", &[1, 2]).unwrap();
-            let _ = open(&mut replica, bearer(1, "ci"), 2, "cmd.run", &[1]);
-            replica.run_as(bearer(3, "ann"), accept("web1")).unwrap();
+    fn each_action_is_audited_once_with_its_actor_and_outcome() {
+        for storage in TestStorage::both() {
+            let mut replica = replica_with_tokens(&storage);
+            open_job_as(&mut replica, bearer(1, "ci"), 1, "test.ping", &[1, 2]).unwrap();
+            let _ = open_job_as(&mut replica, bearer(1, "ci"), 2, "cmd.run", &[1]);
+            replica.run_as(bearer(3, "ann"), accept_key("web1")).unwrap();
             let note = AuditCommand::Note {
                 action: "snapshot.save".into(),
                 target: "all".into(),
@@ -372,7 +406,7 @@ mod audit {
 
             // Skip the set-up's key acceptances. Its three token creations and the four actions
             // above remain.
-            let audited: Vec<_> = all(&replica)
+            let audited: Vec<_> = audit_entries(&replica)
                 .into_iter()
                 .skip_while(|entry| entry.action == "key.accept")
                 .map(|entry| (entry.actor, entry.role, entry.action, entry.target, entry.outcome))
@@ -394,10 +428,10 @@ mod audit {
 
             // The audit log is the same after the tables are reopened.
             verify(&replica);
-            let expected = (digest(&replica.state), all(&replica));
-            replica.state.flush().unwrap();
+            let expected = (digest(&replica.tables), audit_entries(&replica));
+            replica.tables.flush().unwrap();
             drop(replica);
-            let reopened = storage.state();
+            let reopened = storage.open_tables();
             assert_eq!(
                 (digest(&reopened), reopened.audit(Some(0), None, 99, &|_| true).unwrap().entries),
                 expected
@@ -406,18 +440,18 @@ mod audit {
     }
 
     #[test]
-    fn a_master_that_names_no_actor_is_noted_under_its_own_number() {
-        let mut replica = world(&Bench::memory());
-        let before = all(&replica).len();
-        replica.run(create(9, "hidden", Grant::admin(), 60_000)).unwrap();
+    fn a_command_without_an_actor_is_audited_under_its_master() {
+        let mut replica = replica_with_tokens(&TestStorage::memory());
+        let before = audit_entries(&replica).len();
+        replica.run(create_token(9, "hidden", Grant::admin(), 60_000)).unwrap();
         replica.enrol(&["web9"]);
-        replica.run(set("job_ttl_ms", json!(7))).unwrap();
-        replica.run(set("drill_canary", json!(7))).unwrap();
+        replica.run(set_setting("job_ttl_ms", json!(7))).unwrap();
+        replica.run(set_setting("drill_canary", json!(7))).unwrap();
         replica
             .run(Command::Master(MasterCommand::Token { secret_hash: [1; 32], ttl_ms: 1, uses: 1 }))
             .unwrap();
-        replica.open(1, &[1]);
-        let noted = all(&replica).split_off(before);
+        replica.open_job(1, &[1]);
+        let noted = audit_entries(&replica).split_off(before);
         assert!(noted.iter().all(|entry| entry.actor == "master 1"), "{noted:?}");
 
         let actions: Vec<_> = noted.iter().map(|entry| entry.action.as_str()).collect();
@@ -429,73 +463,76 @@ mod audit {
 
     /// Checks that an actor cannot push an entry out of the audit log by causing many others.
     #[test]
-    fn entries_end_by_time_alone_and_the_chain_holds() {
-        let mut replica = world(&Bench::memory());
+    fn entries_expire_only_by_age_and_the_hash_chain_stays_intact() {
+        let mut replica = replica_with_tokens(&TestStorage::memory());
         for slot in 0..2_000 {
-            let _ = open(&mut replica, bearer(1, "ci"), slot, "cmd.run", &[1]);
+            let _ = open_job_as(&mut replica, bearer(1, "ci"), slot, "cmd.run", &[1]);
         }
 
-        assert_eq!((all(&replica).len(), all(&replica)[0].action.as_str()), (2_006, "key.accept"));
+        assert_eq!(
+            (audit_entries(&replica).len(), audit_entries(&replica)[0].action.as_str()),
+            (2_006, "key.accept")
+        );
         verify(&replica);
 
         // Let all entries but the last one grow older than the retention time.
-        replica.run(set("audit_keep_seconds", json!(60))).unwrap();
-        replica.pass(50);
-        replica.run_as(root(), set("job_ttl_ms", json!(1))).unwrap();
-        replica.pass(20);
+        replica.run(set_setting("audit_keep_seconds", json!(60))).unwrap();
+        replica.advance_seconds(50);
+        replica.run_as(root(), set_setting("job_ttl_ms", json!(1))).unwrap();
+        replica.advance_seconds(20);
 
         // Each tick deletes only a bounded number of entries.
         for _ in 0..4 {
             replica.run(Command::Tick).unwrap();
         }
-        assert_eq!(all(&replica).len(), 1);
+        assert_eq!(audit_entries(&replica).len(), 1);
 
         verify(&replica);
-        replica.pass(100);
+        replica.advance_seconds(100);
         replica.run(Command::Tick).unwrap();
-        assert_eq!(all(&replica), []);
+        assert_eq!(audit_entries(&replica), []);
 
         verify(&replica);
-        replica.run_as(root(), set("job_ttl_ms", json!(2))).unwrap();
-        assert_eq!(all(&replica)[0].number, 2_009, "numbers go on");
+        replica.run_as(root(), set_setting("job_ttl_ms", json!(2))).unwrap();
+        assert_eq!(audit_entries(&replica)[0].number, 2_009, "numbers go on");
         verify(&replica);
     }
 
     #[test]
-    fn a_repeated_request_is_noted_once_and_pages_meet() {
-        let mut replica = world(&Bench::memory());
+    fn a_repeated_request_is_audited_once_and_paging_skips_nothing() {
+        let mut replica = replica_with_tokens(&TestStorage::memory());
         let request_id = Some(saltern_wire::RequestId::from_bytes([4; 16]));
         for _ in 0..3 {
             let proposal = saltern_store::command::Proposal {
                 request: request_id,
                 by: saltern_wire::MasterId(1),
                 stamp: replica.now,
-                command: set("job_ttl_ms", json!(7)),
+                command: set_setting("job_ttl_ms", json!(7)),
                 actor: Some(root()),
             };
 
             let item =
                 replica.entry(saltern_store::Payload::Proposal(std::sync::Arc::new(proposal)));
-            replica.state.apply(&[item]).unwrap();
+            replica.tables.apply(&[item]).unwrap();
         }
 
-        assert_eq!(all(&replica).len(), 7);
+        assert_eq!(audit_entries(&replica).len(), 7);
 
         // Page backwards from the newest entry, and then forwards from the oldest.
         let page =
-            |after, before, limit| replica.state.audit(after, before, limit, &|_| true).unwrap();
-        let numbers = |piece: &saltern_store::view::AuditPiece| {
+            |after, before, limit| replica.tables.audit(after, before, limit, &|_| true).unwrap();
+        let numbers = |piece: &saltern_store::view::AuditScanPage| {
             piece.entries.iter().map(|entry| entry.number).collect::<Vec<_>>()
         };
         let newest = page(None, None, 6);
-        assert_eq!((numbers(&newest), newest.upto), (vec![7, 6, 5, 4, 3, 2], Some(2)));
+        assert_eq!((numbers(&newest), newest.resume_from), (vec![7, 6, 5, 4, 3, 2], Some(2)));
 
-        let rest = page(None, newest.upto, 3);
-        assert_eq!((numbers(&rest), rest.upto), (vec![1], None));
+        let rest = page(None, newest.resume_from, 3);
+        assert_eq!((numbers(&rest), rest.resume_from), (vec![1], None));
         let oldest = page(Some(0), None, 7);
-        assert_eq!((numbers(&oldest), oldest.upto), (vec![1, 2, 3, 4, 5, 6, 7], None));
+        assert_eq!((numbers(&oldest), oldest.resume_from), (vec![1, 2, 3, 4, 5, 6, 7], None));
 
-        let none = replica.state.audit(None, None, 2, &|entry| entry.actor == "absent").unwrap();
-        assert_eq!((numbers(&none), none.upto), (vec![], None));
+        let none = replica.tables.audit(None, None, 2, &|entry| entry.actor == "absent").unwrap();
+        assert_eq!((numbers(&none), none.resume_from), (vec![], None));
     }
 }

@@ -2,10 +2,10 @@
 //! from one master's tables.
 
 use crate::world::{
-    Bench, World, bootstrap, ca, cluster, digest, facts, master_list, mine, outcome, parts,
-    public_key, record, submit, take,
+    TestReplica, TestStorage, accept_job, bootstrap, ca, cluster, digest, master_list, outcome,
+    public_key, record_return, report_grains, report_mine, return_parts, submit_key,
 };
-use saltern_store::archive::{Export, Import, scratch};
+use saltern_store::archive::{Export, Import, scratch_copy};
 use saltern_store::command::{Command, CommandError, MasterCommand, Reply};
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::Progress;
@@ -17,19 +17,19 @@ use std::ops::ControlFlow;
 /// Creates a replica with keys, grains, a mine value, a join token and two jobs. Returns it with
 /// the jid of the finished job and the jid of the open one, for which two minions have not
 /// returned.
-fn lived_in(storage: &Bench) -> (World, JobId, JobId) {
-    let mut replica = World::new(storage);
+fn populated_replica(storage: &TestStorage) -> (TestReplica, JobId, JobId) {
+    let mut replica = TestReplica::new(storage);
     replica.run(bootstrap()).unwrap();
     replica.enrol(&["web1", "web2", "web3"]);
-    replica.run(submit("web4")).unwrap();
-    replica.run(facts("web1", 7, "debian")).unwrap();
-    replica.run(mine(1, "network.ip_addrs", Some(json!(["10.0.0.2"])), (7, 3))).unwrap();
-    let done = replica.open(1, &[1]);
-    replica.run(record(1, parts(done, &outcome("one", true)))).unwrap();
-    replica.pass(1);
-    let open = replica.open(2, &[1, 2, 3]);
-    replica.run(take(open, 1)).unwrap();
-    replica.run(record(3, parts(open, &outcome("three", true)))).unwrap();
+    replica.run(submit_key("web4")).unwrap();
+    replica.run(report_grains("web1", 7, "debian")).unwrap();
+    replica.run(report_mine(1, "network.ip_addrs", Some(json!(["10.0.0.2"])), (7, 3))).unwrap();
+    let done = replica.open_job(1, &[1]);
+    replica.run(record_return(1, return_parts(done, &outcome("one", true)))).unwrap();
+    replica.advance_seconds(1);
+    let open = replica.open_job(2, &[1, 2, 3]);
+    replica.run(accept_job(open, 1)).unwrap();
+    replica.run(record_return(3, return_parts(open, &outcome("three", true)))).unwrap();
     let secret_hash = [5; 32];
     replica
         .run(Command::Master(MasterCommand::Token { secret_hash, ttl_ms: 3_600_000, uses: 2 }))
@@ -39,10 +39,14 @@ fn lived_in(storage: &Bench) -> (World, JobId, JobId) {
 
 /// Imports the rows of `export` into the new directory `name`, checks the export's row counts, and
 /// returns the imported tables.
-fn copy(export: &Export, storage: &Bench, name: &str) -> std::sync::Arc<saltern_store::Tables> {
+fn import_rows(
+    export: &Export,
+    storage: &TestStorage,
+    name: &str,
+) -> std::sync::Arc<saltern_store::Tables> {
     let mut import = Import::begin(storage.engine.clone(), &storage.dir(name)).unwrap();
-    let counts = export.rows(&mut |table, key, value| {
-        import.row(table, key, value).unwrap();
+    let counts = export.visit_rows(&mut |table, key, value| {
+        import.add_row(table, key, value).unwrap();
         ControlFlow::Continue(())
     });
     let counts = counts.unwrap().expect("to the end");
@@ -64,18 +68,18 @@ fn copy(export: &Export, storage: &Bench, name: &str) -> std::sync::Arc<saltern_
 }
 
 #[test]
-fn what_went_out_comes_back_whatever_is_applied_meanwhile() {
-    for storage in Bench::both() {
-        let (mut replica, ..) = lived_in(&storage);
-        let digest_at_export = digest(&replica.state);
-        let export_index = replica.state.revision();
+fn an_export_restores_the_tables_as_they_were_when_it_began() {
+    for storage in TestStorage::both() {
+        let (mut replica, ..) = populated_replica(&storage);
+        let digest_at_export = digest(&replica.tables);
+        let export_index = replica.tables.revision();
         let export =
-            Export::begin(storage.engine.clone(), &replica.state, &storage.dir("export")).unwrap();
+            Export::begin(storage.engine.clone(), &replica.tables, &storage.dir("export")).unwrap();
         replica.enrol(&["web9"]);
-        assert_ne!(digest(&replica.state), digest_at_export);
+        assert_ne!(digest(&replica.tables), digest_at_export);
         assert_eq!(export.revision(), export_index);
 
-        let restored = copy(&export, &storage, "restored");
+        let restored = import_rows(&export, &storage, "restored");
         assert_eq!(digest(&restored), digest_at_export, "{}", storage.name);
         assert_eq!(restored.position(), Some(format!("1.{}", export_index.0).into_bytes()));
 
@@ -89,11 +93,11 @@ fn what_went_out_comes_back_whatever_is_applied_meanwhile() {
 }
 
 #[test]
-fn a_row_that_cannot_be_read_does_not_come_in() {
-    let storage = Bench::memory();
+fn an_import_refuses_rows_that_cannot_be_decoded() {
+    let storage = TestStorage::memory();
     let mut import = Import::begin(storage.engine.clone(), &storage.dir("restored")).unwrap();
-    assert!(import.row("keys", b"x", b"y").is_err());
-    assert!(import.row("of the future", b"x", b"y").unwrap_err().to_string().contains("newer"));
+    assert!(import.add_row("keys", b"x", b"y").is_err());
+    assert!(import.add_row("of the future", b"x", b"y").unwrap_err().to_string().contains("newer"));
 
     import.finish().unwrap();
     assert!(
@@ -104,21 +108,21 @@ fn a_row_that_cannot_be_read_does_not_come_in() {
 
 #[test]
 fn a_scratch_copy_changes_nothing_of_the_original() {
-    for storage in Bench::both() {
-        let (mut replica, ..) = lived_in(&storage);
-        let before = digest(&replica.state);
+    for storage in TestStorage::both() {
+        let (mut replica, ..) = populated_replica(&storage);
+        let before = digest(&replica.tables);
         let copy =
-            scratch(storage.engine.clone(), &replica.state, &storage.dir("scratch")).unwrap();
-        let item = replica.item(submit("web7"));
+            scratch_copy(storage.engine.clone(), &replica.tables, &storage.dir("scratch")).unwrap();
+        let item = replica.command_entry(submit_key("web7"));
         copy.apply(&[item]).unwrap();
         assert_ne!(digest(&copy), before);
-        assert_eq!(digest(&replica.state), before, "{}", storage.name);
+        assert_eq!(digest(&replica.tables), before, "{}", storage.name);
     }
 }
 
 /// Builds a `ForceNewCluster` command. `cluster` is the byte that fills the new cluster id, and
 /// `masters` are pairs of id and name.
-fn successor(
+fn force_new_cluster(
     generation: u64,
     cluster: u8,
     succeeds: &[ClusterId],
@@ -140,19 +144,19 @@ fn successor(
 }
 
 #[test]
-fn a_forced_new_cluster_keeps_what_it_knows_and_leaves_nothing_open() {
-    let storage = Bench::memory();
-    let (mut replica, done, open) = lived_in(&storage);
-    let fresh = replica.state.fresh_master_id();
+fn a_forced_new_cluster_keeps_its_data_and_cancels_open_jobs() {
+    let storage = TestStorage::memory();
+    let (mut replica, done, open) = populated_replica(&storage);
+    let fresh = replica.tables.fresh_master_id();
     assert!(fresh.0 > 1000, "{fresh}");
 
     // The command needs a higher generation, the old cluster as predecessor of a new id, and
     // exactly one master.
     let masters = [(fresh.0, "gamma")];
     for (invalid, expected) in [
-        (successor(1, 7, &[], &masters), "above 1"),
-        (successor(2, 9, &[], &masters), "succeeds"),
-        (successor(2, 7, &[], &[(1, "alpha"), (2, "beta")]), "not one"),
+        (force_new_cluster(1, 7, &[], &masters), "above 1"),
+        (force_new_cluster(2, 9, &[], &masters), "succeeds"),
+        (force_new_cluster(2, 7, &[], &[(1, "alpha"), (2, "beta")]), "not one"),
     ] {
         let refused: CommandError = replica.run(invalid).unwrap_err();
         assert!(refused.to_string().contains(expected), "{refused}");
@@ -160,9 +164,9 @@ fn a_forced_new_cluster_keeps_what_it_knows_and_leaves_nothing_open() {
 
     // A valid command changes the cluster id and certificate, and keeps the CA key and the minion
     // keys.
-    let applied = replica.apply(successor(2, 9, &[cluster()], &masters));
+    let applied = replica.apply(force_new_cluster(2, 9, &[cluster()], &masters));
     assert_eq!(applied.applied, Ok(Reply::Done));
-    let tables = &replica.state;
+    let tables = &replica.tables;
     assert_eq!(tables.cluster(), Some(ClusterId::from_bytes([9; 16])));
     assert_eq!(
         (tables.ca().unwrap().certificate_pem.as_str(), tables.ca().unwrap().secret_check),
@@ -179,16 +183,16 @@ fn a_forced_new_cluster_keeps_what_it_knows_and_leaves_nothing_open() {
     let all = [1, 2, 3].map(|ordinal| progress_of(&open, ordinal));
     assert_eq!(all, [Progress::Cancelled, Progress::Cancelled, Progress::Returned]);
     assert_eq!(progress_of(&done, 1), Progress::Returned);
-    assert_eq!(tables.token_ends(&[5; 32]).unwrap(), None);
+    assert_eq!(tables.join_token_expiry(&[5; 32]).unwrap(), None);
     assert_eq!(
         tables.masters().unwrap().iter().map(|master| master.master).collect::<Vec<_>>(),
         [fresh]
     );
 
     // A return that was still in transit replaces the cancellation.
-    replica.run(record(2, parts(open, &outcome("two", true)))).unwrap();
+    replica.run(record_return(2, return_parts(open, &outcome("two", true)))).unwrap();
     assert_eq!(
-        replica.state.progress_of(&open, Ordinal(2)).unwrap().unwrap().0,
+        replica.tables.progress_of(&open, Ordinal(2)).unwrap().unwrap().0,
         Progress::Returned
     );
 
@@ -208,11 +212,11 @@ fn a_forced_new_cluster_keeps_what_it_knows_and_leaves_nothing_open() {
     assert!(master.0 > fresh.0 + 999, "{master}");
 
     // A second forced new cluster needs a higher generation still.
-    assert!(replica.run(successor(2, 9, &[], &[(master.0, "delta")])).is_err());
-    let item = replica.item_as(
+    assert!(replica.run(force_new_cluster(2, 9, &[], &[(master.0, "delta")])).is_err());
+    let item = replica.request_entry(
         Some(RequestId::from_bytes([3; 16])),
-        successor(3, 9, &[], &[(master.0, "delta")]),
+        force_new_cluster(3, 9, &[], &[(master.0, "delta")]),
     );
-    assert_eq!(replica.state.apply(&[item]).unwrap()[0].applied, Ok(Reply::Done));
-    assert_eq!(replica.state.masters().unwrap()[0].master, master);
+    assert_eq!(replica.tables.apply(&[item]).unwrap()[0].applied, Ok(Reply::Done));
+    assert_eq!(replica.tables.masters().unwrap()[0].master, master);
 }

@@ -2,14 +2,14 @@
 //! happens to its minions, and behaves the same after the tables are reopened.
 
 use crate::world::{
-    Bench, World, accept, bootstrap_at, cluster, delete, digest, facts, job, outcome, parts,
-    record, sign, take,
+    TestReplica, TestStorage, accept_job, accept_key, bootstrap_at, cluster, delete_key, digest,
+    job, outcome, record_return, report_grains, return_parts, sign,
 };
 use proptest::prelude::{Just, Strategy, any, prop_oneof};
 use proptest::test_runner::{Config, TestRunner};
 use saltern_store::AppliedEntry;
 use saltern_store::command::{Command, CommandError, Effect, JobCommand};
-use saltern_wire::batch::{BatchPolicy, BatchSize, EndReason, SlotVerdict, WHOLE_MS};
+use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy, BatchSize, EndReason, SlotVerdict};
 use saltern_wire::job::Progress::{
     self, Accepted, Expired, Failed, Held, Killed, Returned, Skipped, Unreachable, Waiting,
 };
@@ -29,8 +29,8 @@ fn policy(size: &str) -> BatchPolicy {
 }
 
 /// Creates a bootstrapped replica with the ten minions `NAMES` accepted, as ordinals 1 to 10.
-fn begin(storage: &Bench) -> World {
-    let mut replica = World::new(storage);
+fn replica_with_minions(storage: &TestStorage) -> TestReplica {
+    let mut replica = TestReplica::new(storage);
     replica.run(bootstrap_at(LEVEL)).unwrap();
     replica.enrol(&NAMES);
     replica
@@ -39,12 +39,12 @@ fn begin(storage: &Bench) -> World {
 /// Returns the jid of a batched job for all ten minions, and the command that opens it.
 fn open_batch(now: LogicalTime, slot: u64, policy: BatchPolicy) -> (JobId, Command) {
     let all: Vec<u32> = (1..=NAMES.len() as u32).collect();
-    let batched_job = Job { batched: true, ..job(now, slot, &all, WHOLE_MS) };
+    let batched_job = Job { batched: true, ..job(now, slot, &all, BATCH_DURATION_MS_MAX) };
     assert_eq!(batched_job.cluster, cluster());
     (batched_job.jid, Command::Job(JobCommand::OpenBatch { job: sign(&batched_job), policy }))
 }
 
-fn open(replica: &mut World, policy: BatchPolicy) -> JobId {
+fn open(replica: &mut TestReplica, policy: BatchPolicy) -> JobId {
     let (jid, command) = open_batch(replica.now, 1, policy);
     replica.run(command).unwrap();
     jid
@@ -54,35 +54,35 @@ fn pause(jid: JobId, paused: bool) -> Command {
     Command::Job(JobCommand::Pause { jid, paused, by: "ops".into() })
 }
 
-fn end(jid: JobId) -> Command {
+fn kill_job(jid: JobId) -> Command {
     Command::Job(JobCommand::End { jid, by: "ops".into() })
 }
 
 /// Builds the command that records the minion's return.
-fn done(jid: JobId, ordinal: u32, success: bool) -> Command {
-    record(ordinal, parts(jid, &outcome("x", success)))
+fn job_return(jid: JobId, ordinal: u32, success: bool) -> Command {
+    record_return(ordinal, return_parts(jid, &outcome("x", success)))
 }
 
 /// Returns the progress of each minion of the job, in the order of their ordinals.
-fn standing(replica: &World, jid: JobId) -> Vec<Progress> {
-    replica.state.progress(&jid).unwrap().into_iter().map(|(.., progress)| progress).collect()
+fn minion_progress(replica: &TestReplica, jid: JobId) -> Vec<Progress> {
+    replica.tables.progress(&jid).unwrap().into_iter().map(|(.., progress)| progress).collect()
 }
 
 /// Advances time by `seconds` with a tick every three seconds, as an idle leader does. Returns the
 /// ordinals of the minions that got a batch slot meanwhile.
-fn idle(replica: &mut World, seconds: u64) -> Vec<u32> {
+fn tick_for_seconds(replica: &mut TestReplica, seconds: u64) -> Vec<u32> {
     let mut ordinals = Vec::new();
     for second in 1..=seconds {
-        replica.pass(1);
+        replica.advance_seconds(1);
         if second % 3 == 0 || second == seconds {
-            ordinals.extend(released(&replica.apply(Command::Tick)));
+            ordinals.extend(granted_slots(&replica.apply(Command::Tick)));
         }
     }
     ordinals
 }
 
 /// Returns the ordinals of the minions that got a batch slot when `entry` was applied.
-fn released(entry: &AppliedEntry) -> Vec<u32> {
+fn granted_slots(entry: &AppliedEntry) -> Vec<u32> {
     let mut granted = Vec::new();
     for effect in &entry.effects {
         if let Effect::Released { ordinals, .. } = effect {
@@ -93,57 +93,69 @@ fn released(entry: &AppliedEntry) -> Vec<u32> {
 }
 
 #[test]
-fn turns_come_as_places_become_free() {
-    for storage in Bench::both() {
-        let mut replica = begin(&storage);
+fn minions_get_slots_as_slots_become_free() {
+    for storage in TestStorage::both() {
+        let mut replica = replica_with_minions(&storage);
         let (jid, command) = open_batch(replica.now, 1, policy("30%"));
-        assert_eq!(released(&replica.apply(command)), [1, 2, 3], "{}", storage.name);
+        assert_eq!(granted_slots(&replica.apply(command)), [1, 2, 3], "{}", storage.name);
 
-        let offers = replica.state.offers_of(&jid).unwrap();
+        let offers = replica.tables.offers_of(&jid).unwrap();
         assert_eq!(offers.groups.len(), 1);
         assert_eq!(
             offers.groups[0].0,
-            replica.state.time().plus(std::time::Duration::from_secs(50)),
+            replica.tables.time().plus(std::time::Duration::from_secs(50)),
             "a while before its turn ends"
         );
 
         // A minion's first return frees its slot for the next minion.
-        assert_eq!(released(&replica.apply(take(jid, 2))), [0; 0], "it has it, and is at work");
-        assert_eq!(released(&replica.apply(done(jid, 2, true))), [4]);
         assert_eq!(
-            released(&replica.apply(done(jid, 2, true))),
+            granted_slots(&replica.apply(accept_job(jid, 2))),
+            [0; 0],
+            "it has it, and is at work"
+        );
+        assert_eq!(granted_slots(&replica.apply(job_return(jid, 2, true))), [4]);
+        assert_eq!(
+            granted_slots(&replica.apply(job_return(jid, 2, true))),
             [0; 0],
             "the same answer again frees no place"
         );
-        assert_eq!(released(&replica.apply(done(jid, 3, false))), [5], "a failure is an answer");
+        assert_eq!(
+            granted_slots(&replica.apply(job_return(jid, 3, false))),
+            [5],
+            "a failure is an answer"
+        );
 
         // Minions 1 and 4 never accept the job, so their slots become free when they time out.
-        replica.run(take(jid, 5)).unwrap();
-        assert_eq!(idle(&mut replica, 61), [6, 7]);
+        replica.run(accept_job(jid, 5)).unwrap();
+        assert_eq!(tick_for_seconds(&mut replica, 61), [6, 7]);
         assert_eq!(
-            standing(&replica, jid),
+            minion_progress(&replica, jid),
             [Expired, Returned, Failed, Expired, Accepted, Waiting, Waiting, Held, Held, Held],
             "5 keeps its place for as long as it is at work"
         );
 
         // A late return is recorded, but its slot has already gone to another minion.
-        assert_eq!(released(&replica.apply(done(jid, 1, true))), [0; 0]);
-        assert_eq!(released(&replica.apply(delete("f"))), [8], "a key that is gone needs no place");
-        assert_eq!(standing(&replica, jid)[5], Unreachable);
-        assert_eq!(released(&replica.apply(facts("g", 1, "debian"))), [0; 0]);
+        assert_eq!(granted_slots(&replica.apply(job_return(jid, 1, true))), [0; 0]);
+        assert_eq!(
+            granted_slots(&replica.apply(delete_key("f"))),
+            [8],
+            "a key that is gone needs no place"
+        );
+        assert_eq!(minion_progress(&replica, jid)[5], Unreachable);
+        assert_eq!(granted_slots(&replica.apply(report_grains("g", 1, "debian"))), [0; 0]);
 
-        let batch = replica.state.batch_of(&jid).unwrap();
+        let batch = replica.tables.batch_of(&jid).unwrap();
         assert_eq!((batch.slots, batch.running, batch.held), (3, 3, 2));
         for ordinal in [5, 7, 8, 9, 10] {
-            replica.run(done(jid, ordinal, true)).unwrap();
+            replica.run(job_return(jid, ordinal, true)).unwrap();
         }
 
-        let stored = replica.state.job(&jid).unwrap().unwrap();
+        let stored = replica.tables.job(&jid).unwrap().unwrap();
         assert!(
             stored.done.is_some() && stored.batch.unwrap().policy == policy("30%"),
             "{stored:?}"
         );
-        assert_eq!(replica.state.batch_of(&jid), None, "it is not open any more");
+        assert_eq!(replica.tables.batch_of(&jid), None, "it is not open any more");
     }
 }
 
@@ -151,69 +163,69 @@ fn turns_come_as_places_become_free() {
 /// slots then, so the first tick after an outage would otherwise expire minions that did nothing
 /// wrong.
 #[test]
-fn turns_stand_still_while_the_log_does() {
-    for storage in Bench::both() {
-        let mut replica = begin(&storage);
+fn slots_do_not_time_out_while_there_is_no_leader() {
+    for storage in TestStorage::both() {
+        let mut replica = replica_with_minions(&storage);
         let jid = open(&mut replica, policy("2"));
-        assert_eq!(idle(&mut replica, 30), [0; 0]);
+        assert_eq!(tick_for_seconds(&mut replica, 30), [0; 0]);
 
         // For ten minutes no entry is committed, so neither minion can claim its slot.
-        replica.pass(600);
-        assert_eq!(released(&replica.apply(Command::Tick)), [0; 0], "{}", storage.name);
+        replica.advance_seconds(600);
+        assert_eq!(granted_slots(&replica.apply(Command::Tick)), [0; 0], "{}", storage.name);
         assert_eq!(
-            replica.state.offers_of(&jid).unwrap().groups[0].0,
+            replica.tables.offers_of(&jid).unwrap().groups[0].0,
             replica.now.plus(std::time::Duration::from_secs(50))
         );
 
         // The extended deadline survives reopening the tables.
-        replica.state.flush().unwrap();
-        replica.state = {
-            drop(replica.state);
-            storage.state()
+        replica.tables.flush().unwrap();
+        replica.tables = {
+            drop(replica.tables);
+            storage.open_tables()
         };
-        replica.run(take(jid, 2)).unwrap();
-        assert_eq!(idle(&mut replica, 59), [0; 0], "a whole turn from now on");
+        replica.run(accept_job(jid, 2)).unwrap();
+        assert_eq!(tick_for_seconds(&mut replica, 59), [0; 0], "a whole turn from now on");
 
         // Minion 1 never claims its slot, which now goes to minion 3.
-        assert_eq!(idle(&mut replica, 2), [3]);
-        assert_eq!(standing(&replica, jid)[..3], [Expired, Accepted, Waiting]);
+        assert_eq!(tick_for_seconds(&mut replica, 2), [3]);
+        assert_eq!(minion_progress(&replica, jid)[..3], [Expired, Accepted, Waiting]);
     }
 }
 
 /// Commits the minion's acceptance of the job, and returns the verdict that a master then sends to
 /// the minion.
-fn claim(replica: &mut World, jid: JobId, ordinal: u32) -> SlotVerdict {
-    replica.run(take(jid, ordinal)).unwrap();
-    replica.state.slot_verdict(&jid, Ordinal(ordinal)).unwrap()
+fn claim(replica: &mut TestReplica, jid: JobId, ordinal: u32) -> SlotVerdict {
+    replica.run(accept_job(jid, ordinal)).unwrap();
+    replica.tables.slot_verdict(&jid, Ordinal(ordinal)).unwrap()
 }
 
 #[test]
 fn only_a_minion_that_still_has_its_slot_may_start() {
-    let mut replica = begin(&Bench::memory());
+    let mut replica = replica_with_minions(&TestStorage::memory());
     let jid = open(&mut replica, policy("2"));
-    let confirmed = SlotVerdict::Confirmed(replica.state.signed_job(&jid).unwrap().unwrap());
+    let confirmed = SlotVerdict::Confirmed(replica.tables.signed_job(&jid).unwrap().unwrap());
 
     assert_eq!(claim(&mut replica, jid, 1), confirmed);
     assert_eq!(claim(&mut replica, jid, 3), SlotVerdict::Denied, "it has no slot yet");
 
-    assert_eq!(idle(&mut replica, 61), [3]);
+    assert_eq!(tick_for_seconds(&mut replica, 61), [3]);
     assert_eq!(claim(&mut replica, jid, 2), SlotVerdict::Denied, "its slot expired");
     assert_eq!(claim(&mut replica, jid, 1), confirmed, "a confirmed slot does not expire");
 
     replica.run(pause(jid, true)).unwrap();
     assert_eq!(claim(&mut replica, jid, 3), confirmed, "it got its slot before the pause");
 
-    replica.run(done(jid, 3, true)).unwrap();
+    replica.run(job_return(jid, 3, true)).unwrap();
     assert_eq!(claim(&mut replica, jid, 3), SlotVerdict::Denied, "its return freed the slot");
 }
 
 #[test]
 fn no_minion_may_start_after_a_kill() {
-    let mut replica = begin(&Bench::memory());
+    let mut replica = replica_with_minions(&TestStorage::memory());
     let jid = open(&mut replica, policy("2"));
-    replica.run(take(jid, 1)).unwrap();
+    replica.run(accept_job(jid, 1)).unwrap();
 
-    replica.run(end(jid)).unwrap();
+    replica.run(kill_job(jid)).unwrap();
 
     assert_eq!(
         claim(&mut replica, jid, 1),
@@ -227,18 +239,18 @@ fn no_minion_may_start_after_a_kill() {
 /// claims the slot while the refusal is still in transit.
 #[test]
 fn a_late_refusal_does_not_free_a_confirmed_slot() {
-    let mut replica = begin(&Bench::memory());
+    let mut replica = replica_with_minions(&TestStorage::memory());
     let jid = open(&mut replica, policy("1"));
     let refusal =
-        parts(jid, &Outcome { kind: OutcomeKind::Refused, ..outcome("disk full", false) });
-    replica.run(take(jid, 1)).unwrap();
+        return_parts(jid, &Outcome { kind: OutcomeKind::Refused, ..outcome("disk full", false) });
+    replica.run(accept_job(jid, 1)).unwrap();
 
-    assert_eq!(released(&replica.apply(record(1, refusal.clone()))), [0; 0]);
-    assert_eq!(standing(&replica, jid)[0], Accepted);
+    assert_eq!(granted_slots(&replica.apply(record_return(1, refusal.clone()))), [0; 0]);
+    assert_eq!(minion_progress(&replica, jid)[0], Accepted);
 
-    assert_eq!(released(&replica.apply(done(jid, 1, true))), [2]);
+    assert_eq!(granted_slots(&replica.apply(job_return(jid, 1, true))), [2]);
     assert_eq!(
-        released(&replica.apply(record(2, refusal))),
+        granted_slots(&replica.apply(record_return(2, refusal))),
         [3],
         "a refusal frees a slot that was never claimed"
     );
@@ -246,19 +258,19 @@ fn a_late_refusal_does_not_free_a_confirmed_slot() {
 
 #[test]
 fn losing_a_minion_that_may_be_running_pauses_the_batch() {
-    for loss in [delete("a"), facts("a", 2, "debian")] {
-        let mut replica = begin(&Bench::memory());
-        replica.run(facts("a", 1, "debian")).unwrap();
+    for loss in [delete_key("a"), report_grains("a", 2, "debian")] {
+        let mut replica = replica_with_minions(&TestStorage::memory());
+        replica.run(report_grains("a", 1, "debian")).unwrap();
         let jid = open(&mut replica, policy("1"));
-        replica.run(take(jid, 1)).unwrap();
+        replica.run(accept_job(jid, 1)).unwrap();
 
-        assert_eq!(released(&replica.apply(loss)), [0; 0]);
-        assert_eq!(idle(&mut replica, 120), [0; 0]);
-        assert_eq!(standing(&replica, jid)[..2], [Unreachable, Held]);
-        assert!(replica.state.batch_of(&jid).unwrap().status.paused);
+        assert_eq!(granted_slots(&replica.apply(loss)), [0; 0]);
+        assert_eq!(tick_for_seconds(&mut replica, 120), [0; 0]);
+        assert_eq!(minion_progress(&replica, jid)[..2], [Unreachable, Held]);
+        assert!(replica.tables.batch_of(&jid).unwrap().status.paused);
 
         assert_eq!(
-            released(&replica.apply(pause(jid, false))),
+            granted_slots(&replica.apply(pause(jid, false))),
             [2],
             "the operator has checked the host"
         );
@@ -267,8 +279,8 @@ fn losing_a_minion_that_may_be_running_pauses_the_batch() {
 
 #[test]
 fn a_batch_must_be_signed_as_one() {
-    let mut replica = begin(&Bench::memory());
-    let plain = job(replica.now, 1, &[1, 2], WHOLE_MS);
+    let mut replica = replica_with_minions(&TestStorage::memory());
+    let plain = job(replica.now, 1, &[1, 2], BATCH_DURATION_MS_MAX);
     let batched = Job { batched: true, ..plain.clone() };
 
     let commands = [
@@ -281,51 +293,58 @@ fn a_batch_must_be_signed_as_one() {
 }
 
 #[test]
-fn a_place_rests_for_as_long_as_was_asked() {
-    for storage in Bench::both() {
-        let mut replica = begin(&storage);
+fn a_freed_slot_stays_taken_during_batch_wait() {
+    for storage in TestStorage::both() {
+        let mut replica = replica_with_minions(&storage);
         let jid = open(&mut replica, BatchPolicy { wait_ms: 10_000, ..policy("2") });
-        assert_eq!(released(&replica.apply(done(jid, 1, true))), [0; 0]);
+        assert_eq!(granted_slots(&replica.apply(job_return(jid, 1, true))), [0; 0]);
 
-        replica.pass(9);
-        replica.state.flush().unwrap();
-        replica.state = {
-            drop(replica.state);
-            storage.state()
+        replica.advance_seconds(9);
+        replica.tables.flush().unwrap();
+        replica.tables = {
+            drop(replica.tables);
+            storage.open_tables()
         };
         assert_eq!(
-            replica.state.batch_of(&jid).unwrap().cooling_down,
+            replica.tables.batch_of(&jid).unwrap().cooling_down,
             1,
             "{}: it is on the disk",
             storage.name
         );
 
-        assert_eq!(released(&replica.apply(Command::Tick)), [0; 0]);
-        replica.pass(2);
-        assert_eq!(released(&replica.apply(Command::Tick)), [3]);
+        assert_eq!(granted_slots(&replica.apply(Command::Tick)), [0; 0]);
+        replica.advance_seconds(2);
+        assert_eq!(granted_slots(&replica.apply(Command::Tick)), [3]);
     }
 }
 
 #[test]
-fn failhard_ends_it_at_the_first_failure_and_says_so_of_every_minion() {
-    for storage in Bench::both() {
-        let mut replica = begin(&storage);
+fn failhard_skips_the_remaining_minions_after_the_first_failure() {
+    for storage in TestStorage::both() {
+        let mut replica = replica_with_minions(&storage);
         let jid = open(&mut replica, BatchPolicy { failhard: true, ..policy("2") });
-        replica.run(take(jid, 1)).unwrap();
-        let entry = replica.apply(done(jid, 2, false));
-        assert_eq!(released(&entry), [0; 0]);
+        replica.run(accept_job(jid, 1)).unwrap();
+        let entry = replica.apply(job_return(jid, 2, false));
+        assert_eq!(granted_slots(&entry), [0; 0]);
 
         let reports_failhard = |effect: &Effect| {
-            let Effect::JobStands { stand, by: None, .. } = effect else { return false };
+            let Effect::JobStatusChanged { status: stand, by: None, .. } = effect else {
+                return false;
+            };
             stand.end_reason == Some(EndReason::Failhard)
         };
         assert!(entry.effects.iter().any(reports_failhard), "{entry:?}");
         let mut expected = vec![Accepted, Failed];
         expected.extend([Skipped; 8]);
-        assert_eq!(standing(&replica, jid), expected, "{}: who has it goes on", storage.name);
+        assert_eq!(
+            minion_progress(&replica, jid),
+            expected,
+            "{}: who has it goes on",
+            storage.name
+        );
 
-        replica.run(done(jid, 1, true)).unwrap();
-        let stored = replica.state.job(&jid).unwrap().unwrap();
+        replica.run(job_return(jid, 1, true)).unwrap();
+        let stored = replica.tables.job(&jid).unwrap().unwrap();
         assert!(stored.done.is_some());
         assert_eq!(
             stored.batch.unwrap().status.end_reason,
@@ -337,23 +356,23 @@ fn failhard_ends_it_at_the_first_failure_and_says_so_of_every_minion() {
 
 #[test]
 fn a_job_is_paused_resumed_and_ended() {
-    for storage in Bench::both() {
-        let mut replica = begin(&storage);
+    for storage in TestStorage::both() {
+        let mut replica = replica_with_minions(&storage);
         let jid = open(&mut replica, policy("2"));
 
         // While the job is paused, a return gives no slot to the next minion, even after the tables
         // are reopened.
         replica.run(pause(jid, true)).unwrap();
         assert!(replica.apply(pause(jid, true)).effects.is_empty(), "it rests already");
-        assert_eq!(released(&replica.apply(done(jid, 1, true))), [0; 0]);
+        assert_eq!(granted_slots(&replica.apply(job_return(jid, 1, true))), [0; 0]);
 
-        replica.state.flush().unwrap();
-        replica.state = {
-            drop(replica.state);
-            storage.state()
+        replica.tables.flush().unwrap();
+        replica.tables = {
+            drop(replica.tables);
+            storage.open_tables()
         };
         assert_eq!(
-            released(&replica.apply(done(jid, 2, true))),
+            granted_slots(&replica.apply(job_return(jid, 2, true))),
             [0; 0],
             "{}: it is on the disk",
             storage.name
@@ -361,28 +380,28 @@ fn a_job_is_paused_resumed_and_ended() {
 
         // Resuming fills both slots. Killing the job then spares only minion 3, which has accepted
         // it.
-        assert_eq!(released(&replica.apply(pause(jid, false))), [3, 4]);
-        replica.run(take(jid, 3)).unwrap();
-        replica.run(end(jid)).unwrap();
+        assert_eq!(granted_slots(&replica.apply(pause(jid, false))), [3, 4]);
+        replica.run(accept_job(jid, 3)).unwrap();
+        replica.run(kill_job(jid)).unwrap();
         let mut expected = vec![Returned, Returned, Accepted];
         expected.extend([Killed; 7]);
         assert_eq!(
-            standing(&replica, jid),
+            minion_progress(&replica, jid),
             expected,
             "who has it goes on, who was offered it may not"
         );
-        assert!(replica.apply(end(jid)).effects.is_empty(), "it was ended already");
+        assert!(replica.apply(kill_job(jid)).effects.is_empty(), "it was ended already");
         let Err(CommandError::Conflict(_)) = replica.run(pause(jid, true)) else {
             panic!("there is nothing to pause")
         };
 
         // The job had already reached minion 4, which ran it. Its return replaces the status
         // `Killed`.
-        replica.run(done(jid, 4, true)).unwrap();
-        replica.run(done(jid, 3, true)).unwrap();
-        assert!(replica.state.job(&jid).unwrap().unwrap().done.is_some());
+        replica.run(job_return(jid, 4, true)).unwrap();
+        replica.run(job_return(jid, 3, true)).unwrap();
+        assert!(replica.tables.job(&jid).unwrap().unwrap().done.is_some());
 
-        let Err(CommandError::Conflict(reason)) = replica.run(end(jid)) else {
+        let Err(CommandError::Conflict(reason)) = replica.run(kill_job(jid)) else {
             panic!("it is done")
         };
         assert!(reason.contains("has ended"), "{reason}");
@@ -390,34 +409,34 @@ fn a_job_is_paused_resumed_and_ended() {
 }
 
 #[test]
-fn a_job_for_all_at_once_is_ended_but_not_paused() {
-    let mut replica = begin(&Bench::memory());
-    let jid = replica.open(5, &[1, 2, 3]);
-    replica.run(take(jid, 1)).unwrap();
+fn an_unbatched_job_can_be_killed_but_not_paused() {
+    let mut replica = replica_with_minions(&TestStorage::memory());
+    let jid = replica.open_job(5, &[1, 2, 3]);
+    replica.run(accept_job(jid, 1)).unwrap();
     let Err(CommandError::Conflict(reason)) = replica.run(pause(jid, true)) else {
         panic!("it is paused")
     };
 
     assert!(reason.contains("job kill"), "{reason}");
-    replica.run(end(jid)).unwrap();
-    assert_eq!(standing(&replica, jid), [Accepted, Killed, Killed]);
+    replica.run(kill_job(jid)).unwrap();
+    assert_eq!(minion_progress(&replica, jid), [Accepted, Killed, Killed]);
 
     let unknown = JobId::mint(LogicalTime::from_unix_micros(1), 1);
-    assert!(matches!(replica.run(end(unknown)), Err(CommandError::NotFound(_))));
+    assert!(matches!(replica.run(kill_job(unknown)), Err(CommandError::NotFound(_))));
 }
 
 #[test]
-fn a_batch_without_size_or_time_is_refused() {
-    let mut replica = World::new(&Bench::memory());
+fn a_batch_policy_out_of_range_is_refused() {
+    let mut replica = TestReplica::new(&TestStorage::memory());
     replica.run(bootstrap_at(LEVEL)).unwrap();
     replica.enrol(&NAMES);
     let (jid, command) = open_batch(replica.now, 1, policy("2"));
     replica.run(command).unwrap();
-    assert!(replica.state.batch_of(&jid).is_some());
+    assert!(replica.tables.batch_of(&jid).is_some());
 
     for wrong in [
         BatchPolicy { size: BatchSize::Minions(0), ..policy("1") },
-        BatchPolicy { size: BatchSize::Share(10_001), ..policy("1") },
+        BatchPolicy { size: BatchSize::Percentage(10_001), ..policy("1") },
         BatchPolicy { slot_timeout_ms: 0, ..policy("1") },
         BatchPolicy { wait_ms: u64::MAX, ..policy("1") },
     ] {
@@ -427,33 +446,33 @@ fn a_batch_without_size_or_time_is_refused() {
 }
 
 #[test]
-fn what_was_not_over_within_a_week_expires() {
-    let mut replica = begin(&Bench::memory());
+fn a_batch_expires_after_a_week() {
+    let mut replica = replica_with_minions(&TestStorage::memory());
     let jid = open(&mut replica, policy("2"));
     replica.run(pause(jid, true)).unwrap();
-    replica.pass(7 * 24 * 3600 + 1);
+    replica.advance_seconds(7 * 24 * 3600 + 1);
     replica.run(Command::Tick).unwrap();
     replica.run(Command::Tick).unwrap();
-    assert_eq!(standing(&replica, jid), [Expired; 10]);
-    assert!(replica.state.job(&jid).unwrap().unwrap().done.is_some());
+    assert_eq!(minion_progress(&replica, jid), [Expired; 10]);
+    assert!(replica.tables.job(&jid).unwrap().unwrap().done.is_some());
 }
 
 #[test]
-fn many_turns_are_let_come_and_ended_in_bounded_steps() {
+fn a_large_batch_is_started_and_killed_in_bounded_steps() {
     const ALL: u32 = 9000;
-    let mut replica = World::new(&Bench::memory());
+    let mut replica = TestReplica::new(&TestStorage::memory());
     replica.run(bootstrap_at(LEVEL)).unwrap();
     let names: Vec<String> = (0..ALL).map(|number| format!("m{number}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    replica.run(crate::world::set("pending_keys_max", serde_json::json!(ALL))).unwrap();
+    replica.run(crate::world::set_setting("pending_keys_max", serde_json::json!(ALL))).unwrap();
     replica.enrol(&names);
     let all: Vec<u32> = (1..=ALL).collect();
-    let batched_job = Job { batched: true, ..job(replica.now, 1, &all, WHOLE_MS) };
+    let batched_job = Job { batched: true, ..job(replica.now, 1, &all, BATCH_DURATION_MS_MAX) };
     let jid = batched_job.jid;
 
     // One entry grants at most 4096 slots. The following ticks grant the rest.
     let mut steps = vec![
-        released(&replica.apply(Command::Job(JobCommand::OpenBatch {
+        granted_slots(&replica.apply(Command::Job(JobCommand::OpenBatch {
             job: sign(&batched_job),
             policy: policy("100%"),
         })))
@@ -461,7 +480,7 @@ fn many_turns_are_let_come_and_ended_in_bounded_steps() {
     ];
 
     for _ in 0..2 {
-        steps.push(released(&replica.apply(Command::Tick)).len());
+        steps.push(granted_slots(&replica.apply(Command::Tick)).len());
     }
 
     assert_eq!(steps, [4096, 4096, 808]);
@@ -475,23 +494,23 @@ fn many_turns_are_let_come_and_ended_in_bounded_steps() {
             .count()
     };
 
-    let mut steps = vec![settled(replica.apply(end(jid)))];
+    let mut steps = vec![settled(replica.apply(kill_job(jid)))];
     for _ in 0..2 {
         steps.push(settled(replica.apply(Command::Tick)));
     }
 
     assert_eq!(steps, [4096, 4096, 808]);
-    assert!(replica.state.job(&jid).unwrap().unwrap().done.is_some());
+    assert!(replica.tables.job(&jid).unwrap().unwrap().done.is_some());
 }
 
 /// One random event in the life of a batched job. A `u32` is a minion's ordinal, and a `usize` is
 /// an index into `NAMES`.
 #[derive(Debug, Clone)]
 enum Step {
-    Take(u32),
-    Done(u32, bool),
-    Delete(usize),
-    Accept(usize),
+    AcceptJob(u32),
+    Return(u32, bool),
+    DeleteKey(usize),
+    AcceptKey(usize),
     Reinstall(usize, u64),
     Pause(bool),
     End,
@@ -499,10 +518,10 @@ enum Step {
 }
 
 /// The delay in seconds that simulates an outage, during which no entry is applied.
-const STANDSTILL: u64 = 61;
+const OUTAGE_SECONDS: u64 = 61;
 
 /// The delay in seconds that simulates an idle leader, which applies only ticks.
-const IDLE: u64 = 62;
+const IDLE_SECONDS: u64 = 62;
 
 /// Generates an event, and the number of seconds that pass before it.
 fn step() -> impl Strategy<Value = (Step, u64)> {
@@ -510,22 +529,22 @@ fn step() -> impl Strategy<Value = (Step, u64)> {
     let name = 0..NAMES.len();
     let success = prop_oneof![5 => Just(true), 1 => Just(false)];
     let step = prop_oneof![
-        8 => ordinal.clone().prop_map(Step::Take),
-        8 => (ordinal, success).prop_map(|(ordinal, success)| Step::Done(ordinal, success)),
-        1 => name.clone().prop_map(Step::Delete),
-        1 => name.clone().prop_map(Step::Accept),
+        8 => ordinal.clone().prop_map(Step::AcceptJob),
+        8 => (ordinal, success).prop_map(|(ordinal, success)| Step::Return(ordinal, success)),
+        1 => name.clone().prop_map(Step::DeleteKey),
+        1 => name.clone().prop_map(Step::AcceptKey),
         1 => (name, 1..3u64).prop_map(|(name, incarnation)| Step::Reinstall(name, incarnation)),
         2 => any::<bool>().prop_map(Step::Pause),
         1 => prop_oneof![20 => Just(Step::Tick), 1 => Just(Step::End)],
         6 => Just(Step::Tick),
     ];
-    (step, prop_oneof![6 => 0..5u64, 1 => Just(STANDSTILL), 1 => Just(IDLE)])
+    (step, prop_oneof![6 => 0..5u64, 1 => Just(OUTAGE_SECONDS), 1 => Just(IDLE_SECONDS)])
 }
 
 fn case() -> impl Strategy<Value = (BatchPolicy, Vec<(Step, u64)>)> {
     let size = prop_oneof![
         (1..5u32).prop_map(BatchSize::Minions),
-        (1..10_001u32).prop_map(BatchSize::Share)
+        (1..10_001u32).prop_map(BatchSize::Percentage)
     ];
 
     let policy = (size, prop_oneof![Just(0), Just(3000u64)], any::<bool>());
@@ -540,19 +559,19 @@ fn case() -> impl Strategy<Value = (BatchPolicy, Vec<(Step, u64)>)> {
 
 fn command(step: &Step, jid: JobId) -> Command {
     match step {
-        Step::Take(ordinal) => take(jid, *ordinal),
-        Step::Done(ordinal, good) => done(jid, *ordinal, *good),
-        Step::Delete(name) => delete(NAMES[*name]),
-        Step::Accept(name) => accept(NAMES[*name]),
-        Step::Reinstall(name, incarnation) => facts(NAMES[*name], *incarnation, "debian"),
+        Step::AcceptJob(ordinal) => accept_job(jid, *ordinal),
+        Step::Return(ordinal, good) => job_return(jid, *ordinal, *good),
+        Step::DeleteKey(name) => delete_key(NAMES[*name]),
+        Step::AcceptKey(name) => accept_key(NAMES[*name]),
+        Step::Reinstall(name, incarnation) => report_grains(NAMES[*name], *incarnation, "debian"),
         Step::Pause(paused) => pause(jid, *paused),
-        Step::End => end(jid),
+        Step::End => kill_job(jid),
         Step::Tick => Command::Tick,
     }
 }
 
 #[test]
-fn never_more_than_its_width_and_never_stuck() {
+fn a_batch_never_exceeds_its_size_and_always_finishes() {
     let config = Config { cases: 120, failure_persistence: None, ..Config::default() };
     let rng = proptest::test_runner::TestRng::deterministic_rng(
         proptest::test_runner::RngAlgorithm::ChaCha,
@@ -561,19 +580,19 @@ fn never_more_than_its_width_and_never_stuck() {
 
     let property = |(policy, steps): (BatchPolicy, Vec<(Step, u64)>)| {
         // Two replicas apply the same events. `other` is reopened after every seventh event.
-        let storages = [Bench::memory(), Bench::memory()];
-        let mut replica = begin(&storages[0]);
-        let mut other = begin(&storages[1]);
+        let storages = [TestStorage::memory(), TestStorage::memory()];
+        let mut replica = replica_with_minions(&storages[0]);
+        let mut other = replica_with_minions(&storages[1]);
         let (jid, opening) = open_batch(replica.now, 1, policy);
         assert_eq!(replica.apply(opening.clone()).effects, other.apply(opening).effects);
 
-        let batch_size = policy.size.of(NAMES.len() as u64) as usize;
+        let batch_size = policy.size.slot_count(NAMES.len() as u64) as usize;
         for (number, (step, seconds)) in steps.iter().enumerate() {
             for replica in [&mut replica, &mut other] {
-                if *seconds == IDLE {
-                    idle(replica, *seconds);
+                if *seconds == IDLE_SECONDS {
+                    tick_for_seconds(replica, *seconds);
                 } else {
-                    replica.pass(*seconds);
+                    replica.advance_seconds(*seconds);
                 }
             }
 
@@ -586,20 +605,20 @@ fn never_more_than_its_width_and_never_stuck() {
             );
 
             if number % 7 == 6 {
-                other.state.flush().unwrap();
-                other.state = {
-                    drop(other.state);
-                    storages[1].state()
+                other.tables.flush().unwrap();
+                other.tables = {
+                    drop(other.tables);
+                    storages[1].open_tables()
                 };
             }
 
             // No more minions have a slot than the batch size allows.
-            let all = standing(&replica, jid);
+            let all = minion_progress(&replica, jid);
             let running =
                 all.iter().filter(|progress| matches!(progress, Waiting | Accepted)).count();
             let held = all.iter().filter(|progress| **progress == Held).count();
             assert!(running <= batch_size, "{running} of {batch_size}: {all:?}");
-            let Some(batch) = replica.state.batch_of(&jid) else {
+            let Some(batch) = replica.tables.batch_of(&jid) else {
                 assert_eq!(running + held, 0);
                 continue;
             };
@@ -619,7 +638,7 @@ fn never_more_than_its_width_and_never_stuck() {
 
             // Exactly the minions that have an unclaimed slot are offered the job.
             let offered = replica
-                .state
+                .tables
                 .offers_of(&jid)
                 .unwrap()
                 .groups
@@ -636,30 +655,30 @@ fn never_more_than_its_width_and_never_stuck() {
                 (1..).zip(&all).filter(|(_, progress)| **progress == Held).map(|(number, _)| number)
             {
                 assert!(
-                    replica.state.open_jobs_for(Ordinal(number)).is_empty(),
+                    replica.tables.open_jobs_for(Ordinal(number)).is_empty(),
                     "{number} is held"
                 );
             }
         }
 
-        assert_eq!(digest(&replica.state), digest(&other.state));
+        assert_eq!(digest(&replica.tables), digest(&other.tables));
 
         // Resume the job and let every minion return once it has a slot. The job must then finish.
         let _ = replica.run(pause(jid, false));
         for _ in 0..40 {
-            for (number, progress) in (1..).zip(standing(&replica, jid)) {
+            for (number, progress) in (1..).zip(minion_progress(&replica, jid)) {
                 if matches!(progress, Waiting | Accepted) {
-                    replica.run(done(jid, number, true)).unwrap();
+                    replica.run(job_return(jid, number, true)).unwrap();
                 }
             }
-            replica.pass(4);
+            replica.advance_seconds(4);
             replica.run(Command::Tick).unwrap();
         }
 
         assert!(
-            replica.state.job(&jid).unwrap().unwrap().done.is_some(),
+            replica.tables.job(&jid).unwrap().unwrap().done.is_some(),
             "{:?}",
-            standing(&replica, jid)
+            minion_progress(&replica, jid)
         );
     };
 
@@ -672,11 +691,11 @@ fn never_more_than_its_width_and_never_stuck() {
 
 #[test]
 fn a_batch_that_was_ended_is_not_resumed() {
-    let mut replica = World::new(&Bench::memory());
+    let mut replica = TestReplica::new(&TestStorage::memory());
     replica.run(bootstrap_at(LEVEL)).unwrap();
     replica.enrol(&NAMES);
     let (jid, command) = open_batch(replica.now, 1, policy("2"));
-    for command in [command, take(jid, 1), end(jid)] {
+    for command in [command, accept_job(jid, 1), kill_job(jid)] {
         replica.run(command).unwrap();
     }
 

@@ -3,36 +3,42 @@
 //! differs.
 
 use crate::world::{
-    Bench, World, accept, bootstrap, digest, job, mine, outcome, parts, record, set, sign, submit,
-    take,
+    TestReplica, TestStorage, accept_job, accept_key, bootstrap, digest, job, outcome,
+    record_return, report_mine, return_parts, set_setting, sign, submit_key,
 };
 use saltern_store::command::{Command, JobCommand};
-use saltern_store::kv::{Batch, Direction, Span, Table};
-use saltern_store::{Item, Payload, Snapshots, StoreHealth, Tables};
+use saltern_store::kv::{Batch, Direction, KeyRange, Table};
+use saltern_store::{CommittedEntry, Payload, Snapshots, StoreHealth, Tables};
 use saltern_wire::{JobId, LogicalTime};
 use serde_json::json;
 
 /// Builds, but does not apply, a log with 20 accepted minions and 12 rounds that each have a job
 /// and a tick.
-fn life(replica: &mut World) -> Vec<Item> {
+fn sample_log(replica: &mut TestReplica) -> Vec<CommittedEntry> {
     let mut items =
-        vec![replica.item(bootstrap()), replica.entry(Payload::Membership(vec![1, 2, 3]))];
+        vec![replica.command_entry(bootstrap()), replica.entry(Payload::Membership(vec![1, 2, 3]))];
     for number in 0..20 {
         let name = format!("web{number}");
-        items.push(replica.item(submit(&name)));
-        items.push(replica.item(accept(&name)));
+        items.push(replica.command_entry(submit_key(&name)));
+        items.push(replica.command_entry(accept_key(&name)));
     }
 
     for round in 0..12 {
-        replica.pass(30);
+        replica.advance_seconds(30);
         let intent = job(replica.now, round, &[1, 2, 3], 10_000);
-        items.push(replica.item(Command::Job(JobCommand::Open { job: sign(&intent) })));
-        items.push(replica.item(take(intent.jid, 1)));
-        items.push(
-            replica.item(record(2, parts(intent.jid, &outcome(&format!("round {round}"), true)))),
-        );
-        items.push(replica.item(mine(3, "network.ip_addrs", Some(json!([round])), (1, round))));
-        items.push(replica.item(Command::Tick));
+        items.push(replica.command_entry(Command::Job(JobCommand::Open { job: sign(&intent) })));
+        items.push(replica.command_entry(accept_job(intent.jid, 1)));
+        items.push(replica.command_entry(record_return(
+            2,
+            return_parts(intent.jid, &outcome(&format!("round {round}"), true)),
+        )));
+        items.push(replica.command_entry(report_mine(
+            3,
+            "network.ip_addrs",
+            Some(json!([round])),
+            (1, round),
+        )));
+        items.push(replica.command_entry(Command::Tick));
         items.push(replica.entry(Payload::Blank));
     }
 
@@ -40,11 +46,11 @@ fn life(replica: &mut World) -> Vec<Item> {
 }
 
 #[test]
-fn engine_grouping_and_restarts_do_not_show() {
+fn the_hash_does_not_depend_on_engine_grouping_or_restarts() {
     let mut first_result = None;
-    for storage in Bench::both() {
-        let mut writer = World::new(&Bench::memory());
-        let items = life(&mut writer);
+    for storage in TestStorage::both() {
+        let mut writer = TestReplica::new(&TestStorage::memory());
+        let items = sample_log(&mut writer);
         for group_size in [1, 7, items.len()] {
             let dir = storage.dir(&format!("grouped-{group_size}"));
             let open = || Tables::open(storage.engine.clone(), &dir, StoreHealth::new()).unwrap();
@@ -58,7 +64,7 @@ fn engine_grouping_and_restarts_do_not_show() {
                 }
             }
 
-            let found = (tables.checks(), digest(&tables));
+            let found = (tables.hash_samples(), digest(&tables));
             assert_eq!(found.0.len(), 12, "one for every tick");
             assert_eq!(
                 *first_result.get_or_insert(found.clone()),
@@ -71,20 +77,24 @@ fn engine_grouping_and_restarts_do_not_show() {
 }
 
 #[test]
-fn a_tick_leaves_a_check() {
-    let mut replica = World::new(&Bench::memory());
+fn a_tick_records_a_sample_of_the_hash() {
+    let mut replica = TestReplica::new(&TestStorage::memory());
     replica.run(bootstrap()).unwrap();
     replica.run(Command::Tick).unwrap();
-    let checks = replica.state.checks();
-    assert_eq!(replica.state.checks_at_once().as_ref(), Some(&checks), "nothing is being applied");
+    let checks = replica.tables.hash_samples();
+    assert_eq!(
+        replica.tables.try_hash_samples().as_ref(),
+        Some(&checks),
+        "nothing is being applied"
+    );
     assert_eq!(checks.iter().map(|check| check.index).collect::<Vec<_>>(), [2]);
 }
 
 /// Flips a bit in row `number` of `table`. It writes through the engine, so all checksums stay
 /// valid.
-fn bend(storage: &Bench, table: Table, number: usize) {
+fn corrupt_row(storage: &TestStorage, table: Table, number: usize) {
     let kv = storage.engine.open_state(&storage.dir("state").join("state-1")).unwrap();
-    let rows = kv.scan(table, &Span::all(), Direction::Forward, usize::MAX).unwrap();
+    let rows = kv.scan(table, &KeyRange::all(), Direction::Forward, usize::MAX).unwrap();
     let (key, mut row) = rows[number].clone();
     let last = row.len() - 1;
     row[last] ^= 1;
@@ -99,31 +109,34 @@ fn a_row_that_no_command_reads_shows_within_one_round_of_the_scrub() {
     for (table, number) in
         [(Table::Returns, 5), (Table::Mine, 0), (Table::Progress, 11), (Table::Requests, 0)]
     {
-        for storage in Bench::both() {
+        for storage in TestStorage::both() {
             // Two replicas apply the same entries.
-            let healthy_storage = Bench::memory();
-            let mut replicas = [World::new(&storage), World::new(&healthy_storage)];
+            let healthy_storage = TestStorage::memory();
+            let mut replicas = [TestReplica::new(&storage), TestReplica::new(&healthy_storage)];
             for replica in &mut replicas {
-                let items = life(replica);
-                replica.state.apply(&items).unwrap();
+                let items = sample_log(replica);
+                replica.tables.apply(&items).unwrap();
 
                 // Use a request id, so that the table of requests has a row.
-                let item = replica.item_as(
+                let item = replica.request_entry(
                     Some(saltern_wire::RequestId::from_bytes([4; 16])),
-                    set("job_ttl_ms", json!(7)),
+                    set_setting("job_ttl_ms", json!(7)),
                 );
-                replica.state.apply(&[item]).unwrap();
-                replica.state.flush().unwrap();
+                replica.tables.apply(&[item]).unwrap();
+                replica.tables.flush().unwrap();
             }
 
             // Close one replica's tables by swapping in others, corrupt a row, and reopen them.
             let [corrupted, healthy] = &mut replicas;
             let health = StoreHealth::new();
-            corrupted.state =
-                Tables::open(Bench::memory().engine, &storage.dir("elsewhere"), health.clone())
-                    .unwrap();
-            bend(&storage, table, number);
-            corrupted.state =
+            corrupted.tables = Tables::open(
+                TestStorage::memory().engine,
+                &storage.dir("elsewhere"),
+                health.clone(),
+            )
+            .unwrap();
+            corrupt_row(&storage, table, number);
+            corrupted.tables =
                 Tables::open(storage.engine.clone(), &storage.dir("state"), health.clone())
                     .unwrap();
 
@@ -131,10 +144,10 @@ fn a_row_that_no_command_reads_shows_within_one_round_of_the_scrub() {
             let mut hashes_differ = false;
             for _ in 0..4 {
                 for replica in [&mut *corrupted, &mut *healthy] {
-                    let tick = replica.item(Command::Tick);
-                    replica.state.apply(&[tick]).unwrap();
+                    let tick = replica.command_entry(Command::Tick);
+                    replica.tables.apply(&[tick]).unwrap();
                 }
-                let newest = |replica: &World| *replica.state.checks().last().unwrap();
+                let newest = |replica: &TestReplica| *replica.tables.hash_samples().last().unwrap();
                 assert_eq!(newest(corrupted).index, newest(healthy).index);
                 hashes_differ |= newest(corrupted) != newest(healthy);
             }
@@ -145,26 +158,29 @@ fn a_row_that_no_command_reads_shows_within_one_round_of_the_scrub() {
                 storage.name,
                 table.name()
             );
-            assert_eq!(health.cause(), None, "its checksums fit: only the others tell");
-            corrupted.state.differs("its hash at entry 9 is another one");
-            assert!(health.cause().unwrap().contains("entry 9"));
-            assert!(corrupted.state.jobs(None, 1, false).is_err(), "nothing of it is served");
+            assert_eq!(health.corruption(), None, "its checksums fit: only the others tell");
+            corrupted.tables.mark_diverged("its hash at entry 9 is another one");
+            assert!(health.corruption().unwrap().contains("entry 9"));
+            assert!(corrupted.tables.jobs(None, 1, false).is_err(), "nothing of it is served");
         }
     }
 }
 
 #[test]
 fn the_hash_travels_with_a_snapshot() {
-    for (source, target) in [(Bench::memory(), Bench::memory()), (Bench::rocks(), Bench::rocks())] {
-        let mut sender = World::new(&source);
-        let items = life(&mut sender);
-        sender.state.apply(&items).unwrap();
+    for (source, target) in [
+        (TestStorage::memory(), TestStorage::memory()),
+        (TestStorage::rocks(), TestStorage::rocks()),
+    ] {
+        let mut sender = TestReplica::new(&source);
+        let items = sample_log(&mut sender);
+        sender.tables.apply(&items).unwrap();
 
         // Create a snapshot, and transfer it to an empty replica.
         let source_snapshots =
             Snapshots::open(source.engine.clone(), &source.dir("snapshots"), StoreHealth::new())
                 .unwrap();
-        let snapshot = source_snapshots.create(&sender.state).unwrap();
+        let snapshot = source_snapshots.create(&sender.tables).unwrap();
         assert!(snapshot.manifest.chain.is_some());
 
         let target_snapshots =
@@ -178,19 +194,19 @@ fn the_hash_travels_with_a_snapshot() {
             incoming.write_chunk(&piece.file, 0, &bytes).unwrap();
         }
 
-        let installed = target.state();
+        let installed = target.open_tables();
         target_snapshots.install(&installed, &incoming.finish().unwrap()).unwrap();
-        assert_eq!(installed.checks(), sender.state.checks());
+        assert_eq!(installed.hash_samples(), sender.tables.hash_samples());
 
         // Both replicas continue the hash from the same value.
-        let tick = sender.item(Command::Tick);
-        for tables in [&sender.state, &installed] {
+        let tick = sender.command_entry(Command::Tick);
+        for tables in [&sender.tables, &installed] {
             tables.apply(std::slice::from_ref(&tick)).unwrap();
         }
 
         assert_eq!(
-            installed.checks(),
-            sender.state.checks(),
+            installed.hash_samples(),
+            sender.tables.hash_samples(),
             "{}: it goes on where the other one is",
             source.name
         );
@@ -198,26 +214,26 @@ fn the_hash_travels_with_a_snapshot() {
 }
 
 #[test]
-fn the_scrub_comes_round() {
-    let mut replica = World::new(&Bench::memory());
+fn the_scrub_wraps_around_and_every_tick_has_a_new_hash() {
+    let mut replica = TestReplica::new(&TestStorage::memory());
     replica.run(bootstrap()).unwrap();
     for number in 0..600 {
-        replica.run(submit(&format!("web{number:03}"))).unwrap();
+        replica.run(submit_key(&format!("web{number:03}"))).unwrap();
     }
 
-    let before = digest(&replica.state);
+    let before = digest(&replica.tables);
     let mut seen = Vec::new();
     for _ in 0..12 {
         replica.run(Command::Tick).unwrap();
-        seen.push(replica.state.checks().last().unwrap().hash);
+        seen.push(replica.tables.hash_samples().last().unwrap().hash);
     }
 
     seen.sort_unstable();
     seen.dedup();
     assert_eq!(seen.len(), 12, "every entry has a hash of its own");
-    assert_ne!(digest(&replica.state), before);
+    assert_ne!(digest(&replica.tables), before);
     assert!(
-        replica.state.job(&JobId::mint(LogicalTime::ZERO, 1)).unwrap().is_none(),
+        replica.tables.job(&JobId::mint(LogicalTime::ZERO, 1)).unwrap().is_none(),
         "it can be read"
     );
 }

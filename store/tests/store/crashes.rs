@@ -2,10 +2,12 @@
 //! each cut the master must have either the old or the new data intact, and must be able to finish
 //! the operation.
 
-use crate::world::{BEGIN, Bench, World, digest, outcome, parts, record};
+use crate::world::{
+    START_MICROS, TestReplica, TestStorage, digest, outcome, record_return, return_parts,
+};
 use saltern_store::command::Command;
 use saltern_store::kv::memory::MemoryEngine;
-use saltern_store::kv::{Engine, FixedFile, Kind, Kv};
+use saltern_store::kv::{Engine, FixedFile, InstanceKind, Kv};
 use saltern_store::{Manifest, Snapshots, StoreError, StoreHealth, Tables};
 use saltern_wire::LogicalTime;
 use std::path::{Path, PathBuf};
@@ -14,17 +16,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// An engine that allows a given number of writing operations and fails all later ones, as if the
 /// power were cut.
-struct Failing {
+struct PowerCutEngine {
     disk: MemoryEngine,
     /// The number of operations that still succeed.
-    left: AtomicU64,
+    steps_left: AtomicU64,
 }
 
-impl Failing {
+impl PowerCutEngine {
     /// Uses up one of the remaining operations, or fails if none is left.
     fn step(&self, path: &Path) -> Result<(), StoreError> {
         let spend = |left: u64| left.checked_sub(1);
-        let spent = self.left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, spend);
+        let spent = self.steps_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, spend);
         let cut = |_| StoreError::Engine {
             doing: "writing",
             path: path.into(),
@@ -34,7 +36,7 @@ impl Failing {
     }
 }
 
-impl Engine for Failing {
+impl Engine for PowerCutEngine {
     fn open_log(&self, dir: &Path) -> Result<Arc<dyn Kv>, StoreError> {
         self.disk.open_log(dir)
     }
@@ -45,10 +47,10 @@ impl Engine for Failing {
     fn has_instance(&self, dir: &Path) -> Result<bool, StoreError> {
         self.disk.has_instance(dir)
     }
-    fn hold(&self, dir: &Path) -> Result<Box<dyn Send>, StoreError> {
-        self.disk.hold(dir)
+    fn lock_instance(&self, dir: &Path) -> Result<Box<dyn Send>, StoreError> {
+        self.disk.lock_instance(dir)
     }
-    fn open_read_only(&self, dir: &Path, kind: Kind) -> Result<Arc<dyn Kv>, StoreError> {
+    fn open_read_only(&self, dir: &Path, kind: InstanceKind) -> Result<Arc<dyn Kv>, StoreError> {
         self.disk.open_read_only(dir, kind)
     }
     fn make_dir(&self, dir: &Path) -> Result<(), StoreError> {
@@ -102,42 +104,47 @@ struct Machine {
     disk: MemoryEngine,
 }
 
-fn at(name: &str) -> PathBuf {
+fn machine_path(name: &str) -> PathBuf {
     Path::new("machine").join(name)
 }
 
 impl Machine {
     fn new() -> Self {
         let machine = Self { disk: MemoryEngine::new() };
-        let state = machine.state(&machine.plain());
-        let mut replica = World { state, next: 1, now: LogicalTime::from_unix_micros(BEGIN) };
+        let state = machine.open_tables(&machine.working_engine());
+        let mut replica = TestReplica {
+            tables: state,
+            next_index: 1,
+            now: LogicalTime::from_unix_micros(START_MICROS),
+        };
         replica.enrol(&["old1", "old2"]);
-        replica.state.flush().unwrap();
+        replica.tables.flush().unwrap();
         machine
     }
 
-    fn plain(&self) -> Arc<dyn Engine> {
+    fn working_engine(&self) -> Arc<dyn Engine> {
         Arc::new(self.disk.clone())
     }
 
     fn failing_after(&self, steps: u64) -> Arc<dyn Engine> {
-        Arc::new(Failing { disk: self.disk.clone(), left: AtomicU64::new(steps) })
+        Arc::new(PowerCutEngine { disk: self.disk.clone(), steps_left: AtomicU64::new(steps) })
     }
 
-    fn state(&self, engine: &Arc<dyn Engine>) -> Arc<Tables> {
-        Tables::open(engine.clone(), &at("state"), StoreHealth::new()).unwrap()
+    fn open_tables(&self, engine: &Arc<dyn Engine>) -> Arc<Tables> {
+        Tables::open(engine.clone(), &machine_path("state"), StoreHealth::new()).unwrap()
     }
 }
 
 /// Receives the snapshot `manifest` from `from`, unless it is already complete on disk, and
 /// installs it. Stops at the first error.
-fn take_over(
+fn receive_and_install(
     engine: &Arc<dyn Engine>,
     from: &Snapshots,
     manifest: &Manifest,
 ) -> Result<(), StoreError> {
-    let tables = Tables::open(engine.clone(), &at("state"), StoreHealth::new())?;
-    let snapshots = Snapshots::open(engine.clone(), &at("snapshots"), StoreHealth::new())?;
+    let tables = Tables::open(engine.clone(), &machine_path("state"), StoreHealth::new())?;
+    let snapshots =
+        Snapshots::open(engine.clone(), &machine_path("snapshots"), StoreHealth::new())?;
     let already_received = snapshots.current().filter(|current| current.manifest == *manifest);
     let snapshot = match already_received {
         Some(snapshot) => snapshot,
@@ -155,28 +162,29 @@ fn take_over(
 
 #[test]
 fn receiving_and_installing_survive_a_power_cut_at_every_step() {
-    let storage = Bench::memory();
-    let mut source = World::new(&storage);
+    let storage = TestStorage::memory();
+    let mut source = TestReplica::new(&storage);
     source.enrol(&["new1"]);
-    let jid = source.open(0, &[1]);
-    source.run(record(1, parts(jid, &outcome(&"x".repeat(5000), true)))).unwrap();
+    let jid = source.open_job(0, &[1]);
+    source.run(record_return(1, return_parts(jid, &outcome(&"x".repeat(5000), true)))).unwrap();
     let source_snapshots =
         Snapshots::open(storage.engine.clone(), &storage.dir("snapshots"), StoreHealth::new())
             .unwrap();
-    let manifest = source_snapshots.create(&source.state).unwrap().manifest;
-    let new_digest = digest(&source.state);
+    let manifest = source_snapshots.create(&source.tables).unwrap().manifest;
+    let new_digest = digest(&source.tables);
     let old_digest = {
         let machine = Machine::new();
-        digest(&machine.state(&machine.plain()))
+        digest(&machine.open_tables(&machine.working_engine()))
     };
 
     // Cut the power one step later each time, until the whole operation succeeds.
     let mut cuts = 0;
     for steps in 0.. {
         let machine = Machine::new();
-        let outcome = take_over(&machine.failing_after(steps), &source_snapshots, &manifest);
+        let outcome =
+            receive_and_install(&machine.failing_after(steps), &source_snapshots, &manifest);
         machine.disk.crash();
-        let found = digest(&machine.state(&machine.plain()));
+        let found = digest(&machine.open_tables(&machine.working_engine()));
         assert!(found == old_digest || found == new_digest, "after {steps} steps it is neither");
         if outcome.is_ok() {
             assert_eq!(found, new_digest, "what was announced is durable");
@@ -185,8 +193,12 @@ fn receiving_and_installing_survive_a_power_cut_at_every_step() {
 
         // After a restart the operation can be completed.
         cuts += 1;
-        take_over(&machine.plain(), &source_snapshots, &manifest).unwrap();
-        assert_eq!(digest(&machine.state(&machine.plain())), new_digest, "after {steps} steps");
+        receive_and_install(&machine.working_engine(), &source_snapshots, &manifest).unwrap();
+        assert_eq!(
+            digest(&machine.open_tables(&machine.working_engine())),
+            new_digest,
+            "after {steps} steps"
+        );
     }
 
     assert!(cuts > 10, "only {cuts} steps were cut");
@@ -198,25 +210,30 @@ fn making_a_snapshot_survives_a_power_cut_at_every_step() {
     // Cut the power one step later each time, until the second snapshot succeeds.
     for steps in 0.. {
         let machine = Machine::new();
-        let engine = machine.plain();
+        let engine = machine.working_engine();
         let snapshots =
-            Snapshots::open(engine.clone(), &at("snapshots"), StoreHealth::new()).unwrap();
-        let mut replica = World {
-            state: machine.state(&engine),
-            next: 5,
-            now: LogicalTime::from_unix_micros(BEGIN + 99),
+            Snapshots::open(engine.clone(), &machine_path("snapshots"), StoreHealth::new())
+                .unwrap();
+        let mut replica = TestReplica {
+            tables: machine.open_tables(&engine),
+            next_index: 5,
+            now: LogicalTime::from_unix_micros(START_MICROS + 99),
         };
-        let first = snapshots.create(&replica.state).unwrap();
+        let first = snapshots.create(&replica.tables).unwrap();
         replica.run(Command::Tick).unwrap();
 
         let failing = machine.failing_after(steps);
-        let second = Snapshots::open(failing, &at("snapshots"), StoreHealth::new())
-            .and_then(|snapshots| snapshots.create(&replica.state));
+        let second = Snapshots::open(failing, &machine_path("snapshots"), StoreHealth::new())
+            .and_then(|snapshots| snapshots.create(&replica.tables));
         machine.disk.crash();
-        let recovered = Snapshots::open(machine.plain(), &at("snapshots"), StoreHealth::new())
-            .unwrap()
-            .current()
-            .unwrap();
+        let recovered = Snapshots::open(
+            machine.working_engine(),
+            &machine_path("snapshots"),
+            StoreHealth::new(),
+        )
+        .unwrap()
+        .current()
+        .unwrap();
 
         // Whatever was interrupted, the current snapshot is the complete first or second one.
         match second {

@@ -2,20 +2,20 @@
 //! enrolment secrets, which admit a limited number of minions.
 
 use crate::world::{
-    Bench, World, bootstrap, id, job, outcome, parts, public_key, record, reject, sign, submit,
-    take,
+    TestReplica, TestStorage, accept_job, bootstrap, job, minion_id, outcome, public_key,
+    record_return, reject_key, return_parts, sign, submit_key,
 };
 use saltern_store::command::{Command, JobCommand, KeyCommand};
 use saltern_wire::JobId;
-use saltern_wire::enrolment::{EnrolmentCommand, EnrolmentRequest, Secret};
+use saltern_wire::enrolment::{EnrolmentCommand, EnrolmentRequest, EnrolmentSecret};
 use saltern_wire::job::Job;
 use saltern_wire::job::Progress::{self, Accepted, Held, Returned, Superseded, Waiting};
 use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
 
 /// Opens a deployment of the comma-separated state `names` for the minions `ordinals`, one second
 /// later.
-fn deploy(replica: &mut World, names: &str, ordinals: &[u32]) -> JobId {
-    replica.pass(1);
+fn deploy(replica: &mut TestReplica, names: &str, ordinals: &[u32]) -> JobId {
+    replica.advance_seconds(1);
     let job = Job {
         function: DEPLOY.into(),
         arguments: vec![names.into()],
@@ -25,61 +25,61 @@ fn deploy(replica: &mut World, names: &str, ordinals: &[u32]) -> JobId {
     job.jid
 }
 
-fn standing(replica: &World, jid: JobId) -> Vec<Progress> {
-    replica.state.progress(&jid).unwrap().into_iter().map(|(.., progress)| progress).collect()
+fn minion_progress(replica: &TestReplica, jid: JobId) -> Vec<Progress> {
+    replica.tables.progress(&jid).unwrap().into_iter().map(|(.., progress)| progress).collect()
 }
 
 #[test]
-fn a_minion_owes_the_newest_deployment_of_each_scope_and_gets_them_in_order() {
-    let storage = Bench::rocks();
-    let mut replica = World::new(&storage);
+fn a_minion_gets_the_newest_deployment_of_each_scope_in_order() {
+    let storage = TestStorage::rocks();
+    let mut replica = TestReplica::new(&storage);
     replica.run(bootstrap()).unwrap();
     replica.enrol(&["busy", "away", "left-out"]);
 
     // Minion 1 accepts the first deployment. Minion 2 is offline, so its second deployment is
     // queued.
     let first = deploy(&mut replica, "web,tls", &[1, 2, 3]);
-    replica.run(take(first, 1)).unwrap();
+    replica.run(accept_job(first, 1)).unwrap();
     let other = deploy(&mut replica, "db", &[2]);
-    assert_eq!(standing(&replica, other), [Held]);
+    assert_eq!(minion_progress(&replica, other), [Held]);
 
     // A newer deployment of the same states supersedes the first one only for minion 2, which it
     // targets and which has not accepted it.
     let newest = deploy(&mut replica, "tls, web", &[1, 2]);
-    assert_eq!(standing(&replica, first), [Accepted, Superseded, Waiting]);
+    assert_eq!(minion_progress(&replica, first), [Accepted, Superseded, Waiting]);
     assert_eq!(
-        (standing(&replica, other), standing(&replica, newest)),
+        (minion_progress(&replica, other), minion_progress(&replica, newest)),
         (vec![Waiting], vec![Held, Held])
     );
-    assert!(!replica.state.needs_ticks());
+    assert!(!replica.tables.needs_ticks());
 
     // Reopen the tables. Even 80 days later, the newest deployment is still queued behind the
     // others.
-    let World { state, next, now } = replica;
+    let TestReplica { tables: state, next_index: next, now } = replica;
     state.flush().unwrap();
     drop(state);
-    let mut replica = World { state: storage.state(), next, now };
-    replica.pass(80 * 24 * 3600);
+    let mut replica = TestReplica { tables: storage.open_tables(), next_index: next, now };
+    replica.advance_seconds(80 * 24 * 3600);
     replica.run(Command::Tick).unwrap();
-    assert_eq!(replica.state.waiting_for(&newest).unwrap().len(), 0);
+    assert_eq!(replica.tables.waiting_for(&newest).unwrap().len(), 0);
 
     // Each minion is offered the newest deployment once its earlier one has returned or was killed.
-    replica.run(record(1, parts(first, &outcome("x", true)))).unwrap();
+    replica.run(record_return(1, return_parts(first, &outcome("x", true)))).unwrap();
     assert_eq!(
-        (standing(&replica, first)[0], standing(&replica, newest)),
+        (minion_progress(&replica, first)[0], minion_progress(&replica, newest)),
         (Returned, vec![Waiting, Held])
     );
 
     replica.run(Command::Job(JobCommand::End { jid: other, by: "ops".into() })).unwrap();
-    assert_eq!(standing(&replica, newest), [Waiting, Waiting]);
+    assert_eq!(minion_progress(&replica, newest), [Waiting, Waiting]);
 }
 
 #[test]
-fn a_secret_lets_in_the_keys_that_it_was_made_for_and_no_others() {
-    let mut replica = World::new(&Bench::memory());
+fn an_enrolment_secret_admits_only_the_keys_that_it_was_made_for() {
+    let mut replica = TestReplica::new(&TestStorage::memory());
     replica.run(bootstrap()).unwrap();
 
-    let secret = Secret::from_random([1; 32]);
+    let secret = EnrolmentSecret::from_random([1; 32]);
     let command = |command| Command::Key(KeyCommand::Enrolment(command));
     let allow = |uses| {
         let keys = vec![secret.public_key()];
@@ -95,16 +95,16 @@ fn a_secret_lets_in_the_keys_that_it_was_made_for_and_no_others() {
 
     let redeem = |name, proven_name, key| {
         command(EnrolmentCommand::Redeem(
-            id(name),
-            secret.prove(&id(proven_name), &public_key(proven_name, key)),
+            minion_id(name),
+            secret.prove(&minion_id(proven_name), &public_key(proven_name, key)),
         ))
     };
 
     for name in ["web-1", "web-2", "web-3", "web-4", "db-1"] {
-        replica.run(submit(name)).unwrap();
+        replica.run(submit_key(name)).unwrap();
     }
 
-    replica.run(reject("web-4")).unwrap();
+    replica.run(reject_key("web-4")).unwrap();
     assert_eq!(
         replica.run(allow(Some(0))).unwrap_err().to_string(),
         "the enrolment has 0 uses: give it 1 to 4294967295"
@@ -123,16 +123,16 @@ fn a_secret_lets_in_the_keys_that_it_was_made_for_and_no_others() {
     // The secret has two uses, and a minion that is already accepted does not consume one.
     let admitted =
         ["web-1", "web-1", "web-2", "web-3"].map(|name| replica.run(redeem(name, name, 0)).is_ok());
-    assert_eq!((admitted, replica.state.accepted().len()), ([true, false, true, false], 2));
+    assert_eq!((admitted, replica.tables.accepted().len()), ([true, false, true, false], 2));
 
     // An expired secret is refused at once, and the next tick deletes it.
     replica.run(allow(None)).unwrap();
-    replica.pass(61);
+    replica.advance_seconds(61);
     assert!(
         replica.run(redeem("web-3", "web-3", 0)).is_err(),
         "its time is over before a tick says so"
     );
 
     replica.run(Command::Tick).unwrap();
-    assert_eq!(replica.state.enrolments().unwrap(), []);
+    assert_eq!(replica.tables.enrolments().unwrap(), []);
 }

@@ -4,9 +4,9 @@ use saltern_store::LogEntry;
 
 /// The first byte of an entry in a newer build's format. No index in the tests begins with this
 /// byte.
-const NEWER: u8 = 9;
+const NEWER_FORMAT: u8 = 9;
 /// The text that makes an entry encode itself in a newer build's format.
-pub const OF_A_NEWER_BUILD: &str = "of a newer build";
+pub const NEWER_BUILD_TEXT: &str = "of a newer build";
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Entry {
@@ -21,14 +21,14 @@ impl LogEntry for Entry {
 
     fn encode(&self) -> Vec<u8> {
         let mut bytes = [&self.index.to_be_bytes(), self.text.as_bytes()].concat();
-        if self.text == OF_A_NEWER_BUILD {
-            bytes[0] = NEWER;
+        if self.text == NEWER_BUILD_TEXT {
+            bytes[0] = NEWER_FORMAT;
         }
         bytes
     }
 
-    fn newer(bytes: &[u8]) -> Option<(u8, u8)> {
-        bytes.first().filter(|first| **first == NEWER).map(|first| (*first, 0))
+    fn newer_format(bytes: &[u8]) -> Option<(u8, u8)> {
+        bytes.first().filter(|first| **first == NEWER_FORMAT).map(|first| (*first, 0))
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, String> {

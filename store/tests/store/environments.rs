@@ -1,7 +1,9 @@
 //! Tests of file environments: concurrent pushes, which revisions stay usable, and proposals that
 //! reach the log too late.
 
-use crate::world::{Bench, World, bootstrap, job, outcome, parts, record, sign};
+use crate::world::{
+    TestReplica, TestStorage, bootstrap, job, outcome, record_return, return_parts, sign,
+};
 use saltern_store::command::{Applied, Command, FilesCommand, JobCommand};
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::environment::{
@@ -18,20 +20,20 @@ fn commit(number: u8) -> ObjectId {
     ObjectId([number; 20])
 }
 
-fn bootstrapped(storage: &Bench) -> World {
-    let mut replica = World::new(storage);
+fn bootstrapped(storage: &TestStorage) -> TestReplica {
+    let mut replica = TestReplica::new(storage);
     replica.run(bootstrap()).unwrap();
     replica.enrol(&["web-1"]);
     replica
 }
 
-fn current(replica: &World) -> Option<FileRevision> {
-    replica.state.environment(TREE, &Environment::base()).map(|record| record.current)
+fn current(replica: &TestReplica) -> Option<FileRevision> {
+    replica.tables.environment(TREE, &Environment::base()).map(|record| record.current)
 }
 
 /// Builds a change that moves the environment `base` from its current revision to revision
 /// `number`.
-fn advance(replica: &World, number: u8) -> Advance {
+fn advance(replica: &TestReplica, number: u8) -> Advance {
     let layer = commit(number);
     let pushed = Some(commit(number + 100));
     Advance {
@@ -54,41 +56,41 @@ fn advance(replica: &World, number: u8) -> Advance {
 
 /// Builds the command for `advance`. It states that the master `holder` keeps a copy of the commit
 /// for the next 30 seconds.
-fn held_by(replica: &World, holder: u64, advance: Advance) -> Command {
+fn advance_command(replica: &TestReplica, holder: u64, advance: Advance) -> Command {
     let held_until = replica.now.plus(Duration::from_secs(30));
     Command::Files(FilesCommand::Advance { advance, holders: vec![MasterId(holder)], held_until })
 }
 
-fn propose(replica: &mut World, advance: Advance) -> Applied {
-    replica.run(held_by(replica, 1, advance))
+fn propose(replica: &mut TestReplica, advance: Advance) -> Applied {
+    replica.run(advance_command(replica, 1, advance))
 }
 
 /// Moves the environment `base` to each of the revisions `numbers` in turn.
-fn push(replica: &mut World, numbers: impl IntoIterator<Item = u8>) {
+fn push(replica: &mut TestReplica, numbers: impl IntoIterator<Item = u8>) {
     for number in numbers {
-        replica.run(held_by(replica, 1, advance(replica, number))).unwrap();
+        replica.run(advance_command(replica, 1, advance(replica, number))).unwrap();
     }
 }
 
 /// Returns the jid of a job that refers to the current revisions, and the command that opens it.
-fn state_run(replica: &World, slot: u64) -> (JobId, Command) {
+fn job_at_current_revisions(replica: &TestReplica, slot: u64) -> (JobId, Command) {
     let job =
-        Job { revisions: Some(replica.state.revisions()), ..job(replica.now, slot, &[1], 60_000) };
+        Job { revisions: Some(replica.tables.revisions()), ..job(replica.now, slot, &[1], 60_000) };
     (job.jid, Command::Job(JobCommand::Open { job: sign(&job) }))
 }
 
 #[track_caller]
-fn refused(applied: Applied, expected: &str) {
+fn assert_refused(applied: Applied, expected: &str) {
     let message = applied.unwrap_err().to_string();
     assert!(message.contains(expected), "{message}");
 }
 
 #[test]
-fn of_two_pushes_one_wins_also_when_the_same_files_are_current_again() {
-    let mut replica = bootstrapped(&Bench::memory());
+fn a_push_based_on_an_old_version_is_refused_even_if_the_files_are_the_same() {
+    let mut replica = bootstrapped(&TestStorage::memory());
     let first = advance(&replica, 9);
     push(&mut replica, [1]);
-    refused(
+    assert_refused(
         propose(&mut replica, first),
         "another change of files/base came first (master 1 moved it to 0101",
     );
@@ -96,19 +98,19 @@ fn of_two_pushes_one_wins_also_when_the_same_files_are_current_again() {
     // The environment moves away and back to the same commit before this push arrives.
     let slow = advance(&replica, 9);
     push(&mut replica, [2, 1]);
-    refused(propose(&mut replica, slow), "yours was not made");
-    assert_eq!(replica.state.usable(TREE), [commit(1), commit(2)].into());
-    assert!(replica.state.usable(TreeKind::Pillar).is_empty());
+    assert_refused(propose(&mut replica, slow), "yours was not made");
+    assert_eq!(replica.tables.usable_revisions(TREE), [commit(1), commit(2)].into());
+    assert!(replica.tables.usable_revisions(TreeKind::Pillar).is_empty());
 }
 
 #[test]
-fn a_proposal_counts_only_while_its_holders_do() {
-    let mut replica = bootstrapped(&Bench::memory());
-    let late = held_by(&replica, 1, advance(&replica, 1));
-    replica.pass(31);
-    refused(replica.run(late), "was not made current, because it reached the log too late");
-    refused(
-        replica.run(held_by(&replica, 2, advance(&replica, 1))),
+fn a_push_is_refused_unless_its_masters_still_keep_a_copy() {
+    let mut replica = bootstrapped(&TestStorage::memory());
+    let late = advance_command(&replica, 1, advance(&replica, 1));
+    replica.advance_seconds(31);
+    assert_refused(replica.run(late), "was not made current, because it reached the log too late");
+    assert_refused(
+        replica.run(advance_command(&replica, 2, advance(&replica, 1))),
         "master 2, which had a copy, left the cluster",
     );
     assert_eq!(current(&replica), None);
@@ -116,22 +118,23 @@ fn a_proposal_counts_only_while_its_holders_do() {
 
 #[test]
 fn an_open_job_keeps_its_revision_usable_over_pushes_a_restart_and_a_removal() {
-    for storage in Bench::both() {
+    for storage in TestStorage::both() {
         let mut replica = bootstrapped(&storage);
         push(&mut replica, [1]);
-        let (jid, open) = state_run(&replica, 1);
-        let (_, late) = state_run(&replica, 2);
+        let (jid, open) = job_at_current_revisions(&replica, 1);
+        let (_, late) = job_at_current_revisions(&replica, 2);
         replica.run(open).unwrap();
-        replica.state.flush().unwrap();
-        drop(replica.state);
-        replica.state = storage.state();
+        replica.tables.flush().unwrap();
+        drop(replica.tables);
+        replica.tables = storage.open_tables();
 
         // Revision 1 stays usable beyond the usual number of revisions, because the open job refers
         // to it.
         push(&mut replica, 2..=30);
-        assert_eq!(replica.state.usable(TREE).len(), REVISIONS_KEPT + 1);
+        assert_eq!(replica.tables.usable_revisions(TREE).len(), REVISIONS_KEPT + 1);
         assert!(
-            replica.state.is_usable(TREE, commit(1)) && !replica.state.is_usable(TREE, commit(10))
+            replica.tables.is_usable(TREE, commit(1))
+                && !replica.tables.is_usable(TREE, commit(10))
         );
 
         // It even outlives the removal of its environment.
@@ -142,20 +145,23 @@ fn an_open_job_keeps_its_revision_usable_over_pushes_a_restart_and_a_removal() {
             previous,
         });
         replica.run(remove.clone()).unwrap();
-        refused(replica.run(remove), "it was removed");
-        assert_eq!((current(&replica), replica.state.usable(TREE)), (None, [commit(1)].into()));
+        assert_refused(replica.run(remove), "it was removed");
+        assert_eq!(
+            (current(&replica), replica.tables.usable_revisions(TREE)),
+            (None, [commit(1)].into())
+        );
 
         // Once the job has finished, no new job can refer to the revision.
-        replica.run(record(1, parts(jid, &outcome("done", true)))).unwrap();
+        replica.run(record_return(1, return_parts(jid, &outcome("done", true)))).unwrap();
         replica.run(Command::Tick).unwrap();
-        assert!(replica.state.usable(TREE).is_empty());
-        refused(replica.run(late), "is no longer usable: start again from the current one");
+        assert!(replica.tables.usable_revisions(TREE).is_empty());
+        assert_refused(replica.run(late), "is no longer usable: start again from the current one");
     }
 }
 
 #[test]
 fn an_environment_that_forgets_a_revision_falls_back_with_its_sources() {
-    let mut replica = bootstrapped(&Bench::memory());
+    let mut replica = bootstrapped(&TestStorage::memory());
     push(&mut replica, [1]);
     let first = current(&replica);
     push(&mut replica, [2, 3]);
@@ -168,29 +174,29 @@ fn an_environment_that_forgets_a_revision_falls_back_with_its_sources() {
     assert_eq!(current(&replica), first);
 
     replica.run(forget(&[(TREE, commit(1))])).unwrap();
-    assert_eq!(replica.state.environments(), []);
+    assert_eq!(replica.tables.environments(), []);
 }
 
 #[test]
-fn a_push_needs_its_right_and_is_audited_with_both_commits() {
-    let mut replica = bootstrapped(&Bench::memory());
+fn a_push_needs_permission_and_is_audited_with_both_commits() {
+    let mut replica = bootstrapped(&TestStorage::memory());
     push(&mut replica, [1]);
-    let command = held_by(&replica, 1, Advance { forced: true, ..advance(&replica, 2) });
+    let command = advance_command(&replica, 1, Advance { forced: true, ..advance(&replica, 2) });
     let actor = |role| Actor { name: "ada".into(), role, token: None };
-    refused(replica.run_as(actor(Role::Operator), command.clone()), "ada");
+    assert_refused(replica.run_as(actor(Role::Operator), command.clone()), "ada");
     replica.run_as(actor(Role::Admin), command.clone()).unwrap();
     assert_eq!(current(&replica).unwrap().by, "ada");
 
-    let (action, target) = replica.state.describe(&command);
+    let (action, target) = replica.tables.describe(&command);
     assert_eq!(action, "files.force-push");
     assert!(target.ends_with(&format!("commit {} to {}", commit(101), commit(102))), "{target}");
 }
 
 #[test]
 fn environments_and_their_sources_are_bounded() {
-    let mut replica = bootstrapped(&Bench::memory());
+    let mut replica = bootstrapped(&TestStorage::memory());
     let new = advance(&replica, 1);
-    refused(
+    assert_refused(
         propose(&mut replica, Advance { sources: Vec::new(), ..new.clone() }),
         "would have 0 sources: give it 1 to 128, with names of at most 512 bytes",
     );
@@ -203,15 +209,15 @@ fn environments_and_their_sources_are_bounded() {
         propose(&mut replica, named(number)).unwrap();
     }
 
-    refused(propose(&mut replica, named(240)), "only an admin may add the last 16");
+    assert_refused(propose(&mut replica, named(240)), "only an admin may add the last 16");
 
     let admin = Actor { name: "root".into(), role: Role::Admin, token: None };
     for number in 240..ENVIRONMENTS_MAX {
-        replica.run_as(admin.clone(), held_by(&replica, 1, named(number))).unwrap();
+        replica.run_as(admin.clone(), advance_command(&replica, 1, named(number))).unwrap();
     }
 
-    refused(
-        replica.run_as(admin, held_by(&replica, 1, new)),
+    assert_refused(
+        replica.run_as(admin, advance_command(&replica, 1, new)),
         "which is the limit: remove one before you add base",
     );
 }

@@ -5,9 +5,10 @@
 //! missing.
 
 use crate::world::{
-    BEGIN, Bench, World, accept, affirm, bootstrap_at, cluster, current, delete, deliver, digest,
-    facts, here, id, job, master_list, mine, outcome, parts, public_key, record, reject, set, sign,
-    submit, take,
+    START_MICROS, TestReplica, TestStorage, accept_job, accept_key, affirm, bootstrap_at, cluster,
+    current_file_content, delete_key, deliver, digest, job, master_list, minion_id, outcome,
+    public_key, record_return, reject_key, report_grains, report_mine, return_parts, set_setting,
+    sign, submit_key, test_data_path,
 };
 use saltern_store::command::{Command, JobCommand, KeyCommand, MasterCommand, Proposal};
 use saltern_store::{Snapshots, StoreHealth};
@@ -16,27 +17,27 @@ use saltern_wire::{JobId, LogicalTime, MasterId, RequestId};
 use serde_json::json;
 
 /// Returns one sample of each kind of command, with the name of its fixture file.
-fn families() -> Vec<(&'static str, Command)> {
-    let opened = LogicalTime::from_unix_micros(BEGIN);
+fn sample_commands() -> Vec<(&'static str, Command)> {
+    let opened = LogicalTime::from_unix_micros(START_MICROS);
     let jid = JobId::mint(opened, 1);
     let secret_hash = [5; 32];
     assert_eq!(cluster().to_string(), "07".repeat(16), "the fixtures are made from fixed names");
 
     vec![
         ("tick", Command::Tick),
-        ("key_submit", submit("web1")),
-        ("key_accept", accept("web1")),
-        ("key_reject", reject("web1")),
-        ("key_delete", delete("web1")),
-        ("minion_facts", facts("web1", 7, "debian")),
+        ("key_submit", submit_key("web1")),
+        ("key_accept", accept_key("web1")),
+        ("key_reject", reject_key("web1")),
+        ("key_delete", delete_key("web1")),
+        ("minion_facts", report_grains("web1", 7, "debian")),
         (
             "job_open",
             Command::Job(JobCommand::Open { job: sign(&job(opened, 1, &[1, 2, 70_000], 60_000)) }),
         ),
-        ("job_accept", take(jid, 2)),
-        ("job_record", record(2, parts(jid, &outcome("true", true)))),
+        ("job_accept", accept_job(jid, 2)),
+        ("job_record", record_return(2, return_parts(jid, &outcome("true", true)))),
         ("job_deliver", deliver(jid, 1, 2)),
-        ("mine_report", mine(2, "network.ip_addrs", Some(json!(["10.0.0.2"])), (7, 3))),
+        ("mine_report", report_mine(2, "network.ip_addrs", Some(json!(["10.0.0.2"])), (7, 3))),
         ("mine_affirm", affirm(2, "network.ip_addrs", (7, 3), (7, 4))),
         ("master_found", bootstrap_at(LEVEL)),
         (
@@ -76,17 +77,17 @@ fn families() -> Vec<(&'static str, Command)> {
                 master_list: master_list(2, 1, &[(1, "alpha")]),
             }),
         ),
-        ("settings_set", set("keep_jobs_seconds", json!(3600))),
+        ("settings_set", set_setting("keep_jobs_seconds", json!(3600))),
     ]
 }
 
 #[test]
 fn proposals_of_earlier_versions_are_read() {
-    for (name, command) in families() {
+    for (name, command) in sample_commands() {
         let request = Some(RequestId::from_bytes([0xaa; 16]));
-        let stamp = LogicalTime::from_unix_micros(BEGIN);
+        let stamp = LogicalTime::from_unix_micros(START_MICROS);
         let proposal = Proposal { request, by: MasterId(3), stamp, command, actor: None };
-        let path = here("fixtures").join(format!("proposal-1-{name}.bin"));
+        let path = test_data_path("fixtures").join(format!("proposal-1-{name}.bin"));
         if !path.exists() && std::env::var_os("UPDATE_FIXTURES").is_some() {
             std::fs::write(&path, saltern_wire::encode(&proposal)).unwrap();
         }
@@ -98,16 +99,16 @@ fn proposals_of_earlier_versions_are_read() {
 }
 
 /// Creates a replica with a row in nearly every table.
-fn populated(storage: &Bench) -> World {
-    let mut replica = World::new(storage);
+fn populated(storage: &TestStorage) -> TestReplica {
+    let mut replica = TestReplica::new(storage);
     replica.run(bootstrap_at(LEVEL)).unwrap();
     replica.enrol(&["web1", "web2"]);
-    replica.run(submit("web3")).unwrap();
+    replica.run(submit_key("web3")).unwrap();
 
     // A second key for an accepted minion is stored as denied.
     replica
         .run(Command::Key(KeyCommand::Submit {
-            minion: id("web1"),
+            minion: minion_id("web1"),
             public_key: public_key("web1", 1),
             source: None,
         }))
@@ -115,38 +116,42 @@ fn populated(storage: &Bench) -> World {
 
     // Apply the sample commands, except those that would undo or repeat the others.
     let skipped = ["master_found", "master_rejoin", "mine_affirm", "master_refound", "job_deliver"];
-    for (_, command) in families().into_iter().filter(|(name, _)| !skipped.contains(name)) {
-        let item = replica.item_as(Some(RequestId::from_bytes([replica.next as u8; 16])), command);
-        replica.state.apply(&[item]).unwrap();
+    for (_, command) in sample_commands().into_iter().filter(|(name, _)| !skipped.contains(name)) {
+        let item = replica
+            .request_entry(Some(RequestId::from_bytes([replica.next_index as u8; 16])), command);
+        replica.tables.apply(&[item]).unwrap();
     }
 
     // Add an incomplete return, two conflicting returns, and a return for an unknown job.
     replica.enrol(&["web1"]);
-    let jid = replica.open(9, &[2, 3]);
-    replica.run(take(jid, 2)).unwrap();
-    let long = parts(jid, &outcome(&"x".repeat(300_000), true));
-    replica.run(record(2, long[..1].to_vec())).unwrap();
-    replica.run(record(3, parts(jid, &outcome("one", true)))).unwrap();
-    replica.run(record(3, parts(jid, &outcome("two", true)))).unwrap();
+    let jid = replica.open_job(9, &[2, 3]);
+    replica.run(accept_job(jid, 2)).unwrap();
+    let long = return_parts(jid, &outcome(&"x".repeat(300_000), true));
+    replica.run(record_return(2, long[..1].to_vec())).unwrap();
+    replica.run(record_return(3, return_parts(jid, &outcome("one", true)))).unwrap();
+    replica.run(record_return(3, return_parts(jid, &outcome("two", true)))).unwrap();
     replica
-        .run(record(2, parts(JobId::mint(LogicalTime::ZERO, 3), &outcome("orphan", true))))
+        .run(record_return(
+            2,
+            return_parts(JobId::mint(LogicalTime::ZERO, 3), &outcome("orphan", true)),
+        ))
         .unwrap();
     replica
 }
 
 #[test]
-fn a_state_of_an_earlier_version_is_read_and_means_the_same() {
-    let source = Bench::memory();
-    let storage = Bench::memory();
+fn tables_of_an_earlier_version_are_read_with_the_same_content() {
+    let source = TestStorage::memory();
+    let storage = TestStorage::memory();
     let replica = populated(&source);
-    let path = here("fixtures").join("state-1.bin");
+    let path = test_data_path("fixtures").join("state-1.bin");
     let live = storage.dir("state").join("state-1");
 
     if !path.exists() && std::env::var_os("UPDATE_FIXTURES").is_some() {
         let snapshots =
             Snapshots::open(source.engine.clone(), &source.dir("snapshots"), StoreHealth::new())
                 .unwrap();
-        let snapshot = snapshots.create(&replica.state).unwrap();
+        let snapshot = snapshots.create(&replica.tables).unwrap();
         let file = &snapshot.manifest.files[0];
         let bytes = snapshots.read_chunk(&snapshot.manifest.id, &file.name, 0, 1 << 24).unwrap();
         std::fs::write(&path, bytes).unwrap();
@@ -155,17 +160,20 @@ fn a_state_of_an_earlier_version_is_read_and_means_the_same() {
     // Open the frozen file as a replica's tables, and compare them with the freshly built ones.
     let frozen = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     storage.engine.append_file(&live.join("tables"), &frozen).unwrap();
-    storage.engine.replace_file(&storage.dir("state").join("CURRENT"), &current(1)).unwrap();
-    let tables = storage.state();
-    assert_eq!(tables.position(), replica.state.position());
-    assert_eq!(tables.counts(), replica.state.counts());
-    assert_eq!(tables.master_list(), replica.state.master_list());
-    for jid in replica.state.jobs(None, 99, false).unwrap().iter().map(|job| job.jid) {
-        assert_eq!(tables.job(&jid).unwrap(), replica.state.job(&jid).unwrap());
-        assert_eq!(tables.returns(&jid).unwrap(), replica.state.returns(&jid).unwrap());
-        assert_eq!(tables.progress(&jid).unwrap(), replica.state.progress(&jid).unwrap());
+    storage
+        .engine
+        .replace_file(&storage.dir("state").join("CURRENT"), &current_file_content(1))
+        .unwrap();
+    let tables = storage.open_tables();
+    assert_eq!(tables.position(), replica.tables.position());
+    assert_eq!(tables.counts(), replica.tables.counts());
+    assert_eq!(tables.master_list(), replica.tables.master_list());
+    for jid in replica.tables.jobs(None, 99, false).unwrap().iter().map(|job| job.jid) {
+        assert_eq!(tables.job(&jid).unwrap(), replica.tables.job(&jid).unwrap());
+        assert_eq!(tables.returns(&jid).unwrap(), replica.tables.returns(&jid).unwrap());
+        assert_eq!(tables.progress(&jid).unwrap(), replica.tables.progress(&jid).unwrap());
     }
 
     // As long as the format has not changed, the same commands produce the same bytes.
-    assert_eq!(digest(&tables), digest(&replica.state));
+    assert_eq!(digest(&tables), digest(&replica.tables));
 }

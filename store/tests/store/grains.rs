@@ -1,12 +1,12 @@
 //! Tests of reading a minion's grains as of an earlier time.
 
-use crate::world::{Bench, World, bootstrap, id};
+use crate::world::{TestReplica, TestStorage, bootstrap, minion_id};
 use saltern_store::command::{Command, MinionCommand};
 use saltern_wire::{LogicalTime, Value};
 use serde_json::json;
 
-fn enrolled(storage: &Bench) -> World {
-    let mut replica = World::new(storage);
+fn enrolled(storage: &TestStorage) -> TestReplica {
+    let mut replica = TestReplica::new(storage);
     replica.run(bootstrap()).unwrap();
     replica.enrol(&["web"]);
     replica
@@ -14,23 +14,27 @@ fn enrolled(storage: &Bench) -> World {
 
 /// Reports `grains` for the minion `web` a few seconds later. Returns a time between this report
 /// and the next.
-fn report(replica: &mut World, incarnation: u64, grains: &Value) -> LogicalTime {
-    replica.pass(2);
+fn report(replica: &mut TestReplica, incarnation: u64, grains: &Value) -> LogicalTime {
+    replica.advance_seconds(2);
     let facts = grains.as_object().unwrap().clone();
-    let command =
-        MinionCommand::Facts { minion: id("web"), incarnation, version: "0.1.0".into(), facts };
+    let command = MinionCommand::Facts {
+        minion: minion_id("web"),
+        incarnation,
+        version: "0.1.0".into(),
+        facts,
+    };
     replica.run(Command::Minion(command)).unwrap();
-    replica.pass(2);
+    replica.advance_seconds(2);
     replica.now
 }
 
-fn grains_at(replica: &World, time: LogicalTime) -> Option<Value> {
-    replica.state.grains_at(&id("web"), time).unwrap().map(Value::from)
+fn grains_at(replica: &TestReplica, time: LogicalTime) -> Option<Value> {
+    replica.tables.grains_at(&minion_id("web"), time).unwrap().map(Value::from)
 }
 
 #[test]
 fn changed_added_and_removed_grains_are_undone() {
-    let storage = Bench::memory();
+    let storage = TestStorage::memory();
     let mut replica = enrolled(&storage);
     let before_any = replica.now;
 
@@ -49,7 +53,7 @@ fn changed_added_and_removed_grains_are_undone() {
 
 #[test]
 fn grains_before_too_many_changes_or_another_incarnation_are_unknown() {
-    let storage = Bench::memory();
+    let storage = TestStorage::memory();
     let mut replica = enrolled(&storage);
 
     let times: Vec<_> =

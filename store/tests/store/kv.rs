@@ -1,10 +1,10 @@
 //! Tests of the key-value interface, which both engines must pass.
 
-use crate::world::Bench;
+use crate::world::TestStorage;
 use saltern_store::StoreError;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::kv::rocks::RocksEngine;
-use saltern_store::kv::{Batch, Direction, Engine, Kv, Row, Span, Table};
+use saltern_store::kv::{Batch, Direction, Engine, KeyRange, Kv, Row, Table};
 use std::path::Path;
 
 fn put(kv: &dyn Kv, table: Table, rows: &[(&str, &str)]) {
@@ -20,8 +20,8 @@ fn keys(rows: &[Row]) -> Vec<&str> {
 }
 
 #[test]
-fn rows_are_read_in_order_within_their_span() {
-    for storage in Bench::both() {
+fn rows_are_read_in_order_within_their_key_range() {
+    for storage in TestStorage::both() {
         let kv = storage.engine.open_state(&storage.dir("kv")).unwrap();
         put(
             kv.as_ref(),
@@ -31,33 +31,37 @@ fn rows_are_read_in_order_within_their_span() {
         put(kv.as_ref(), Table::Keys, &[("b", "other")]);
         put(kv.as_ref(), Table::Timeline, &[("b", "other")]);
 
-        let scan =
-            |span: &Span, direction, limit| kv.scan(Table::Jobs, span, direction, limit).unwrap();
-        let all = scan(&Span::all(), Direction::Forward, 99);
+        let scan = |span: &KeyRange, direction, limit| {
+            kv.scan(Table::Jobs, span, direction, limit).unwrap()
+        };
+        let all = scan(&KeyRange::all(), Direction::Forward, 99);
         assert_eq!(keys(&all), ["a", "b", "c", "ca", "d"], "{}", storage.name);
         assert_eq!(
-            keys(&scan(&Span::all(), Direction::Backward, 2)),
+            keys(&scan(&KeyRange::all(), Direction::Backward, 2)),
             ["d", "ca"],
             "{}",
             storage.name
         );
 
-        assert_eq!(keys(&scan(&Span::between("b", "d"), Direction::Forward, 99)), ["b", "c", "ca"]);
         assert_eq!(
-            keys(&scan(&Span::between("b", "d"), Direction::Backward, 99)),
+            keys(&scan(&KeyRange::between("b", "d"), Direction::Forward, 99)),
+            ["b", "c", "ca"]
+        );
+        assert_eq!(
+            keys(&scan(&KeyRange::between("b", "d"), Direction::Backward, 99)),
             ["ca", "c", "b"]
         );
-        assert_eq!(keys(&scan(&Span::prefix("c"), Direction::Backward, 99)), ["ca", "c"]);
-        assert!(scan(&Span::between("d", "b"), Direction::Forward, 99).is_empty());
-        assert!(scan(&Span::all(), Direction::Forward, 0).is_empty());
+        assert_eq!(keys(&scan(&KeyRange::prefix("c"), Direction::Backward, 99)), ["ca", "c"]);
+        assert!(scan(&KeyRange::between("d", "b"), Direction::Forward, 99).is_empty());
+        assert!(scan(&KeyRange::all(), Direction::Forward, 0).is_empty());
         assert_eq!(kv.get(Table::Jobs, b"c").unwrap(), Some(b"3".to_vec()));
         assert_eq!(kv.get(Table::Jobs, b"x").unwrap(), None);
     }
 }
 
 #[test]
-fn long_tables_are_read_whole_in_both_directions() {
-    for storage in Bench::both() {
+fn long_tables_are_read_completely_in_both_directions() {
+    for storage in TestStorage::both() {
         let kv = storage.engine.open_state(&storage.dir("kv")).unwrap();
         let mut batch = Batch::default();
         for number in 0..1000u32 {
@@ -66,7 +70,7 @@ fn long_tables_are_read_whole_in_both_directions() {
 
         kv.write(batch).unwrap();
         let read = |direction| {
-            let rows = kv.scan(Table::Returns, &Span::all(), direction, usize::MAX).unwrap();
+            let rows = kv.scan(Table::Returns, &KeyRange::all(), direction, usize::MAX).unwrap();
             rows.iter()
                 .map(|(key, _)| u32::from_be_bytes(key.as_slice().try_into().unwrap()))
                 .collect::<Vec<_>>()
@@ -78,8 +82,8 @@ fn long_tables_are_read_whole_in_both_directions() {
 }
 
 #[test]
-fn a_batch_happens_in_its_order() {
-    for storage in Bench::both() {
+fn the_operations_of_a_batch_apply_in_order() {
+    for storage in TestStorage::both() {
         let kv = storage.engine.open_state(&storage.dir("kv")).unwrap();
         put(kv.as_ref(), Table::Jobs, &[("a", "1"), ("b", "2"), ("c", "3")]);
         let mut batch = Batch::default();
@@ -89,7 +93,7 @@ fn a_batch_happens_in_its_order() {
         batch.put(Table::Jobs, "d", "4");
         batch.delete(Table::Jobs, "d");
         kv.write(batch).unwrap();
-        let rows = kv.scan(Table::Jobs, &Span::all(), Direction::Forward, 99).unwrap();
+        let rows = kv.scan(Table::Jobs, &KeyRange::all(), Direction::Forward, 99).unwrap();
         assert_eq!(keys(&rows), ["b", "c"], "{}", storage.name);
         assert_eq!(rows[0].1, b"again");
     }
@@ -97,7 +101,7 @@ fn a_batch_happens_in_its_order() {
 
 #[test]
 fn what_was_written_is_there_after_reopening() {
-    for storage in Bench::both() {
+    for storage in TestStorage::both() {
         let dir = storage.dir("kv");
         let kv = storage.engine.open_state(&dir).unwrap();
         put(kv.as_ref(), Table::Jobs, &[("a", "1")]);
@@ -116,8 +120,8 @@ fn what_was_written_is_there_after_reopening() {
 }
 
 #[test]
-fn a_directory_is_open_once() {
-    for storage in Bench::both() {
+fn a_directory_cannot_be_opened_twice() {
+    for storage in TestStorage::both() {
         let dir = storage.dir("kv");
         let first = storage.engine.open_state(&dir).unwrap();
         let second = storage.engine.open_state(&dir).err().unwrap();
@@ -129,8 +133,8 @@ fn a_directory_is_open_once() {
 }
 
 #[test]
-fn a_directory_that_cannot_be_used_is_named() {
-    let storage = Bench::rocks();
+fn the_error_for_an_unusable_directory_names_it() {
+    let storage = TestStorage::rocks();
     let file = storage.dir("file");
     std::fs::write(&file, "not a directory").unwrap();
     let refused = RocksEngine.open_log(&file.join("log")).err().unwrap();
@@ -140,8 +144,8 @@ fn a_directory_that_cannot_be_used_is_named() {
 }
 
 #[test]
-fn a_checkpoint_stands_still_while_the_instance_goes_on() {
-    for storage in Bench::both() {
+fn a_checkpoint_is_independent_of_its_instance() {
+    for storage in TestStorage::both() {
         let kv = storage.engine.open_state(&storage.dir("kv")).unwrap();
         put(kv.as_ref(), Table::Jobs, &[("a", "1")]);
         put(kv.as_ref(), Table::Keys, &[("k", "1")]);
@@ -150,7 +154,7 @@ fn a_checkpoint_stands_still_while_the_instance_goes_on() {
         storage.engine.clone_dir(&storage.dir("copy"), &storage.dir("clone")).unwrap();
         let copy = storage.engine.open_state(&storage.dir("clone")).unwrap();
         put(copy.as_ref(), Table::Jobs, &[("c", "3")]);
-        let rows = copy.scan(Table::Jobs, &Span::all(), Direction::Forward, 99).unwrap();
+        let rows = copy.scan(Table::Jobs, &KeyRange::all(), Direction::Forward, 99).unwrap();
         assert_eq!(keys(&rows), ["a", "c"], "{}", storage.name);
         assert_eq!(rows[0].1, b"1");
         assert_eq!(copy.get(Table::Keys, b"k").unwrap(), Some(b"1".to_vec()));
@@ -160,7 +164,7 @@ fn a_checkpoint_stands_still_while_the_instance_goes_on() {
 
 #[test]
 fn files_are_kept_and_removed() {
-    for storage in Bench::both() {
+    for storage in TestStorage::both() {
         let engine = storage.engine.as_ref();
         let dir = storage.dir("files");
         engine.make_dir(&dir.join("a")).unwrap();
@@ -211,11 +215,11 @@ fn a_crash_loses_exactly_what_was_not_durable() {
     assert!(log.get(Table::Log, b"a").is_err(), "a handle from before the crash is dead");
 
     let log = disk.open_log(log_dir).unwrap();
-    let rows = log.scan(Table::Log, &Span::all(), Direction::Forward, 99).unwrap();
+    let rows = log.scan(Table::Log, &KeyRange::all(), Direction::Forward, 99).unwrap();
     assert_eq!(rows, [(b"a".to_vec(), b"1".to_vec()), (b"b".to_vec(), b"1".to_vec())]);
 
     let state = disk.open_state(state_dir).unwrap();
-    let rows = state.scan(Table::Jobs, &Span::all(), Direction::Forward, 99).unwrap();
+    let rows = state.scan(Table::Jobs, &KeyRange::all(), Direction::Forward, 99).unwrap();
     assert_eq!(rows, [(b"a".to_vec(), b"1".to_vec())]);
     assert_eq!(disk.read_file(Path::new("m/f"), 0, 99).unwrap(), b"synced");
     assert_eq!(disk.file_len(Path::new("m/g")).unwrap(), None);

@@ -1,14 +1,15 @@
 //! Property tests: invariants that hold for any sequence of commands.
 
 use crate::world::{
-    BEGIN, Bench, World, accept, delete, digest, facts, id, job, mine, outcome, parts, public_key,
-    record, reject, sign, submit, take,
+    START_MICROS, TestReplica, TestStorage, accept_job, accept_key, delete_key, digest, job,
+    minion_id, outcome, public_key, record_return, reject_key, report_grains, report_mine,
+    return_parts, sign, submit_key,
 };
 use proptest::prelude::{Just, Strategy, any, prop_oneof};
 use proptest::test_runner::{Config, TestRunner};
 use saltern_store::AppliedEntry;
 use saltern_store::command::{Command, Effect, JobCommand, KeyCommand, Reply};
-use saltern_wire::job::{Outcome, OutcomeKind, Progress, Recorded};
+use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnVerdict};
 use saltern_wire::{JobId, LogicalTime, Ordinal, RequestId};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +36,7 @@ enum Step {
 
 /// A step, the number of seconds that pass before it, and its optional request id (one of a few
 /// values).
-type Move = (Step, u64, Option<u8>);
+type TimedStep = (Step, u64, Option<u8>);
 
 fn step() -> impl Strategy<Value = Step> {
     let name = 0..NAMES.len();
@@ -64,7 +65,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn history() -> impl Strategy<Value = Vec<Move>> {
+fn history() -> impl Strategy<Value = Vec<TimedStep>> {
     let seconds = prop_oneof![6 => 0..3u64, 1 => Just(700u64), 1 => Just(90_000u64)];
     let request = prop_oneof![3 => Just(None), 1 => (0..4u8).prop_map(Some)];
     proptest::collection::vec((step(), seconds, request), 1..60)
@@ -73,49 +74,53 @@ fn history() -> impl Strategy<Value = Vec<Move>> {
 /// Returns the jid of job number `slot`. It does not depend on when the job is opened, so returns
 /// can refer to the job, even before it exists.
 fn jid(slot: u64) -> JobId {
-    JobId::mint(LogicalTime::from_unix_micros(BEGIN), slot)
+    JobId::mint(LogicalTime::from_unix_micros(START_MICROS), slot)
 }
 
 fn command(step: &Step, now: LogicalTime) -> Command {
     match step {
-        Step::Submit(name, 0) => submit(NAMES[*name]),
+        Step::Submit(name, 0) => submit_key(NAMES[*name]),
         Step::Submit(name, key) => {
             let public_key = public_key(NAMES[*name], *key);
-            Command::Key(KeyCommand::Submit { minion: id(NAMES[*name]), public_key, source: None })
+            Command::Key(KeyCommand::Submit {
+                minion: minion_id(NAMES[*name]),
+                public_key,
+                source: None,
+            })
         }
-        Step::Accept(name) => accept(NAMES[*name]),
-        Step::Reject(name) => reject(NAMES[*name]),
-        Step::Delete(name) => delete(NAMES[*name]),
-        Step::Facts(name, incarnation) => facts(NAMES[*name], *incarnation, "debian"),
+        Step::Accept(name) => accept_key(NAMES[*name]),
+        Step::Reject(name) => reject_key(NAMES[*name]),
+        Step::Delete(name) => delete_key(NAMES[*name]),
+        Step::Facts(name, incarnation) => report_grains(NAMES[*name], *incarnation, "debian"),
         Step::Open { slot, targets, ttl_ms } => {
             let new_job =
                 saltern_wire::job::Job { jid: jid(*slot), ..job(now, *slot, targets, *ttl_ms) };
             Command::Job(JobCommand::Open { job: sign(&new_job) })
         }
-        Step::Take { slot, ordinal } => take(jid(*slot), *ordinal),
+        Step::Take { slot, ordinal } => accept_job(jid(*slot), *ordinal),
         Step::Return { slot, ordinal, value, kind } => {
             let success = *kind == OutcomeKind::Finished && *value == 0;
             let outcome = Outcome { kind: *kind, ..outcome(&value.to_string(), success) };
-            record(*ordinal, parts(jid(*slot), &outcome))
+            record_return(*ordinal, return_parts(jid(*slot), &outcome))
         }
         Step::Mine { ordinal, value, stamp } => {
-            mine(*ordinal, "f", value.map(|value| json!(value)), *stamp)
+            report_mine(*ordinal, "f", value.map(|value| json!(value)), *stamp)
         }
         Step::Tick => Command::Tick,
     }
 }
 
 /// Advances the clock and applies one step.
-fn play(replica: &mut World, (step, seconds, request): &Move) -> AppliedEntry {
-    replica.pass(*seconds);
+fn apply_step(replica: &mut TestReplica, (step, seconds, request): &TimedStep) -> AppliedEntry {
+    replica.advance_seconds(*seconds);
     let request = request.map(|number| RequestId::from_bytes([number; 16]));
-    let item = replica.item_as(request, command(step, replica.now));
-    replica.state.apply(&[item]).unwrap().remove(0)
+    let item = replica.request_entry(request, command(step, replica.now));
+    replica.tables.apply(&[item]).unwrap().remove(0)
 }
 
 /// Checks `property` on `cases` random histories. The seed is fixed, so the result is the same on
 /// every machine.
-fn check(cases: u32, property: impl Fn(Vec<Move>)) {
+fn check(cases: u32, property: impl Fn(Vec<TimedStep>)) {
     let config = Config { cases, failure_persistence: None, ..Config::default() };
     let rng = proptest::test_runner::TestRng::deterministic_rng(
         proptest::test_runner::RngAlgorithm::ChaCha,
@@ -131,63 +136,63 @@ fn check(cases: u32, property: impl Fn(Vec<Move>)) {
 #[test]
 fn equal_histories_make_equal_bytes_on_both_engines() {
     check(24, |steps| {
-        let [memory, rocks] = Bench::both();
-        let mut one = World::new(&memory);
-        let mut two = World::new(&rocks);
+        let [memory, rocks] = TestStorage::both();
+        let mut one = TestReplica::new(&memory);
+        let mut two = TestReplica::new(&rocks);
         for (number, step) in steps.iter().enumerate() {
-            let first = play(&mut one, step);
-            let second = play(&mut two, step);
+            let first = apply_step(&mut one, step);
+            let second = apply_step(&mut two, step);
             assert_eq!(first.applied, second.applied);
             assert_eq!(first.effects, second.effects);
 
             if number % 20 == 19 {
                 // Reopening must change nothing, because the in-memory index matches the stored
                 // rows.
-                drop(two.state);
-                two.state = rocks.state();
+                drop(two.tables);
+                two.tables = rocks.open_tables();
             }
         }
 
-        assert_eq!(digest(&one.state), digest(&two.state));
+        assert_eq!(digest(&one.tables), digest(&two.tables));
     });
 }
 
 #[test]
 fn every_targeted_minion_is_in_exactly_one_state_and_moves_only_forward() {
     check(150, |steps| {
-        let mut replica = World::new(&Bench::memory());
+        let mut replica = TestReplica::new(&TestStorage::memory());
         let mut before: BTreeMap<(JobId, Ordinal), Progress> = BTreeMap::new();
         for step in &steps {
-            play(&mut replica, step);
+            apply_step(&mut replica, step);
 
             // Check that all views of each job agree on the progress of its minions.
             let mut current = BTreeMap::new();
             for slot in 0..6 {
-                let Some(job) = replica.state.job(&jid(slot)).unwrap() else { continue };
-                let all_progress = replica.state.progress(&jid(slot)).unwrap();
+                let Some(job) = replica.tables.job(&jid(slot)).unwrap() else { continue };
+                let all_progress = replica.tables.progress(&jid(slot)).unwrap();
                 assert!(
                     all_progress.iter().map(|(ordinal, ..)| ordinal.0).eq(&job.expected),
                     "each minion once"
                 );
 
                 let outstanding =
-                    all_progress.iter().filter(|(.., progress)| owes(*progress)).count();
+                    all_progress.iter().filter(|(.., progress)| is_outstanding(*progress)).count();
                 assert_eq!(
                     outstanding == 0,
                     job.done.is_some(),
                     "done when no minion owes an answer: {all_progress:?}"
                 );
-                assert_eq!(replica.state.open_jobs().contains(&jid(slot)), job.done.is_none());
+                assert_eq!(replica.tables.open_jobs().contains(&jid(slot)), job.done.is_none());
 
                 for (ordinal, _, progress) in all_progress {
-                    let returned = replica.state.return_of(&jid(slot), ordinal).unwrap();
+                    let returned = replica.tables.return_of(&jid(slot), ordinal).unwrap();
                     assert_eq!(returned.is_some(), has_result(progress), "{progress:?}");
                     let owed = replica
-                        .state
+                        .tables
                         .open_jobs_for(ordinal)
                         .iter()
                         .any(|owed| owed.jid == jid(slot));
-                    assert_eq!(owed, owes(progress));
+                    assert_eq!(owed, is_outstanding(progress));
                     current.insert((jid(slot), ordinal), progress);
                 }
             }
@@ -207,7 +212,7 @@ fn every_targeted_minion_is_in_exactly_one_state_and_moves_only_forward() {
 }
 
 /// Returns whether a minion with this progress still has to return.
-fn owes(progress: Progress) -> bool {
+fn is_outstanding(progress: Progress) -> bool {
     matches!(progress, Progress::Waiting | Progress::Accepted)
 }
 
@@ -236,10 +241,10 @@ fn may_follow(previous: Progress, current: Progress) -> bool {
 #[test]
 fn a_return_counts_once_however_often_it_comes() {
     check(150, |steps| {
-        let mut replica = World::new(&Bench::memory());
+        let mut replica = TestReplica::new(&TestStorage::memory());
         let mut counted: BTreeSet<(JobId, Ordinal)> = BTreeSet::new();
         for (step, seconds, _) in &steps {
-            let first = play(&mut replica, &(step.clone(), *seconds, None));
+            let first = apply_step(&mut replica, &(step.clone(), *seconds, None));
             for effect in &first.effects {
                 if let Effect::Returned { record } = effect {
                     assert!(counted.insert((record.jid, record.ordinal)), "{record:?} came twice");
@@ -247,42 +252,42 @@ fn a_return_counts_once_however_often_it_comes() {
             }
 
             if let Step::Return { slot, ordinal, .. } = step {
-                let stored = replica.state.return_of(&jid(*slot), Ordinal(*ordinal)).unwrap();
-                let repeated = play(&mut replica, &(step.clone(), 0, None));
+                let stored = replica.tables.return_of(&jid(*slot), Ordinal(*ordinal)).unwrap();
+                let repeated = apply_step(&mut replica, &(step.clone(), 0, None));
                 let Ok(Reply::Recorded(verdicts)) = &repeated.applied else {
                     panic!("{repeated:?}")
                 };
-                assert_ne!(verdicts[0], Recorded::Committed);
+                assert_ne!(verdicts[0], ReturnVerdict::Committed);
                 assert!(repeated.effects.is_empty(), "{repeated:?}");
                 assert_eq!(
-                    replica.state.return_of(&jid(*slot), Ordinal(*ordinal)).unwrap(),
+                    replica.tables.return_of(&jid(*slot), Ordinal(*ordinal)).unwrap(),
                     stored
                 );
             }
 
             // In this test only, a purged job can be opened again under its old jid and get new
             // returns.
-            counted.retain(|(jid, _)| replica.state.job(jid).unwrap().is_some());
+            counted.retain(|(jid, _)| replica.tables.job(jid).unwrap().is_some());
         }
     });
 }
 
 #[test]
-fn numbers_are_given_once_and_refusals_leave_nothing() {
+fn ordinals_are_never_reused_and_refused_commands_change_nothing() {
     check(150, |steps| {
-        let mut replica = World::new(&Bench::memory());
+        let mut replica = TestReplica::new(&TestStorage::memory());
         let mut names: BTreeMap<Ordinal, String> = BTreeMap::new();
         for step in &steps {
             let (step, seconds, _) = step;
-            let counts = replica.state.counts();
-            let keys = replica.state.keys();
-            let done = play(&mut replica, &(step.clone(), *seconds, None));
+            let counts = replica.tables.counts();
+            let keys = replica.tables.keys();
+            let done = apply_step(&mut replica, &(step.clone(), *seconds, None));
             if done.applied.is_err() {
-                assert_eq!((counts, keys), (replica.state.counts(), replica.state.keys()));
+                assert_eq!((counts, keys), (replica.tables.counts(), replica.tables.keys()));
                 assert!(done.effects.is_empty());
             }
 
-            for (ordinal, minion) in replica.state.accepted() {
+            for (ordinal, minion) in replica.tables.accepted() {
                 let name = names.entry(ordinal).or_insert_with(|| minion.to_string());
                 assert_eq!(name, minion.as_str());
             }

@@ -1,84 +1,87 @@
 //! Tests of the feature level. It only rises, and data from a newer build is not reported as
 //! corrupt.
 
-use crate::entry::{Entry, OF_A_NEWER_BUILD, entries};
-use crate::world::{Bench, World, bootstrap_at, deliver, outcome, parts, record, take};
+use crate::entry::{Entry, NEWER_BUILD_TEXT, entries};
+use crate::world::{
+    TestReplica, TestStorage, accept_job, bootstrap_at, deliver, outcome, record_return,
+    return_parts,
+};
 use saltern_store::command::{Command, Reply};
-use saltern_store::{FlushBy, Log, LogEntry, StoreError, StoreHealth, Tables, Verdict};
-use saltern_wire::job::{Progress, Recorded};
+use saltern_store::{CheckVerdict, FlushBy, Log, LogEntry, StoreError, StoreHealth, Tables};
+use saltern_wire::job::{Progress, ReturnVerdict};
 use saltern_wire::level::{LEVEL, LEVEL_NOT_BOOTSTRAPPED};
 use std::sync::mpsc;
 
 #[test]
 fn the_level_rises_and_never_falls() {
-    for storage in Bench::both() {
-        let mut replica = World::new(&storage);
+    for storage in TestStorage::both() {
+        let mut replica = TestReplica::new(&storage);
         replica.run(bootstrap_at(LEVEL_NOT_BOOTSTRAPPED)).unwrap();
-        assert_eq!(replica.state.level(), LEVEL_NOT_BOOTSTRAPPED);
+        assert_eq!(replica.tables.level(), LEVEL_NOT_BOOTSTRAPPED);
 
         replica.run(Command::Level { level: LEVEL }).unwrap();
         replica.run(Command::Level { level: LEVEL_NOT_BOOTSTRAPPED }).unwrap();
-        assert_eq!(replica.state.level(), LEVEL, "{}: an old proposal comes late", storage.name);
+        assert_eq!(replica.tables.level(), LEVEL, "{}: an old proposal comes late", storage.name);
 
-        replica.state.flush().unwrap();
+        replica.tables.flush().unwrap();
         drop(replica);
-        assert_eq!(storage.state().level(), LEVEL, "{}", storage.name);
+        assert_eq!(storage.open_tables().level(), LEVEL, "{}", storage.name);
     }
 }
 
 #[test]
-fn a_first_master_brings_its_own_level() {
-    let mut replica = World::new(&Bench::memory());
+fn bootstrapping_sets_the_level_of_the_first_master() {
+    let mut replica = TestReplica::new(&TestStorage::memory());
     replica.run(bootstrap_at(LEVEL)).unwrap();
-    assert_eq!(replica.state.level(), LEVEL);
+    assert_eq!(replica.tables.level(), LEVEL);
 }
 
 #[test]
-fn acceptances_and_returns_of_one_entry_mean_what_two_entries_mean() {
+fn an_acceptance_and_a_return_in_one_entry_equal_two_entries() {
     let [mut apart, mut together] =
-        [Bench::memory(), Bench::memory()].map(|storage| World::new(&storage));
+        [TestStorage::memory(), TestStorage::memory()].map(|storage| TestReplica::new(&storage));
     let mut jids = Vec::new();
     for replica in [&mut apart, &mut together] {
         replica.run(bootstrap_at(LEVEL_NOT_BOOTSTRAPPED)).unwrap();
         replica.enrol(&["web1", "web2"]);
-        jids.push(replica.open(1, &[1, 2]));
+        jids.push(replica.open_job(1, &[1, 2]));
     }
 
     assert_eq!(jids[0], jids[1]);
     let jid = jids[0];
-    apart.run(take(jid, 1)).unwrap();
-    apart.run(record(2, parts(jid, &outcome("true", true)))).unwrap();
+    apart.run(accept_job(jid, 1)).unwrap();
+    apart.run(record_return(2, return_parts(jid, &outcome("true", true)))).unwrap();
     assert_eq!(
         together.run(deliver(jid, 1, 2)).unwrap(),
-        Reply::Recorded(vec![Recorded::Committed])
+        Reply::Recorded(vec![ReturnVerdict::Committed])
     );
-    assert_eq!(together.state.progress(&jid).unwrap(), apart.state.progress(&jid).unwrap());
+    assert_eq!(together.tables.progress(&jid).unwrap(), apart.tables.progress(&jid).unwrap());
 
     // One entry may contain both the acceptance and the return of the same minion.
     together.run(deliver(jid, 1, 1)).unwrap();
-    let all = together.state.progress(&jid).unwrap();
+    let all = together.tables.progress(&jid).unwrap();
     assert!(all.iter().all(|(_, _, progress)| *progress == Progress::Returned), "{all:?}");
-    assert!(together.state.open_jobs().is_empty(), "the job is done");
+    assert!(together.tables.open_jobs().is_empty(), "the job is done");
 }
 
 #[test]
 fn a_level_that_this_build_does_not_know_stops_it_and_is_not_corruption() {
-    for storage in Bench::both() {
+    for storage in TestStorage::both() {
         let health = StoreHealth::new();
-        let mut replica = World::new(&storage);
+        let mut replica = TestReplica::new(&storage);
         replica.run(bootstrap_at(LEVEL)).unwrap();
-        replica.state.flush().unwrap();
-        replica.state = {
-            drop(replica.state);
+        replica.tables.flush().unwrap();
+        replica.tables = {
+            drop(replica.tables);
             Tables::open(storage.engine.clone(), &storage.dir("state"), health.clone()).unwrap()
         };
 
         // Apply an entry that raises the level beyond that of this build.
-        let item = replica.item(Command::Level { level: LEVEL + 1 });
-        let refused = replica.state.apply(&[item]).unwrap_err();
+        let item = replica.command_entry(Command::Level { level: LEVEL + 1 });
+        let refused = replica.tables.apply(&[item]).unwrap_err();
         assert!(matches!(refused, StoreError::Newer(_)), "{}: {refused}", storage.name);
 
-        let message = health.newer().unwrap();
+        let message = health.newer_build_error().unwrap();
         let expected = format!("feature level {}", LEVEL + 1);
         assert!(
             message.contains(&expected)
@@ -87,14 +90,14 @@ fn a_level_that_this_build_does_not_know_stops_it_and_is_not_corruption() {
             "{message}"
         );
         assert_eq!(
-            (health.cause(), health.failure()),
+            (health.corruption(), health.write_failure()),
             (None, None),
             "nothing is wrong with the data"
         );
 
-        let tick = replica.item(Command::Tick);
+        let tick = replica.command_entry(Command::Tick);
         assert!(
-            matches!(replica.state.apply(&[tick]), Err(StoreError::Broken)),
+            matches!(replica.tables.apply(&[tick]), Err(StoreError::Broken)),
             "nothing behind it is applied"
         );
     }
@@ -102,15 +105,15 @@ fn a_level_that_this_build_does_not_know_stops_it_and_is_not_corruption() {
 
 #[test]
 fn a_log_of_a_newer_build_is_refused_by_name() {
-    for storage in Bench::both() {
+    for storage in TestStorage::both() {
         let dir = storage.dir("log");
         let open =
             || Log::<Entry>::open(&*storage.engine, &dir, FlushBy::Caller, StoreHealth::new());
         let log = open().unwrap();
         let (sender, durable) = mpsc::channel();
         let mut written = entries(1..=3);
-        written[2].text = OF_A_NEWER_BUILD.into();
-        assert!(Entry::newer(&written[2].encode()).is_some());
+        written[2].text = NEWER_BUILD_TEXT.into();
+        assert!(Entry::newer_format(&written[2].encode()).is_some());
 
         log.append(written, Box::new(move |done| sender.send(done).unwrap()));
         durable.recv().unwrap().unwrap();
@@ -126,12 +129,12 @@ fn a_log_of_a_newer_build_is_refused_by_name() {
 
         // The offline check also reports a newer format, and not corruption.
         let report = saltern_store::check::<Entry>(&*storage.engine, &storage.dir("")).unwrap();
-        assert!(report.is_newer() && report.cause().is_none(), "{report:?}");
+        assert!(report.is_newer() && report.first_corruption().is_none(), "{report:?}");
         assert!(
             report
                 .items
                 .iter()
-                .any(|item| item.name == "the log" && item.verdict == Verdict::Newer)
+                .any(|item| item.name == "the log" && item.verdict == CheckVerdict::Newer)
         );
     }
 }

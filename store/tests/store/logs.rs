@@ -1,10 +1,10 @@
 //! Tests of the Raft log: ordering, group commit, reopening, truncation, purging and corruption.
 
 use crate::entry::{Entry, entries, entry};
-use crate::world::Bench;
+use crate::world::TestStorage;
 use saltern_store::kv::memory::MemoryEngine;
-use saltern_store::kv::{Batch, Direction, Engine, Span, Table};
-use saltern_store::log::Done;
+use saltern_store::kv::{Batch, Direction, Engine, KeyRange, Table};
+use saltern_store::log::WriteCallback;
 use saltern_store::{FlushBy, Log, StoreError, StoreHealth};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -12,9 +12,9 @@ use std::time::Duration;
 
 /// Returns a factory of numbered completion callbacks, and a receiver that gets each callback's
 /// number when it is called.
-fn reports() -> (impl Fn(u64) -> Done, Receiver<u64>) {
+fn numbered_callbacks() -> (impl Fn(u64) -> WriteCallback, Receiver<u64>) {
     let (sender, receiver): (Sender<u64>, _) = channel();
-    let make = move |number| -> Done {
+    let make = move |number| -> WriteCallback {
         let sender = sender.clone();
         Box::new(move |result| {
             result.unwrap();
@@ -25,28 +25,28 @@ fn reports() -> (impl Fn(u64) -> Done, Receiver<u64>) {
     (make, receiver)
 }
 
-fn next(receiver: &Receiver<u64>) -> u64 {
+fn next_completed(receiver: &Receiver<u64>) -> u64 {
     receiver.recv_timeout(Duration::from_secs(30)).expect("the callback comes")
 }
 
 /// Runs `test` on both engines with both ways of flushing.
-fn each(mut test: impl FnMut(&Bench, FlushBy)) {
+fn for_each_engine_and_flush(mut test: impl FnMut(&TestStorage, FlushBy)) {
     for flush in [FlushBy::Caller, FlushBy::Thread] {
-        for storage in Bench::both() {
+        for storage in TestStorage::both() {
             test(&storage, flush);
         }
     }
 }
 
-fn open(storage: &Bench, flush: FlushBy) -> Log<Entry> {
+fn open(storage: &TestStorage, flush: FlushBy) -> Log<Entry> {
     Log::open(storage.engine.as_ref(), &storage.dir("log"), flush, StoreHealth::new()).unwrap()
 }
 
 #[test]
-fn callbacks_come_in_order_and_what_they_announce_is_there_after_reopening() {
-    each(|storage, flush| {
+fn callbacks_run_in_order_and_acknowledged_writes_survive_reopening() {
+    for_each_engine_and_flush(|storage, flush| {
         let log = open(storage, flush);
-        let (done, completed) = reports();
+        let (done, completed) = numbered_callbacks();
         for number in 0..100 {
             log.append(vec![entry(number * 2), entry(number * 2 + 1)], done(number));
         }
@@ -56,7 +56,7 @@ fn callbacks_come_in_order_and_what_they_announce_is_there_after_reopening() {
         log.save_vote(b"vote 2".to_vec(), done(101));
         assert_eq!(log.last_index(), Some(199));
         for number in 0..=101 {
-            assert_eq!(next(&completed), number);
+            assert_eq!(next_completed(&completed), number);
         }
 
         drop(log);
@@ -71,20 +71,20 @@ fn callbacks_come_in_order_and_what_they_announce_is_there_after_reopening() {
 
 #[test]
 fn appends_that_wait_share_one_sync() {
-    let storage = Bench::rocks();
+    let storage = TestStorage::rocks();
     let log = open(&storage, FlushBy::Thread);
 
     // The first callback blocks the flush thread until all other appends are queued.
     let (unblock, unblocked) = channel::<()>();
     log.append(vec![entry(1)], Box::new(move |_| unblocked.recv().unwrap_or_default()));
-    let (done, completed) = reports();
+    let (done, completed) = numbered_callbacks();
     for index in 2..=500 {
         log.append(vec![entry(index)], done(index));
     }
 
     unblock.send(()).unwrap();
     for index in 2..=500 {
-        assert_eq!(next(&completed), index);
+        assert_eq!(next_completed(&completed), index);
     }
 
     assert!(log.syncs() <= 3, "{} syncs for 500 appends", log.syncs());
@@ -92,11 +92,11 @@ fn appends_that_wait_share_one_sync() {
 
 #[test]
 fn reads_are_bounded_by_range_and_bytes() {
-    each(|storage, flush| {
+    for_each_engine_and_flush(|storage, flush| {
         let log = open(storage, flush);
-        let (done, completed) = reports();
+        let (done, completed) = numbered_callbacks();
         log.append(entries(5..=14), done(0));
-        next(&completed);
+        next_completed(&completed);
 
         let check = |log: &Log<Entry>| {
             assert_eq!(log.read(7..9, None).unwrap(), entries(7..=8));
@@ -116,10 +116,10 @@ fn reads_are_bounded_by_range_and_bytes() {
 
 #[test]
 fn an_entry_that_does_not_follow_is_refused() {
-    let log = open(&Bench::memory(), FlushBy::Caller);
-    let (done, completed) = reports();
+    let log = open(&TestStorage::memory(), FlushBy::Caller);
+    let (done, completed) = numbered_callbacks();
     log.append(entries(3..=4), done(0));
-    next(&completed);
+    next_completed(&completed);
     let (sender, refused) = channel();
     log.append(vec![entry(6)], Box::new(move |result| sender.send(result).unwrap()));
     let error = refused.recv().unwrap().unwrap_err().to_string();
@@ -129,16 +129,16 @@ fn an_entry_that_does_not_follow_is_refused() {
 
 #[test]
 fn truncation_removes_the_end_and_other_entries_take_its_place() {
-    each(|storage, flush| {
+    for_each_engine_and_flush(|storage, flush| {
         let log = open(storage, flush);
-        let (done, completed) = reports();
+        let (done, completed) = numbered_callbacks();
         log.append(entries(1..=10), done(0));
         log.truncate_after(Some(6), done(1));
         assert_eq!(log.last().unwrap(), Some(entry(6)));
 
         let other = Entry { index: 7, text: "of another term".into() };
         log.append(vec![other.clone()], done(2));
-        (0..=2).for_each(|number| assert_eq!(next(&completed), number));
+        (0..=2).for_each(|number| assert_eq!(next_completed(&completed), number));
         let expected = [entries(1..=6), vec![other]].concat();
         assert_eq!(log.read(.., None).unwrap(), expected);
 
@@ -147,7 +147,7 @@ fn truncation_removes_the_end_and_other_entries_take_its_place() {
         assert_eq!(log.read(.., None).unwrap(), expected);
 
         log.truncate_after(None, done(3));
-        assert_eq!(next(&completed), 3);
+        assert_eq!(next_completed(&completed), 3);
         assert_eq!(log.last_index(), None);
 
         drop(log);
@@ -156,14 +156,14 @@ fn truncation_removes_the_end_and_other_entries_take_its_place() {
 }
 
 #[test]
-fn a_purged_beginning_stays_away_and_its_position_is_kept() {
-    each(|storage, flush| {
+fn purged_entries_stay_deleted_and_the_purge_position_is_stored() {
+    for_each_engine_and_flush(|storage, flush| {
         let log = open(storage, flush);
-        let (done, completed) = reports();
+        let (done, completed) = numbered_callbacks();
         log.append(entries(1..=10), done(0));
         log.purge(4, b"position 4".to_vec(), done(1));
         log.purge(3, b"position 3".to_vec(), done(2));
-        (0..=2).for_each(|number| assert_eq!(next(&completed), number));
+        (0..=2).for_each(|number| assert_eq!(next_completed(&completed), number));
         assert_eq!(log.read(.., None).unwrap(), entries(5..=10));
 
         drop(log);
@@ -177,7 +177,7 @@ fn a_purged_beginning_stays_away_and_its_position_is_kept() {
         assert_eq!(log.last_index(), None);
 
         log.append(entries(21..=22), done(4));
-        (3..=4).for_each(|number| assert_eq!(next(&completed), number));
+        (3..=4).for_each(|number| assert_eq!(next_completed(&completed), number));
         drop(log);
         let log = open(storage, flush);
         assert_eq!(log.read(.., None).unwrap(), entries(21..=22));
@@ -186,16 +186,16 @@ fn a_purged_beginning_stays_away_and_its_position_is_kept() {
 }
 
 #[test]
-fn entries_beyond_the_tail_come_from_the_disk() {
-    let storage = Bench::rocks();
+fn entries_that_are_no_longer_cached_are_read_from_disk() {
+    let storage = TestStorage::rocks();
     let log = open(&storage, FlushBy::Thread);
-    let (done, completed) = reports();
+    let (done, completed) = numbered_callbacks();
     let large = |index| Entry { index, text: "x".repeat(400_000) };
     for index in 1..=60 {
         log.append(vec![large(index)], done(index));
     }
 
-    (1..=60).for_each(|index| assert_eq!(next(&completed), index));
+    (1..=60).for_each(|index| assert_eq!(next_completed(&completed), index));
     let all = log.read(.., None).unwrap();
     assert!(all.iter().map(|entry| entry.index).eq(1..=60), "24 MB, the tail keeps 16");
     assert!(log.read(10..=50, None).unwrap().iter().map(|entry| entry.index).eq(10..=50));
@@ -204,7 +204,7 @@ fn entries_beyond_the_tail_come_from_the_disk() {
 
 /// Applies `change` to row `number` of `table` in a closed log. If the row becomes empty, it is
 /// deleted.
-fn bend(
+fn corrupt_row(
     engine: &dyn Engine,
     dir: &Path,
     table: Table,
@@ -213,7 +213,7 @@ fn bend(
 ) {
     let kv = engine.open_log(dir).unwrap();
     let (key, mut row) =
-        kv.scan(table, &Span::all(), Direction::Forward, 99).unwrap().swap_remove(number);
+        kv.scan(table, &KeyRange::all(), Direction::Forward, 99).unwrap().swap_remove(number);
     change(&mut row);
     let mut batch = Batch::default();
     if row.is_empty() {
@@ -228,9 +228,9 @@ fn bend(
 
 #[test]
 fn a_flipped_bit_is_found_when_the_log_is_opened() {
-    for storage in Bench::both() {
+    for storage in TestStorage::both() {
         let log = open(&storage, FlushBy::Caller);
-        let (done, _completed) = reports();
+        let (done, _completed) = numbered_callbacks();
         log.append(entries(1..=9), done(0));
         log.save_vote(b"vote".to_vec(), done(1));
         drop(log);
@@ -245,24 +245,24 @@ fn a_flipped_bit_is_found_when_the_log_is_opened() {
         let flip = |row: &mut Vec<u8>| *row.last_mut().unwrap() ^= 1;
 
         // A flipped bit in an entry is found. Flipping it back makes the log intact again.
-        bend(engine, &dir, Table::Log, 6, flip);
+        corrupt_row(engine, &dir, Table::Log, 6, flip);
         let (text, error) = reopen().expect("a bent entry");
         assert!(matches!(error, StoreError::Corrupt { .. }), "{}: {text}", storage.name);
         assert!(text.contains("log entry 7"), "{text}");
 
-        bend(engine, &dir, Table::Log, 6, flip);
+        corrupt_row(engine, &dir, Table::Log, 6, flip);
         assert!(reopen().is_none(), "{}: whole again", storage.name);
 
         // The same holds for each row of metadata.
         for (number, name) in ["generation", "vote"].into_iter().enumerate() {
-            bend(engine, &dir, Table::LogMeta, number, flip);
+            corrupt_row(engine, &dir, Table::LogMeta, number, flip);
             let (text, _) = reopen().expect(name);
             assert!(text.contains(name), "{text}");
-            bend(engine, &dir, Table::LogMeta, number, flip);
+            corrupt_row(engine, &dir, Table::LogMeta, number, flip);
         }
 
         // A deleted entry is found as a gap.
-        bend(engine, &dir, Table::Log, 4, Vec::clear);
+        corrupt_row(engine, &dir, Table::Log, 4, Vec::clear);
         let (text, _) = reopen().expect("a hole");
         assert!(text.contains("log entry 5"), "{text}");
     }
@@ -273,10 +273,10 @@ fn a_crash_keeps_what_was_acknowledged() {
     let disk = MemoryEngine::new();
     let dir = Path::new("m/log");
     let log = Log::<Entry>::open(&disk, dir, FlushBy::Caller, StoreHealth::new()).unwrap();
-    let (done, completed) = reports();
+    let (done, completed) = numbered_callbacks();
     log.append(entries(1..=3), done(0));
     log.save_vote(b"vote".to_vec(), done(1));
-    assert_eq!((next(&completed), next(&completed)), (0, 1));
+    assert_eq!((next_completed(&completed), next_completed(&completed)), (0, 1));
 
     log.save_committed(b"3".to_vec());
     disk.crash();

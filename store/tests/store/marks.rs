@@ -2,10 +2,10 @@
 //! detects a log that has lost its end or was replaced by an older copy.
 
 use crate::entry::{Entry, entries, entry};
-use crate::world::Bench;
+use crate::world::TestStorage;
 use saltern_store::kv::Engine;
 use saltern_store::kv::memory::MemoryEngine;
-use saltern_store::log::Done;
+use saltern_store::log::WriteCallback;
 use saltern_store::{FlushBy, Log, StoreError, StoreHealth};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
@@ -16,14 +16,14 @@ fn open(engine: &dyn Engine, dir: &Path, flush: FlushBy) -> Result<Log<Entry>, S
 }
 
 /// Starts `write` with a completion callback, and waits until the write is durable.
-fn synced(write: impl FnOnce(Done)) {
+fn write_and_wait(write: impl FnOnce(WriteCallback)) {
     let (sender, done) = channel();
     write(Box::new(move |result| sender.send(result).unwrap()));
     done.recv().unwrap().unwrap();
 }
 
 fn append(log: &Log<Entry>, range: std::ops::RangeInclusive<u64>) {
-    range.for_each(|index| synced(|done| log.append(vec![entry(index)], done)));
+    range.for_each(|index| write_and_wait(|done| log.append(vec![entry(index)], done)));
 }
 
 fn copy_dir(from: &Path, to: &Path) {
@@ -38,19 +38,19 @@ fn copy_dir(from: &Path, to: &Path) {
 
 /// Asserts that opening the log in `dir` fails as corrupt and is reported to the store's health.
 /// Returns the error message.
-fn refused(engine: &dyn Engine, dir: &Path) -> String {
+fn corruption_message(engine: &dyn Engine, dir: &Path) -> String {
     let health = StoreHealth::new();
     let opened = Log::<Entry>::open(engine, &dir.join("log"), FlushBy::Caller, health.clone());
     let error = opened.err().expect("it is refused");
     assert!(matches!(error, StoreError::Corrupt { .. }), "{error}");
-    assert_eq!(health.cause(), Some(error.to_string()), "and noted");
+    assert_eq!(health.corruption(), Some(error.to_string()), "and noted");
     error.to_string()
 }
 
 #[test]
 fn a_log_that_is_an_older_copy_is_refused() {
     for flush in [FlushBy::Caller, FlushBy::Thread] {
-        let storage = Bench::rocks();
+        let storage = TestStorage::rocks();
         let dir = storage.dir("m");
         let engine = storage.engine.as_ref();
         let log = open(engine, &dir, flush).unwrap();
@@ -64,7 +64,7 @@ fn a_log_that_is_an_older_copy_is_refused() {
         drop(log);
         copy_dir(&dir.join("log"), &dir.join("newest"));
         copy_dir(&dir.join("older"), &dir.join("log"));
-        let reason = refused(engine, &dir);
+        let reason = corruption_message(engine, &dir);
         assert!(reason.contains("older copy"), "{reason}");
 
         // The newest copy matches the mark.
@@ -72,7 +72,7 @@ fn a_log_that_is_an_older_copy_is_refused() {
         assert_eq!(open(engine, &dir, flush).unwrap().read(.., None).unwrap(), entries(1..=9));
 
         std::fs::remove_dir_all(dir.join("log")).unwrap();
-        assert!(refused(engine, &dir).contains("lost its end"), "no log at all");
+        assert!(corruption_message(engine, &dir).contains("lost its end"), "no log at all");
     }
 }
 
@@ -83,7 +83,7 @@ fn a_simulated_disk_that_loses_synced_groups_is_refused() {
     let log = open(&disk, dir, FlushBy::Caller).unwrap();
     append(&log, 1..=5);
     let older = disk.copy();
-    synced(|done| log.save_vote(b"vote 2".to_vec(), done));
+    write_and_wait(|done| log.save_vote(b"vote 2".to_vec(), done));
     disk.crash();
     assert_eq!(
         open(&disk, dir, FlushBy::Caller).unwrap().vote(),
@@ -91,12 +91,12 @@ fn a_simulated_disk_that_loses_synced_groups_is_refused() {
         "a crash loses nothing"
     );
 
-    disk.put_back(&dir.join("log"), &older);
-    assert!(refused(&disk, dir).contains("lost its end"));
+    disk.restore_from(&dir.join("log"), &older);
+    assert!(corruption_message(&disk, dir).contains("lost its end"));
 
     // If the mark is restored too, the older log looks intact. This is why a data directory must
     // never be restored from a copy.
-    disk.put_back(&dir.join("mark"), &older);
+    disk.restore_from(&dir.join("mark"), &older);
     assert_eq!(open(&disk, dir, FlushBy::Caller).unwrap().vote(), None);
 }
 
@@ -110,14 +110,14 @@ fn after_a_power_loss_in_a_burst_the_mark_is_at_most_16_groups_behind() {
     append(&log, 6..=22);
     let lost = disk.copy();
     lost.crash();
-    lost.put_back(&dir.join("log"), &older);
-    assert!(refused(&lost, dir).contains("lost its end"));
+    lost.restore_from(&dir.join("log"), &older);
+    assert!(corruption_message(&lost, dir).contains("lost its end"));
 }
 
 /// Checks that a log is refused if it has as many synced writes as the mark records, but a
 /// different vote or different entries.
 #[test]
-fn a_log_of_the_same_generation_must_say_the_same() {
+fn a_log_of_the_same_generation_must_match_the_mark() {
     let dir = Path::new("m");
     let disk_after = |write: &dyn Fn(&Log<Entry>)| {
         let disk = MemoryEngine::new();
@@ -129,7 +129,7 @@ fn a_log_of_the_same_generation_must_say_the_same() {
     };
 
     let vote = |vote: &'static [u8]| {
-        move |log: &Log<Entry>| synced(|done| log.save_vote(vote.to_vec(), done))
+        move |log: &Log<Entry>| write_and_wait(|done| log.save_vote(vote.to_vec(), done))
     };
     let other = Entry { index: 4, text: "another".into() };
 
@@ -137,27 +137,27 @@ fn a_log_of_the_same_generation_must_say_the_same() {
     let voted_one = disk_after(&vote(b"one"));
     for (log, expected) in [
         (disk_after(&vote(b"two")), "vote"),
-        (disk_after(&|log| synced(|done| log.append(vec![other.clone()], done))), "vote"),
-        (disk_after(&|log| synced(|done| log.purge(2, b"2".to_vec(), done))), "vote"),
+        (disk_after(&|log| write_and_wait(|done| log.append(vec![other.clone()], done))), "vote"),
+        (disk_after(&|log| write_and_wait(|done| log.purge(2, b"2".to_vec(), done))), "vote"),
     ] {
-        log.put_back(&dir.join("mark"), &voted_one);
-        assert!(refused(&log, dir).contains(expected));
+        log.restore_from(&dir.join("mark"), &voted_one);
+        assert!(corruption_message(&log, dir).contains(expected));
     }
 
     // Give a log the mark of a disk with a different fourth entry.
     let with_entry_four = disk_after(&|log| append(log, 4..=4));
-    let log = disk_after(&|log| synced(|done| log.append(vec![other.clone()], done)));
-    log.put_back(&dir.join("mark"), &with_entry_four);
-    assert!(refused(&log, dir).contains("last entry"));
+    let log = disk_after(&|log| write_and_wait(|done| log.append(vec![other.clone()], done)));
+    log.restore_from(&dir.join("mark"), &with_entry_four);
+    assert!(corruption_message(&log, dir).contains("last entry"));
 }
 
 /// A write to the log that calls the given callback once it is durable.
-type LogWrite = dyn Fn(&Log<Entry>, Done);
+type LogWrite = dyn Fn(&Log<Entry>, WriteCallback);
 
 #[test]
 fn the_mark_follows_truncations_purges_and_what_comes_after_them() {
     for flush in [FlushBy::Caller, FlushBy::Thread] {
-        for storage in Bench::both() {
+        for storage in TestStorage::both() {
             let engine = storage.engine.as_ref();
             let dir = storage.dir("m");
 
@@ -180,7 +180,7 @@ fn the_mark_follows_truncations_purges_and_what_comes_after_them() {
             for (number, step) in steps.into_iter().enumerate() {
                 let log = open(engine, &dir, flush)
                     .unwrap_or_else(|error| panic!("before step {number}: {error}"));
-                synced(|done| step(&log, done));
+                write_and_wait(|done| step(&log, done));
             }
 
             assert_eq!(
@@ -202,7 +202,7 @@ fn flip(path: &PathBuf, at: usize) {
 
 #[test]
 fn one_unreadable_slot_is_repaired_and_two_or_none_are_refused() {
-    let storage = Bench::rocks();
+    let storage = TestStorage::rocks();
     let engine = storage.engine.as_ref();
     let dir = storage.dir("m");
     let log = open(engine, &dir, FlushBy::Thread).unwrap();
@@ -224,17 +224,17 @@ fn one_unreadable_slot_is_repaired_and_two_or_none_are_refused() {
 
     flip(&mark, 20);
     flip(&mark, 4096 + 20);
-    assert!(refused(engine, &dir).contains("both slots are unreadable"));
+    assert!(corruption_message(engine, &dir).contains("both slots are unreadable"));
 
     std::fs::write(&mark, &pristine[..5000]).unwrap();
-    assert!(refused(engine, &dir).contains("5000 bytes"));
+    assert!(corruption_message(engine, &dir).contains("5000 bytes"));
     std::fs::remove_file(&mark).unwrap();
-    assert!(refused(engine, &dir).contains("missing"));
+    assert!(corruption_message(engine, &dir).contains("missing"));
     assert!(!mark.exists(), "nothing is made up for it");
 }
 
 #[test]
-fn a_vote_that_the_mark_has_no_room_for_is_refused() {
+fn a_vote_that_is_too_large_for_the_mark_is_refused() {
     let disk = MemoryEngine::new();
     let log = open(&disk, Path::new("m"), FlushBy::Caller).unwrap();
     let (sender, done) = channel();
@@ -244,5 +244,5 @@ fn a_vote_that_the_mark_has_no_room_for_is_refused() {
     assert_eq!(log.vote(), None);
 
     log.save_committed(vec![1; 5000]);
-    synced(|done| log.save_vote(vec![1; 1024], done));
+    write_and_wait(|done| log.save_vote(vec![1; 1024], done));
 }

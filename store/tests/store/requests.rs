@@ -1,21 +1,21 @@
 //! Tests of request ids, which are bound to a caller and to the content of a request.
 
-use crate::world::{Bench, World, bootstrap, set};
+use crate::world::{TestReplica, TestStorage, bootstrap, set_setting};
 use saltern_store::command::{Applied, CommandError, Reply};
 use saltern_wire::RequestId;
 
 /// Applies a command that sets `job_ttl_ms`. Its request id is always the same one, bound to
 /// `caller` and to the request's `content`.
-fn set_ttl(replica: &mut World, caller: &str, content: &str, ttl_ms: u64) -> Applied {
+fn set_ttl(replica: &mut TestReplica, caller: &str, content: &str, ttl_ms: u64) -> Applied {
     let request = RequestId::from_bytes([7; 16]).bind(caller, content.as_bytes());
-    let item = replica.item_as(Some(request), set("job_ttl_ms", ttl_ms.into()));
-    replica.state.apply(&[item]).unwrap().remove(0).applied
+    let item = replica.request_entry(Some(request), set_setting("job_ttl_ms", ttl_ms.into()));
+    replica.tables.apply(&[item]).unwrap().remove(0).applied
 }
 
 #[test]
 fn an_id_is_answered_only_for_its_own_caller_and_request() {
-    for storage in Bench::both() {
-        let mut replica = World::new(&storage);
+    for storage in TestStorage::both() {
+        let mut replica = TestReplica::new(&storage);
         replica.run(bootstrap()).unwrap();
         set_ttl(&mut replica, "ci", "first", 1000).unwrap();
 
@@ -24,9 +24,9 @@ fn an_id_is_answered_only_for_its_own_caller_and_request() {
         // A retry through another master may turn the same request into a different command, which
         // is not applied.
         assert_eq!(set_ttl(&mut replica, "ci", "first", 3000), Ok(Reply::Done));
-        assert_eq!(replica.state.settings().job_ttl_ms, 1000);
+        assert_eq!(replica.tables.settings().job_ttl_ms, 1000);
 
         assert_eq!(set_ttl(&mut replica, "root", "first", 4000), Ok(Reply::Done));
-        assert_eq!(replica.state.settings().job_ttl_ms, 4000);
+        assert_eq!(replica.tables.settings().job_ttl_ms, 4000);
     }
 }

@@ -5,9 +5,12 @@
 //! --no-capture retention` writes that many returns and prints its measurements.
 //! `RETENTION_BYTES=1000` makes each return longer.
 
-use crate::world::{Bench, World, accept, bootstrap, id, job, outcome, parts, sign, submit};
+use crate::world::{
+    TestReplica, TestStorage, accept_key, bootstrap, job, minion_id, outcome, return_parts, sign,
+    submit_key,
+};
 use saltern_store::command::{Command, JobCommand};
-use saltern_store::{Item, Snapshots, StoreHealth, Tables};
+use saltern_store::{CommittedEntry, Snapshots, StoreHealth, Tables};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use serde_json::json;
 use std::path::Path;
@@ -17,7 +20,7 @@ use std::time::Duration;
 const MINIONS: u32 = 500;
 
 /// The number of returns that are written unless `RETENTION_RETURNS` is set.
-const RETURNS_SHORT: u64 = 50_000;
+const DEFAULT_RETURNS: u64 = 50_000;
 
 /// Returns the wall-clock time. It is only used to measure durations.
 fn now() -> Duration {
@@ -38,13 +41,14 @@ fn disk_use(dir: &Path) -> u64 {
 }
 
 /// Creates a bootstrapped replica with [`MINIONS`] accepted minions.
-fn populated(storage: &Bench) -> World {
-    let mut replica = World::new(storage);
+fn populated(storage: &TestStorage) -> TestReplica {
+    let mut replica = TestReplica::new(storage);
     replica.run(bootstrap()).unwrap();
     for number in 1..=MINIONS {
         let name = format!("web{number}.example.org");
-        let items = [replica.item(submit(&name)), replica.item(accept(&name))];
-        replica.state.apply(&items).unwrap();
+        let items =
+            [replica.command_entry(submit_key(&name)), replica.command_entry(accept_key(&name))];
+        replica.tables.apply(&items).unwrap();
     }
     replica
 }
@@ -62,25 +66,25 @@ fn noise(slot: u64, number: u32) -> String {
 }
 
 /// Opens a job for all minions, records a return from each, and returns the job's id.
-fn answered(replica: &mut World, slot: u64) -> JobId {
+fn run_job(replica: &mut TestReplica, slot: u64) -> JobId {
     let ordinals: Vec<u32> = (1..=MINIONS).collect();
     let new_job = job(replica.now, slot, &ordinals, 60_000);
-    let opening = replica.item(Command::Job(JobCommand::Open { job: sign(&new_job) }));
+    let opening = replica.command_entry(Command::Job(JobCommand::Open { job: sign(&new_job) }));
 
     // Make every return different, because identical ones would compress to almost nothing.
     let make_return = |number: u32| {
         let word = noise(slot, number);
         let result = outcome(&format!("Linux web{number} 6.12.0 #1 SMP x86_64 {word}"), true);
-        (Ordinal(number), parts(new_job.jid, &result).remove(0))
+        (Ordinal(number), return_parts(new_job.jid, &result).remove(0))
     };
     let returns = ordinals.iter().map(|number| make_return(*number)).collect();
-    let recording = replica.item(Command::Job(JobCommand::Record { returns }));
-    replica.state.apply(&[opening, recording]).unwrap();
+    let recording = replica.command_entry(Command::Job(JobCommand::Record { returns }));
+    replica.tables.apply(&[opening, recording]).unwrap();
     new_job.jid
 }
 
 /// Returns the time that it takes to read the newest 100 jobs, the job `jid` and 50 of its returns.
-fn reading(tables: &Tables, jid: &JobId) -> Duration {
+fn time_reads(tables: &Tables, jid: &JobId) -> Duration {
     let begin = now();
     tables.jobs(None, 100, false).unwrap();
     tables.job(jid).unwrap();
@@ -90,14 +94,14 @@ fn reading(tables: &Tables, jid: &JobId) -> Duration {
 
 /// Applies one tick per second until all jobs are purged. Returns the number of ticks and the
 /// duration of the slowest one.
-fn tick_until_forgotten(replica: &mut World) -> (u32, Duration) {
+fn tick_until_purged(replica: &mut TestReplica) -> (u32, Duration) {
     let mut ticks = 0;
     let mut longest = Duration::ZERO;
-    while !replica.state.jobs(None, 1, false).unwrap().is_empty() {
-        replica.pass(1);
-        let items: Vec<Item> = vec![replica.item(Command::Tick)];
+    while !replica.tables.jobs(None, 1, false).unwrap().is_empty() {
+        replica.advance_seconds(1);
+        let items: Vec<CommittedEntry> = vec![replica.command_entry(Command::Tick)];
         let begin = now();
-        replica.state.apply(&items).unwrap();
+        replica.tables.apply(&items).unwrap();
         longest = longest.max(now().saturating_sub(begin));
         ticks += 1;
         assert!(ticks < 100_000, "ticks come to no end");
@@ -106,35 +110,35 @@ fn tick_until_forgotten(replica: &mut World) -> (u32, Duration) {
 }
 
 #[test]
-fn a_million_returns_come_and_go() {
+fn purging_many_returns_frees_their_disk_space() {
     let requested_returns =
         std::env::var("RETENTION_RETURNS").ok().map(|text| text.parse::<u64>().unwrap());
-    let jobs = requested_returns.unwrap_or(RETURNS_SHORT) / u64::from(MINIONS);
-    let storage = Bench::rocks();
+    let jobs = requested_returns.unwrap_or(DEFAULT_RETURNS) / u64::from(MINIONS);
+    let storage = TestStorage::rocks();
     let mut replica = populated(&storage);
     let dir = storage.dir("state");
-    let newest = answered(&mut replica, 0);
-    replica.state.flush().unwrap();
+    let newest = run_job(&mut replica, 0);
+    replica.tables.flush().unwrap();
 
     // Reopen before measuring the baseline. The engine keeps some files for each opening, and these
     // are there at the end too.
-    drop(replica.state);
-    replica.state = storage.state();
+    drop(replica.tables);
+    replica.tables = storage.open_tables();
     let start_bytes = disk_use(&dir);
-    let read_start = reading(&replica.state, &newest);
+    let read_start = time_reads(&replica.tables, &newest);
 
     // Write all returns.
     let begin = now();
     let mut newest = newest;
     for slot in 1..=jobs {
-        replica.pass(1);
-        newest = answered(&mut replica, slot % 100);
+        replica.advance_seconds(1);
+        newest = run_job(&mut replica, slot % 100);
     }
 
     let wrote = now().saturating_sub(begin);
-    replica.state.flush().unwrap();
+    replica.tables.flush().unwrap();
     let full_bytes = disk_use(&dir);
-    let read_full = reading(&replica.state, &newest);
+    let read_full = time_reads(&replica.tables, &newest);
     assert!(
         full_bytes > start_bytes + 20 * jobs * u64::from(MINIONS),
         "{full_bytes} bytes are too few for {jobs} jobs"
@@ -145,27 +149,27 @@ fn a_million_returns_come_and_go() {
     let snapshots = storage.dir("snapshots");
     let made = Snapshots::open(storage.engine.clone(), &snapshots, StoreHealth::new())
         .unwrap()
-        .create(&replica.state)
+        .create(&replica.tables)
         .unwrap();
     let snapshot = now().saturating_sub(begin);
-    drop(replica.state);
+    drop(replica.tables);
     let begin = now();
-    replica.state = storage.state();
+    replica.tables = storage.open_tables();
     let reopened = now().saturating_sub(begin);
-    assert_eq!(made.manifest.applied, replica.state.applied_index());
+    assert_eq!(made.manifest.applied, replica.tables.applied_index());
     storage.engine.remove(&snapshots).unwrap();
 
     // Let the retention time pass, purge all jobs, and compact the tables.
-    replica.pass(26 * 3600);
-    let (ticks, longest) = tick_until_forgotten(&mut replica);
+    replica.advance_seconds(26 * 3600);
+    let (ticks, longest) = tick_until_purged(&mut replica);
     let begin = now();
-    while replica.state.reclaim().unwrap() {}
+    while replica.tables.reclaim().unwrap() {}
     let reclaimed = now().saturating_sub(begin);
-    let newest = answered(&mut replica, 7);
-    replica.state.flush().unwrap();
+    let newest = run_job(&mut replica, 7);
+    replica.tables.flush().unwrap();
 
     let end_bytes = disk_use(&dir);
-    let read_end = reading(&replica.state, &newest);
+    let read_end = time_reads(&replica.tables, &newest);
     if requested_returns.is_some() {
         let figures = json!({
             "name": "retention",
@@ -194,18 +198,18 @@ fn a_million_returns_come_and_go() {
 }
 
 #[test]
-fn a_job_that_is_held_splits_what_is_forgotten_and_stays_whole() {
-    for storage in Bench::both() {
+fn a_retained_job_between_purged_ones_stays_intact() {
+    for storage in TestStorage::both() {
         let mut replica = populated(&storage);
         let mut jids = Vec::new();
         for slot in 0..12 {
-            replica.pass(60);
+            replica.advance_seconds(60);
             // Jobs 3 and 8 get no returns yet. Job 3 stays open, and job 8 finishes almost a day
             // after the others.
             let jid = if slot % 5 == 3 {
-                replica.open(slot, &[1, 2])
+                replica.open_job(slot, &[1, 2])
             } else {
-                answered(&mut replica, slot)
+                run_job(&mut replica, slot)
             };
             jids.push(jid);
         }
@@ -215,86 +219,86 @@ fn a_job_that_is_held_splits_what_is_forgotten_and_stays_whole() {
         let accepted =
             vec![(open, Ordinal(1)), (late, Ordinal(1)), (open, Ordinal(2)), (late, Ordinal(2))];
         replica.run(Command::Job(JobCommand::Accept { accepted })).unwrap();
-        replica.pass(23 * 3600);
+        replica.advance_seconds(23 * 3600);
 
         for ordinal in [1, 2] {
-            let part = parts(late, &outcome("late", true)).remove(0);
+            let part = return_parts(late, &outcome("late", true)).remove(0);
             replica
                 .run(Command::Job(JobCommand::Record { returns: vec![(Ordinal(ordinal), part)] }))
                 .unwrap();
         }
 
         // After 25 hours only those two jobs remain.
-        replica.pass(2 * 3600);
+        replica.advance_seconds(2 * 3600);
         replica.run(Command::Tick).unwrap();
         let retained: Vec<_> =
-            replica.state.jobs(None, 99, false).unwrap().iter().map(|job| job.jid).collect();
+            replica.tables.jobs(None, 99, false).unwrap().iter().map(|job| job.jid).collect();
         assert_eq!(retained, [late, open], "{}", storage.name);
-        assert_eq!(replica.state.returns(&late).unwrap().len(), 2);
-        assert_eq!(replica.state.job(&open).unwrap().unwrap().accepted.len(), 2);
+        assert_eq!(replica.tables.returns(&late).unwrap().len(), 2);
+        assert_eq!(replica.tables.job(&open).unwrap().unwrap().accepted.len(), 2);
         for jid in jids.iter().filter(|jid| !retained.contains(jid)) {
-            assert_eq!(replica.state.returns(jid).unwrap(), [], "{}", storage.name);
-            assert_eq!(replica.state.progress(jid).unwrap(), []);
+            assert_eq!(replica.tables.returns(jid).unwrap(), [], "{}", storage.name);
+            assert_eq!(replica.tables.progress(jid).unwrap(), []);
         }
 
         // Reclaiming covers the purged jobs once, and does not change any row.
-        let before = replica.state.digest().unwrap();
-        assert!(replica.state.reclaim().unwrap());
-        assert!(replica.state.reclaim().unwrap(), "what was forgotten since the start");
-        assert!(!replica.state.reclaim().unwrap(), "nothing is left");
-        assert_eq!(replica.state.digest().unwrap(), before);
+        let before = replica.tables.digest().unwrap();
+        assert!(replica.tables.reclaim().unwrap());
+        assert!(replica.tables.reclaim().unwrap(), "what was forgotten since the start");
+        assert!(!replica.tables.reclaim().unwrap(), "nothing is left");
+        assert_eq!(replica.tables.digest().unwrap(), before);
 
-        replica.pass(24 * 3600);
+        replica.advance_seconds(24 * 3600);
         replica.run(Command::Tick).unwrap();
         let retained: Vec<_> =
-            replica.state.jobs(None, 99, false).unwrap().iter().map(|job| job.jid).collect();
+            replica.tables.jobs(None, 99, false).unwrap().iter().map(|job| job.jid).collect();
         assert_eq!(retained, [open], "{}", storage.name);
-        assert_eq!(replica.state.name_of(Ordinal(1)), Some(id("web1.example.org")));
+        assert_eq!(replica.tables.name_of(Ordinal(1)), Some(minion_id("web1.example.org")));
     }
 }
 
 #[test]
-fn what_is_due_is_known_to_the_second_and_forgotten_by_the_bucket() {
-    let mut replica = World::new(&Bench::memory());
+fn a_job_is_purged_exactly_when_due_and_at_most_an_hour_late() {
+    let mut replica = TestReplica::new(&TestStorage::memory());
     replica.run(bootstrap()).unwrap();
     replica.enrol(&["web1"]);
-    replica.pass(3600);
-    let jid = replica.open(1, &[1]);
+    replica.advance_seconds(3600);
+    let jid = replica.open_job(1, &[1]);
     replica
         .run(Command::Job(JobCommand::Record {
-            returns: vec![(Ordinal(1), parts(jid, &outcome("x", true)).remove(0))],
+            returns: vec![(Ordinal(1), return_parts(jid, &outcome("x", true)).remove(0))],
         }))
         .unwrap();
-    let due = replica.state.next_due().unwrap().unwrap();
-    let done = replica.state.job(&jid).unwrap().unwrap().done.unwrap();
+    let due = replica.tables.next_due().unwrap().unwrap();
+    let done = replica.tables.job(&jid).unwrap().unwrap().done.unwrap();
     let late = due.since(done.plus(Duration::from_secs(24 * 3600)));
     assert!(late <= Duration::from_secs(3600), "{late:?}");
 
     replica.now = LogicalTime::from_unix_micros(due.unix_micros() - 1_000);
     replica.run(Command::Tick).unwrap();
-    assert!(replica.state.job(&jid).unwrap().is_some(), "it goes too early");
+    assert!(replica.tables.job(&jid).unwrap().is_some(), "it goes too early");
 
     replica.now = due;
     replica.run(Command::Tick).unwrap();
-    assert!(replica.state.job(&jid).unwrap().is_none(), "it is due");
+    assert!(replica.tables.job(&jid).unwrap().is_none(), "it is due");
 }
 
 #[test]
 fn the_first_page_of_jobs_costs_the_same_however_many_there_are() {
-    let storage = Bench::rocks();
+    let storage = TestStorage::rocks();
     let mut replica = populated(&storage);
     for slot in 0..5_000_u64 {
-        replica.pass(1);
-        replica.open(slot % 100, &[1 + u32::try_from(slot % 500).unwrap()]);
+        replica.advance_seconds(1);
+        replica.open_job(slot % 100, &[1 + u32::try_from(slot % 500).unwrap()]);
     }
 
-    replica.state.flush().unwrap();
+    replica.tables.flush().unwrap();
 
     // Compare the best of five interleaved runs. If reading a page scanned all jobs, it would take
     // as long as reading all of them.
     let time = |jobs: usize| {
         let begin = now();
-        assert_eq!(replica.state.jobs(None, jobs, false).unwrap().len(), jobs);
+        assert_eq!(replica.tables.jobs(None, jobs, false).unwrap().len(), jobs);
         now().saturating_sub(begin)
     };
     let (pages, all): (Vec<_>, Vec<_>) = (0..5).map(|_| (time(100), time(5_000))).unzip();
@@ -302,9 +306,9 @@ fn the_first_page_of_jobs_costs_the_same_however_many_there_are() {
     let all = all.iter().min();
     assert!(page < all, "the first page took {page:?}, all 5,000 jobs {all:?}");
 
-    let before = replica.state.jobs(None, 4_900, false).unwrap().last().unwrap().jid;
+    let before = replica.tables.jobs(None, 4_900, false).unwrap().last().unwrap().jid;
     assert_eq!(
-        replica.state.jobs(Some(before), 1_000, false).unwrap().len(),
+        replica.tables.jobs(Some(before), 1_000, false).unwrap().len(),
         100,
         "the last page is there as well"
     );

@@ -6,7 +6,7 @@
 //! outcome occurred.
 
 use crate::entry::{Entry, entries, entry};
-use crate::world::{BEGIN, World, bootstrap, outcome, parts, record};
+use crate::world::{START_MICROS, TestReplica, bootstrap, outcome, record_return, return_parts};
 use saltern_store::command::Command;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::{CheckReport, FlushBy, Log, StoreError, Stores, check};
@@ -19,19 +19,19 @@ use std::sync::mpsc::channel;
 /// The default number of bits that are flipped in each file.
 const FLIPS: usize = 2;
 /// The maximum number of bytes of a snapshot file that are read at once.
-const PIECE: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// A master's data directory with its expected contents. It has log entries both in SST files and
 /// in the write-ahead log, the tables, and two snapshots.
-pub struct Data {
+pub struct DataDirFixture {
     pub dir: tempfile::TempDir,
-    pub truth: Truth,
+    pub expected: StoredContents,
 }
 
 /// Everything that a master reads from its data directory. Corruption must never change these
 /// values unnoticed.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Truth {
+pub struct StoredContents {
     pub entries: Vec<Entry>,
     pub vote: Option<Vec<u8>>,
     pub purged: Option<u64>,
@@ -39,7 +39,7 @@ pub struct Truth {
     /// The files of the current snapshot, by name.
     pub snapshots: BTreeMap<String, Vec<u8>>,
     /// The hashes of the SST files that the next snapshot would contain, by name.
-    pub tables: BTreeMap<String, [u8; 32]>,
+    pub sst_hashes: BTreeMap<String, [u8; 32]>,
 }
 
 /// Creates a temporary directory, in memory if possible. These tests sync thousands of times, and
@@ -65,26 +65,32 @@ pub fn append(log: &Log<Entry>, range: std::ops::RangeInclusive<u64>) {
     }
 }
 
-impl Data {
+impl DataDirFixture {
     pub fn new() -> Self {
         let dir = temp_dir();
-        let Stores { log, state, snapshots, .. } = open(dir.path()).unwrap();
+        let Stores { log, tables: state, snapshots, .. } = open(dir.path()).unwrap();
         append(&log, 1..=30);
         log.save_vote(b"the vote of term 3".to_vec(), Box::new(|result| result.unwrap()));
-        let mut replica = World { state, next: 1, now: LogicalTime::from_unix_micros(BEGIN) };
+        let mut replica = TestReplica {
+            tables: state,
+            next_index: 1,
+            now: LogicalTime::from_unix_micros(START_MICROS),
+        };
         replica.run(bootstrap()).unwrap();
         replica.enrol(&["a", "b"]);
-        let jid = replica.open(0, &[1, 2]);
-        snapshots.create(&replica.state).unwrap();
-        replica.run(record(1, parts(jid, &outcome(&"x".repeat(3000), true)))).unwrap();
-        replica.run(record(2, parts(jid, &outcome("two", false)))).unwrap();
-        snapshots.create(&replica.state).unwrap();
+        let jid = replica.open_job(0, &[1, 2]);
+        snapshots.create(&replica.tables).unwrap();
+        replica
+            .run(record_return(1, return_parts(jid, &outcome(&"x".repeat(3000), true))))
+            .unwrap();
+        replica.run(record_return(2, return_parts(jid, &outcome("two", false)))).unwrap();
+        snapshots.create(&replica.tables).unwrap();
         log.purge(5, b"position 5".to_vec(), Box::new(|result| result.unwrap()));
         drop((log, replica, snapshots));
 
         // Reopening moves the write-ahead log into SST files. The entries that are appended last
         // stay in the write-ahead log.
-        let Stores { log, state, .. } = open(dir.path()).unwrap();
+        let Stores { log, tables: state, .. } = open(dir.path()).unwrap();
         append(&log, 31..=50);
         log.save_committed(b"committed 49".to_vec());
         append(&log, 51..=51);
@@ -97,15 +103,15 @@ impl Data {
         // Read the expected contents from a copy, because reading them changes the directory.
         let scratch = temp_dir();
         copy_tree(dir.path(), scratch.path());
-        let mut expected = Truth::read(open(scratch.path()).unwrap()).unwrap();
+        let mut expected = StoredContents::read(open(scratch.path()).unwrap()).unwrap();
 
         // A snapshot's newest SST file is written at that moment and differs each time, so only
         // compare files that already exist.
-        let on_disk = contents(&dir.path().join("state/state-1"));
-        expected.tables.retain(|name, digest| on_disk.get(Path::new(name)) == Some(digest));
-        assert!(expected.tables.len() > 5, "{:?}", expected.tables.keys());
+        let on_disk = file_hashes(&dir.path().join("state/state-1"));
+        expected.sst_hashes.retain(|name, digest| on_disk.get(Path::new(name)) == Some(digest));
+        assert!(expected.sst_hashes.len() > 5, "{:?}", expected.sst_hashes.keys());
         assert_eq!(expected.entries, entries(6..=60));
-        Self { dir, truth: expected }
+        Self { dir, expected }
     }
 
     /// Returns a copy of the directory for a test to corrupt.
@@ -116,16 +122,17 @@ impl Data {
     }
 }
 
-impl Truth {
+impl StoredContents {
     /// Reads everything that a master would serve, vote on or send to another master.
     pub fn read(stores: Stores<Entry>) -> Result<Self, StoreError> {
-        let Stores { log, state, snapshots, .. } = stores;
+        let Stores { log, tables: state, snapshots, .. } = stores;
         let digest = state.digest()?;
 
         let mut files = BTreeMap::new();
         if let Some(current) = snapshots.current() {
             for file in &current.manifest.files {
-                let bytes = snapshots.read_chunk(&current.manifest.id, &file.name, 0, PIECE)?;
+                let bytes =
+                    snapshots.read_chunk(&current.manifest.id, &file.name, 0, CHUNK_BYTES)?;
                 assert_eq!(bytes.len() as u64, file.len, "{}", file.name);
                 files.insert(file.name.clone(), bytes);
             }
@@ -134,9 +141,13 @@ impl Truth {
         // Create the snapshot that another master would receive next. It shares its SST files with
         // the live tables.
         let next = state.applied_index() + 1;
-        let mut replica = World { state, next, now: LogicalTime::from_unix_micros(BEGIN) };
+        let mut replica = TestReplica {
+            tables: state,
+            next_index: next,
+            now: LogicalTime::from_unix_micros(START_MICROS),
+        };
         replica.run(Command::Tick).unwrap();
-        let made = snapshots.create(&replica.state)?.manifest;
+        let made = snapshots.create(&replica.tables)?.manifest;
 
         let tables = made.files.into_iter().filter(|file| file.name.ends_with(".sst"));
         let tables = tables.map(|file| (file.name, file.digest)).collect();
@@ -147,7 +158,7 @@ impl Truth {
             purged,
             digest,
             snapshots: files,
-            tables,
+            sst_hashes: tables,
         })
     }
 }
@@ -197,11 +208,11 @@ pub fn flip(path: &Path, at: u64, bit: u8) {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
     /// Opening the directory fails.
-    Refused,
+    OpenFailed,
     /// The directory opens, but reading the corrupted data fails.
-    Caught,
+    ReadFailed,
     /// All data is read unchanged.
-    Same,
+    Unchanged,
 }
 
 /// Checks, opens and reads the corrupted directory `dir`, and returns the outcome. `damage`
@@ -209,51 +220,51 @@ pub enum Outcome {
 ///
 /// Panics if data other than `expected` is read without an error, or if the offline check misses
 /// corruption that the master finds.
-pub fn judge(dir: &Path, expected: &Truth, damage: &str) -> Outcome {
-    let before = contents(dir);
+pub fn check_damaged_dir(dir: &Path, expected: &StoredContents, damage: &str) -> Outcome {
+    let before = file_hashes(dir);
     let report = verify(dir);
-    assert_eq!(contents(dir), before, "{damage}: the check has changed the directory");
+    assert_eq!(file_hashes(dir), before, "{damage}: the check has changed the directory");
 
-    let outcome = match open(dir).map(Truth::read) {
+    let outcome = match open(dir).map(StoredContents::read) {
         Ok(Ok(found)) => {
             // Compaction gives SST files new names, so compare only the files that were not
             // compacted.
-            for (name, digest) in &found.tables {
-                if let Some(original) = expected.tables.get(name) {
+            for (name, digest) in &found.sst_hashes {
+                if let Some(original) = expected.sst_hashes.get(name) {
                     assert_eq!(original, digest, "{damage}: {name} would travel");
                 }
             }
-            let found = Truth { tables: expected.tables.clone(), ..found };
+            let found = StoredContents { sst_hashes: expected.sst_hashes.clone(), ..found };
             assert_eq!(found, *expected, "{damage}: something else is served");
-            Outcome::Same
+            Outcome::Unchanged
         }
         Ok(Err(error)) => {
             assert!(matches!(error, StoreError::Corrupt { .. }), "{damage}: {error}");
-            Outcome::Caught
+            Outcome::ReadFailed
         }
         Err(error) => {
             assert!(matches!(error, StoreError::Corrupt { .. }), "{damage}: {error}");
-            Outcome::Refused
+            Outcome::OpenFailed
         }
     };
 
     // The offline check may find more than the master, which never reads an older snapshot or a row
     // that nobody requests.
     assert!(
-        outcome == Outcome::Same || !report.is_sound(),
+        outcome == Outcome::Unchanged || !report.is_usable(),
         "{damage}: the check finds {report:#?}"
     );
     outcome
 }
 
 /// Returns the hash of every file below `dir`, by relative path.
-fn contents(dir: &Path) -> BTreeMap<PathBuf, [u8; 32]> {
+fn file_hashes(dir: &Path) -> BTreeMap<PathBuf, [u8; 32]> {
     let digest = |path: &Path| *blake3::hash(&std::fs::read(dir.join(path)).unwrap()).as_bytes();
     files(dir).into_iter().map(|(path, _)| (path.clone(), digest(&path))).collect()
 }
 
 /// Returns the number in the environment variable `name`, or `default` if it is not set.
-fn wish(name: &str, default: usize) -> usize {
+fn env_number(name: &str, default: usize) -> usize {
     std::env::var(name).map_or(default, |value| {
         value.parse().unwrap_or_else(|_| panic!("{name}={value} is no number"))
     })
@@ -261,10 +272,10 @@ fn wish(name: &str, default: usize) -> usize {
 
 #[test]
 fn whichever_bit_flips_nothing_wrong_is_served() {
-    let flips = wish("SALTERN_ROT_FLIPS", FLIPS) as u64;
-    let seed = wish("SALTERN_ROT_SEED", 1) as u64;
-    let data = Data::new();
-    assert!(verify(data.dir.path()).is_sound());
+    let flips = env_number("SALTERN_ROT_FLIPS", FLIPS) as u64;
+    let seed = env_number("SALTERN_ROT_SEED", 1) as u64;
+    let data = DataDirFixture::new();
+    assert!(verify(data.dir.path()).is_usable());
 
     let mut outcome_counts: BTreeMap<(String, Outcome), u32> = BTreeMap::new();
     for (file, len) in files(data.dir.path()).into_iter().filter(|(_, len)| *len > 0) {
@@ -281,7 +292,7 @@ fn whichever_bit_flips_nothing_wrong_is_served() {
 
             let copy = data.copy();
             flip(&copy.path().join(&file), at, bit);
-            let outcome = judge(copy.path(), &data.truth, &damage);
+            let outcome = check_damaged_dir(copy.path(), &data.expected, &damage);
             let dir = file.components().next().unwrap().as_os_str().to_string_lossy().into_owned();
             *outcome_counts.entry((dir, outcome)).or_default() += 1;
         }
@@ -293,7 +304,7 @@ fn whichever_bit_flips_nothing_wrong_is_served() {
     for dir in ["log", "state", "snapshots"] {
         let found = |outcome| outcome_counts.get(&(dir.to_owned(), outcome)).copied().unwrap_or(0);
         assert!(
-            found(Outcome::Refused) + found(Outcome::Caught) > 0,
+            found(Outcome::OpenFailed) + found(Outcome::ReadFailed) > 0,
             "no flip in {dir} was noticed: {outcome_counts:?}"
         );
     }

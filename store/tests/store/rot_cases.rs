@@ -2,13 +2,14 @@
 
 use crate::entry::{Entry, entries};
 use crate::rot::{
-    Data, Outcome, Truth, append, copy_tree, files, flip, judge, open, temp_dir, verify,
+    DataDirFixture, Outcome, StoredContents, append, check_damaged_dir, copy_tree, files, flip,
+    open, temp_dir, verify,
 };
-use crate::world::{World, bootstrap};
+use crate::world::{TestReplica, bootstrap};
 use saltern_store::command::Command;
 use saltern_store::kv::Engine;
 use saltern_store::kv::rocks::RocksEngine;
-use saltern_store::{FlushBy, Log, StoreError, Stores, Verdict, check};
+use saltern_store::{CheckVerdict, FlushBy, Log, StoreError, Stores, check};
 use saltern_wire::LogicalTime;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -36,19 +37,23 @@ fn largest(dir: &Path, ending: &str) -> (PathBuf, u64) {
 }
 
 #[test]
-fn a_bit_of_a_log_entry_in_the_write_ahead_log() {
-    let data = Data::new();
+fn a_flipped_bit_of_an_entry_in_the_write_ahead_log_is_detected() {
+    let data = DataDirFixture::new();
     for needle in ["entry 52", "entry 56", "entry 60"] {
         let copy = data.copy();
         let (path, at) = find(&copy.path().join("log"), ".log", needle.as_bytes());
         flip(&path, at + 3, 2);
-        assert_eq!(judge(copy.path(), &data.truth, needle), Outcome::Refused, "{needle}");
+        assert_eq!(
+            check_damaged_dir(copy.path(), &data.expected, needle),
+            Outcome::OpenFailed,
+            "{needle}"
+        );
     }
 }
 
 #[test]
-fn a_bit_of_a_log_entry_or_vote_in_a_table() {
-    let data = Data::new();
+fn a_flipped_bit_in_an_sst_file_of_the_log_is_detected() {
+    let data = DataDirFixture::new();
 
     // Opening moves the whole write-ahead log into SST files.
     drop(open(data.dir.path()).unwrap());
@@ -65,14 +70,18 @@ fn a_bit_of_a_log_entry_or_vote_in_a_table() {
             let copy = data.copy();
             flip(&copy.path().join("log").join(&table), at, 0);
             let damage = format!("{} at {at} of {len}", table.display());
-            assert_eq!(judge(copy.path(), &data.truth, &damage), Outcome::Refused, "{damage}");
+            assert_eq!(
+                check_damaged_dir(copy.path(), &data.expected, &damage),
+                Outcome::OpenFailed,
+                "{damage}"
+            );
         }
     }
 }
 
 #[test]
-fn a_bit_of_the_vote_in_the_write_ahead_log() {
-    let data = Data::new();
+fn a_flipped_bit_of_the_vote_in_the_write_ahead_log_is_detected() {
+    let data = DataDirFixture::new();
     let Stores { log, .. } = open(data.dir.path()).unwrap();
     log.save_vote(b"the vote of term 9".to_vec(), Box::new(|result| result.unwrap()));
     drop(log);
@@ -86,8 +95,8 @@ fn a_bit_of_the_vote_in_the_write_ahead_log() {
 /// interrupted write, but the mark (the separate record of how far the log is durable) reveals the
 /// loss.
 #[test]
-fn a_write_ahead_log_that_was_cut() {
-    let data = Data::new();
+fn a_truncated_write_ahead_log_is_detected() {
+    let data = DataDirFixture::new();
     let (path, at) = find(&data.dir.path().join("log"), ".log", b"entry 60");
     let path = path.strip_prefix(data.dir.path()).unwrap();
     for (len, case) in [
@@ -100,33 +109,37 @@ fn a_write_ahead_log_that_was_cut() {
         let file = std::fs::OpenOptions::new().write(true).open(copy.path().join(path)).unwrap();
         file.set_len(len).unwrap();
         drop(file);
-        assert_eq!(judge(copy.path(), &data.truth, case), Outcome::Refused, "{case}");
+        assert_eq!(
+            check_damaged_dir(copy.path(), &data.expected, case),
+            Outcome::OpenFailed,
+            "{case}"
+        );
     }
 
     let copy = data.copy();
     std::fs::remove_file(copy.path().join(path)).unwrap();
-    assert_eq!(judge(copy.path(), &data.truth, "removed"), Outcome::Refused);
+    assert_eq!(check_damaged_dir(copy.path(), &data.expected, "removed"), Outcome::OpenFailed);
 }
 
 #[test]
-fn a_log_that_is_an_older_copy_of_itself() {
-    let data = Data::new();
+fn a_log_that_was_replaced_by_an_older_copy_is_detected() {
+    let data = DataDirFixture::new();
     let older = data.copy();
     let Stores { log, .. } = open(data.dir.path()).unwrap();
     append(&log, 61..=61);
     drop(log);
-    let expected = Truth { entries: entries(6..=61), ..data.truth.clone() };
+    let expected = StoredContents { entries: entries(6..=61), ..data.expected.clone() };
     std::fs::remove_dir_all(data.dir.path().join("log")).unwrap();
     copy_tree(&older.path().join("log"), &data.dir.path().join("log"));
-    assert_eq!(judge(data.dir.path(), &expected, "an older log"), Outcome::Refused);
+    assert_eq!(check_damaged_dir(data.dir.path(), &expected, "an older log"), Outcome::OpenFailed);
 
-    let cause = verify(data.dir.path()).cause().expect("a cause");
+    let cause = verify(data.dir.path()).first_corruption().expect("a cause");
     assert!(cause.contains("older copy"), "{cause}");
 }
 
 #[test]
-fn the_list_of_files_and_its_name() {
-    let data = Data::new();
+fn a_damaged_manifest_or_current_file_is_detected() {
+    let data = DataDirFixture::new();
     // Damage RocksDB's own `CURRENT` and `MANIFEST` files, of the log and of the tables.
     for part in ["log", "state/state-1"] {
         for (name, at) in [("CURRENT", 3), ("MANIFEST", 20)] {
@@ -135,12 +148,20 @@ fn the_list_of_files_and_its_name() {
             let found =
                 files(&dir).into_iter().find(|(path, _)| path.to_string_lossy().starts_with(name));
             flip(&dir.join(found.unwrap().0), at, 0);
-            assert_eq!(judge(copy.path(), &data.truth, name), Outcome::Refused, "{name} of {part}");
+            assert_eq!(
+                check_damaged_dir(copy.path(), &data.expected, name),
+                Outcome::OpenFailed,
+                "{name} of {part}"
+            );
         }
 
         let copy = data.copy();
         std::fs::remove_file(copy.path().join(part).join("CURRENT")).unwrap();
-        assert_eq!(judge(copy.path(), &data.truth, "no CURRENT"), Outcome::Refused, "{part}");
+        assert_eq!(
+            check_damaged_dir(copy.path(), &data.expected, "no CURRENT"),
+            Outcome::OpenFailed,
+            "{part}"
+        );
 
         let tables = |dir: &Path| {
             files(&dir.join(part)).iter().filter(|(path, _)| path.ends_with(".sst")).count()
@@ -152,33 +173,42 @@ fn the_list_of_files_and_its_name() {
 
     // Damage the store's own `CURRENT` file, so that `state-1` becomes `state-0`.
     flip(&copy.path().join("state/CURRENT"), 6, 0);
-    assert_eq!(judge(copy.path(), &data.truth, "the state's CURRENT"), Outcome::Refused);
+    assert_eq!(
+        check_damaged_dir(copy.path(), &data.expected, "the state's CURRENT"),
+        Outcome::OpenFailed
+    );
     assert!(copy.path().join("state/state-1").exists(), "and nothing was removed");
 }
 
 #[test]
 fn a_state_that_is_an_older_copy_is_replayed_or_refused() {
     let dir = temp_dir();
-    let Stores { log, state, snapshots, .. } = open(dir.path()).unwrap();
+    let Stores { log, tables: state, snapshots, .. } = open(dir.path()).unwrap();
     append(&log, 1..=20);
-    let mut replica =
-        World { state, next: 1, now: LogicalTime::from_unix_micros(crate::world::BEGIN) };
+    let mut replica = TestReplica {
+        tables: state,
+        next_index: 1,
+        now: LogicalTime::from_unix_micros(crate::world::START_MICROS),
+    };
     replica.run(bootstrap()).unwrap();
-    replica.state.flush().unwrap();
+    replica.tables.flush().unwrap();
     drop(replica);
 
     // Save a copy of the tables at entry 1, and then apply entries up to 5.
     let older = temp_dir();
     copy_tree(&dir.path().join("state"), older.path());
-    let Stores { state, .. } = {
+    let Stores { tables: state, .. } = {
         drop((log, snapshots));
         open(dir.path()).unwrap()
     };
-    let mut replica =
-        World { state, next: 2, now: LogicalTime::from_unix_micros(crate::world::BEGIN) };
+    let mut replica = TestReplica {
+        tables: state,
+        next_index: 2,
+        now: LogicalTime::from_unix_micros(crate::world::START_MICROS),
+    };
     replica.enrol(&["a", "b"]);
-    replica.state.flush().unwrap();
-    assert_eq!(replica.state.applied_index(), 5);
+    replica.tables.flush().unwrap();
+    assert_eq!(replica.tables.applied_index(), 5);
 
     drop(replica);
 
@@ -188,16 +218,18 @@ fn a_state_that_is_an_older_copy_is_replayed_or_refused() {
         copy_tree(older.path(), &dir.path().join("state"));
     };
     put_back();
-    assert!(verify(dir.path()).is_sound(), "the log has everything behind it");
+    assert!(verify(dir.path()).is_usable(), "the log has everything behind it");
 
     // Once the log is purged up to entry 4, the old tables cannot catch up.
-    let Stores { log, state, .. } = open(dir.path()).unwrap();
+    let Stores { log, tables: state, .. } = open(dir.path()).unwrap();
     assert_eq!(state.applied_index(), 1);
     log.purge(4, b"4".to_vec(), Box::new(|result| result.unwrap()));
     drop((log, state));
     let report = verify(dir.path());
     assert!(
-        report.cause().is_some_and(|cause| cause.contains("but the log begins behind entry 4")),
+        report
+            .first_corruption()
+            .is_some_and(|cause| cause.contains("but the log begins behind entry 4")),
         "{report:?}"
     );
 
@@ -206,8 +238,8 @@ fn a_state_that_is_an_older_copy_is_replayed_or_refused() {
 }
 
 #[test]
-fn a_bit_of_a_snapshot_on_the_disk_is_not_sent() {
-    let data = Data::new();
+fn a_corrupted_snapshot_file_is_not_sent() {
+    let data = DataDirFixture::new();
     let Stores { snapshots, health, .. } = open(data.dir.path()).unwrap();
     let current = snapshots.current().unwrap();
     let dir = data.dir.path().join("snapshots").join(&current.manifest.id);
@@ -218,11 +250,11 @@ fn a_bit_of_a_snapshot_on_the_disk_is_not_sent() {
     flip(&path, len / 2, 1);
     let refused = snapshots.read_chunk(&current.manifest.id, &name, 0, 100).unwrap_err();
     assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
-    assert!(health.cause().is_some_and(|cause| cause.contains(&name)), "and it is noted");
+    assert!(health.corruption().is_some_and(|cause| cause.contains(&name)), "and it is noted");
 
     let report = verify(data.dir.path());
     let item = report.items.iter().find(|item| item.name.contains(&current.manifest.id)).unwrap();
-    assert_eq!(item.verdict, Verdict::Corrupt, "{item:?}");
+    assert_eq!(item.verdict, CheckVerdict::Corrupt, "{item:?}");
 
     // Repair the file, and corrupt the manifest instead.
     let manifest =
@@ -230,23 +262,29 @@ fn a_bit_of_a_snapshot_on_the_disk_is_not_sent() {
     drop(snapshots);
     flip(&path, len / 2, 1);
     flip(&manifest, 30, 1);
-    assert_eq!(judge(data.dir.path(), &data.truth, "the manifest"), Outcome::Refused);
+    assert_eq!(
+        check_damaged_dir(data.dir.path(), &data.expected, "the manifest"),
+        Outcome::OpenFailed
+    );
 }
 
 /// Checks the worst case: a bit flips in an SST file of the running tables. The file must not get a
 /// valid hash in a snapshot and be sent to other masters.
 #[test]
-fn a_bit_of_the_state_does_not_get_into_a_snapshot() {
-    let data = Data::new();
+fn a_flipped_bit_of_the_live_tables_does_not_get_into_a_snapshot() {
+    let data = DataDirFixture::new();
 
     // Apply a tick, so that a new snapshot is needed. The bytes of deleted rows that remain in
     // older SST files are checked too.
-    let Stores { state, snapshots, health, .. } = open(data.dir.path()).unwrap();
+    let Stores { tables: state, snapshots, health, .. } = open(data.dir.path()).unwrap();
     let next = state.applied_index() + 1;
-    let mut replica =
-        World { state, next, now: LogicalTime::from_unix_micros(crate::world::BEGIN + 1) };
+    let mut replica = TestReplica {
+        tables: state,
+        next_index: next,
+        now: LogicalTime::from_unix_micros(crate::world::START_MICROS + 1),
+    };
     replica.run(Command::Tick).unwrap();
-    replica.state.flush().unwrap();
+    replica.tables.flush().unwrap();
 
     let dir = data.dir.path().join("state/state-1");
     for (table, len) in
@@ -254,22 +292,22 @@ fn a_bit_of_the_state_does_not_get_into_a_snapshot() {
     {
         let path = dir.join(table);
         flip(&path, len / 10, 3);
-        let refused = snapshots.create(&replica.state).expect_err(&path.display().to_string());
+        let refused = snapshots.create(&replica.tables).expect_err(&path.display().to_string());
         assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
 
         flip(&path, len / 10, 3);
         replica.now = replica.now.plus(std::time::Duration::from_secs(1));
-        if health.cause().is_some() {
+        if health.corruption().is_some() {
             break;
         }
     }
 
-    assert!(health.cause().is_some());
-    assert!(replica.state.apply(&[]).is_err(), "nothing is applied any more");
-    assert!(replica.state.jobs(None, 9, false).is_err(), "nothing is served any more");
+    assert!(health.corruption().is_some());
+    assert!(replica.tables.apply(&[]).is_err(), "nothing is applied any more");
+    assert!(replica.tables.jobs(None, 9, false).is_err(), "nothing is served any more");
 
     let offered = snapshots.current().unwrap().manifest.applied;
-    assert!(offered < replica.state.applied_index(), "the one before it is still the newest");
+    assert!(offered < replica.tables.applied_index(), "the one before it is still the newest");
 }
 
 #[test]
@@ -284,7 +322,7 @@ fn a_directory_that_is_open_is_not_checked() {
         return;
     }
 
-    let data = Data::new();
+    let data = DataDirFixture::new();
     let stores = open(data.dir.path()).unwrap();
     let mut child = std::process::Command::new(std::env::current_exe().unwrap());
     child
@@ -294,23 +332,26 @@ fn a_directory_that_is_open_is_not_checked() {
     assert!(output.status.success(), "{output:?}");
 
     drop(stores);
-    assert!(verify(data.dir.path()).is_sound());
+    assert!(verify(data.dir.path()).is_usable());
 
     // Take the lock that keeps a directory from being opened during a check. A directory that does
     // not exist can be locked too.
-    let held = RocksEngine.hold(&data.dir.path().join("log")).unwrap();
-    let refused = RocksEngine.hold(&data.dir.path().join("nowhere"));
+    let held = RocksEngine.lock_instance(&data.dir.path().join("log")).unwrap();
+    let refused = RocksEngine.lock_instance(&data.dir.path().join("nowhere"));
     assert!(refused.is_ok());
     drop(held);
 }
 
 #[test]
-fn an_empty_directory_is_sound_and_says_so() {
+fn an_empty_directory_passes_the_check() {
     let dir = temp_dir();
     let report = verify(dir.path());
-    assert!(report.is_sound() && report.cause().is_none(), "{report:?}");
+    assert!(report.is_usable() && report.first_corruption().is_none(), "{report:?}");
     assert!(
-        report.items.iter().all(|item| matches!(item.verdict, Verdict::Absent | Verdict::Sound)),
+        report
+            .items
+            .iter()
+            .all(|item| matches!(item.verdict, CheckVerdict::Absent | CheckVerdict::Intact)),
         "{report:?}"
     );
     assert!(std::fs::read_dir(dir.path()).unwrap().next().is_none(), "and nothing is made in it");
@@ -322,13 +363,13 @@ fn an_empty_directory_is_sound_and_says_so() {
     assert!(matches!(check::<Entry>(&*memory, at), Err(StoreError::Locked { .. })));
 
     drop(stores);
-    assert!(check::<Entry>(&*memory, at).unwrap().is_sound());
+    assert!(check::<Entry>(&*memory, at).unwrap().is_usable());
 }
 
 /// Checks entries that are no longer cached in memory. They are read from disk when a follower
 /// needs them, and corruption is detected then.
 #[test]
-fn a_bit_of_an_old_log_entry_is_found_when_it_is_read_for_a_follower() {
+fn corruption_of_an_old_log_entry_is_detected_when_it_is_read() {
     const LARGE: usize = 400_000;
     let dir = temp_dir();
     let Stores { log, health, .. } = open(dir.path()).unwrap();
@@ -363,7 +404,7 @@ fn a_bit_of_an_old_log_entry_is_found_when_it_is_read_for_a_follower() {
 
     let refused = log.read(1..=20, None).unwrap_err();
     assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
-    assert!(health.cause().is_some(), "and noted");
+    assert!(health.corruption().is_some(), "and noted");
 
     let (sender, done) = channel();
     log.save_vote(b"vote".to_vec(), Box::new(move |result| sender.send(result.is_err()).unwrap()));

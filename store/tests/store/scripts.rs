@@ -6,8 +6,9 @@
 //! second, as a leader would. Scripts refer to jobs and tokens by name.
 
 use crate::world::{
-    Bench, World, bootstrap, ca, digest, facts, fingerprint, here, id, identity, job, master_list,
-    mine, outcome, parts, public_key, set, sign,
+    TestReplica, TestStorage, bootstrap, ca, digest, fingerprint, identity, job, master_list,
+    minion_id, outcome, public_key, report_grains, report_mine, return_parts, set_setting, sign,
+    test_data_path,
 };
 use goldenscript::{ArgumentConsumer, Context};
 use saltern_store::AppliedEntry;
@@ -16,7 +17,7 @@ use saltern_store::command::{
     SecretCommand,
 };
 use saltern_store::secret::DrawnSecret;
-use saltern_wire::batch::{BatchPolicy, WHOLE_MS};
+use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::key::KeyRecord;
@@ -30,71 +31,73 @@ use std::fmt::Write as _;
 type Fallible<T> = Result<T, Box<dyn Error>>;
 
 /// The state of one running script: a replica on each engine, and the names of the jobs.
-struct Stage {
-    worlds: [World; 2],
-    _benches: [Bench; 2],
+struct ScriptRunner {
+    replicas: [TestReplica; 2],
+    _storages: [TestStorage; 2],
     jobs: BTreeMap<String, JobId>,
     /// The time at which the script began. Times are printed relative to it.
-    begin: LogicalTime,
+    start_time: LogicalTime,
 }
 
-impl Stage {
+impl ScriptRunner {
     fn new() -> Self {
-        let storages = Bench::both();
-        let pair = [World::new(&storages[0]), World::new(&storages[1])];
+        let storages = TestStorage::both();
+        let pair = [TestReplica::new(&storages[0]), TestReplica::new(&storages[1])];
         let begin = pair[0].now;
-        Self { worlds: pair, _benches: storages, jobs: BTreeMap::new(), begin }
+        Self { replicas: pair, _storages: storages, jobs: BTreeMap::new(), start_time: begin }
     }
 
     /// Applies `command` to both replicas, asserts that they agree, and returns the text to print.
     fn apply(&mut self, request: Option<u8>, command: &Command) -> String {
         let request = request.map(|number| RequestId::from_bytes([number; 16]));
-        let entries = self.worlds.each_mut().map(|replica| {
-            let item = replica.item_as(request, command.clone());
-            replica.state.apply(&[item]).unwrap().remove(0)
+        let entries = self.replicas.each_mut().map(|replica| {
+            let item = replica.request_entry(request, command.clone());
+            replica.tables.apply(&[item]).unwrap().remove(0)
         });
-        let [first, second] = entries.map(|entry| self.tell(&entry));
+        let [first, second] = entries.map(|entry| self.format_entry(&entry));
         assert_eq!(first, second, "memory and rocks differ");
         first
     }
 
-    fn tell(&self, entry: &AppliedEntry) -> String {
+    fn format_entry(&self, entry: &AppliedEntry) -> String {
         let mut out = String::new();
         match &entry.applied {
-            Ok(reply) => writeln!(out, "ok: {}", self.reply(reply)),
+            Ok(reply) => writeln!(out, "ok: {}", self.format_reply(reply)),
             Err(refused) => writeln!(out, "refused: {refused}"),
         }
         .unwrap();
         for effect in &entry.effects {
-            writeln!(out, "  {}", self.effect(effect)).unwrap();
+            writeln!(out, "  {}", self.format_effect(effect)).unwrap();
         }
         out
     }
 
-    fn reply(&self, reply: &Reply) -> String {
+    fn format_reply(&self, reply: &Reply) -> String {
         match reply {
             Reply::Done => "done".into(),
             Reply::Keys(keys) => {
-                format!("keys [{}]", keys.iter().map(key).collect::<Vec<_>>().join(", "))
+                format!("keys [{}]", keys.iter().map(format_key).collect::<Vec<_>>().join(", "))
             }
             Reply::Opened { jid, minions } => {
                 format!("opened {} for {minions:?}", self.job_name(*jid))
             }
             Reply::Recorded(verdicts) => format!("{verdicts:?}"),
             Reply::Joined { master } => format!("master {master}"),
-            Reply::Token { expires } => format!("until +{}s", expires.since(self.begin).as_secs()),
+            Reply::Token { expires } => {
+                format!("until +{}s", expires.since(self.start_time).as_secs())
+            }
         }
     }
 
     /// Formats `effect` as one line of a script's output.
-    fn effect(&self, effect: &Effect) -> String {
+    fn format_effect(&self, effect: &Effect) -> String {
         match effect {
-            Effect::Key { record, deleted: false } => format!("key {}", key(record)),
-            Effect::Key { record, deleted: true } => format!("key {} is gone", key(record)),
+            Effect::Key { record, deleted: false } => format!("key {}", format_key(record)),
+            Effect::Key { record, deleted: true } => format!("key {} is gone", format_key(record)),
             Effect::JobOpened { jid, .. } => format!("job {} is open", self.job_name(*jid)),
             Effect::JobAccepted { accepted } => {
                 let all = accepted.iter().map(|(jid, ordinal)| {
-                    format!("{} by {}", self.job_name(*jid), self.name(*ordinal))
+                    format!("{} by {}", self.job_name(*jid), self.minion_name(*ordinal))
                 });
                 format!("accepted {}", all.collect::<Vec<_>>().join(", "))
             }
@@ -107,14 +110,18 @@ impl Stage {
                 )
             }
             Effect::Settled { jid, ordinal, progress } => {
-                format!("{} is {progress:?} for {}", self.name(*ordinal), self.job_name(*jid))
+                format!(
+                    "{} is {progress:?} for {}",
+                    self.minion_name(*ordinal),
+                    self.job_name(*jid)
+                )
             }
             Effect::Released { jid, ordinals } => {
                 let names: Vec<_> =
-                    ordinals.iter().map(|number| self.name(Ordinal(number))).collect();
+                    ordinals.iter().map(|number| self.minion_name(Ordinal(number))).collect();
                 format!("the turn of {} has come for {}", names.join(", "), self.job_name(*jid))
             }
-            Effect::JobStands { jid, stand, by } => {
+            Effect::JobStatusChanged { jid, status: stand, by } => {
                 let by = by.as_deref().unwrap_or("its rule");
                 format!(
                     "job {} by {by}: paused {}, ending {:?}",
@@ -129,7 +136,7 @@ impl Stage {
                 format!("mine of {minion}: {}", functions.join(", "))
             }
             Effect::MasterList { master_list } => {
-                let listed = master_list.peek().unwrap();
+                let listed = master_list.decode_unverified().unwrap();
                 let names: Vec<_> = listed
                     .masters
                     .iter()
@@ -149,7 +156,7 @@ impl Stage {
             Effect::Files { tree, environment, commit } => {
                 format!("{tree}/{environment} at {commit:?}")
             }
-            Effect::Replaced => "everything".into(),
+            Effect::SnapshotInstalled => "everything".into(),
         }
     }
 
@@ -158,9 +165,9 @@ impl Stage {
         named.map_or_else(|| jid.to_string(), |(name, _)| name.clone())
     }
 
-    fn name(&self, ordinal: Ordinal) -> String {
-        self.worlds[0]
-            .state
+    fn minion_name(&self, ordinal: Ordinal) -> String {
+        self.replicas[0]
+            .tables
             .name_of(ordinal)
             .map_or_else(|| format!("#{ordinal}"), |name| name.to_string())
     }
@@ -170,7 +177,7 @@ impl Stage {
         if let Some(number) = name.strip_prefix("no.") {
             return Ok(number.parse()?);
         }
-        let ordinal = self.worlds[0].state.key(&id(name)).and_then(|key| key.ordinal);
+        let ordinal = self.replicas[0].tables.key(&minion_id(name)).and_then(|key| key.ordinal);
         Ok(ordinal.ok_or_else(|| format!("{name} has no number"))?.0)
     }
 
@@ -183,7 +190,7 @@ impl Stage {
 
     /// Parses a script line into a command. Returns `None` if `verb` is not a command, and so may
     /// be a query.
-    fn command(
+    fn parse_command(
         &mut self,
         verb: &str,
         args: &mut ArgumentConsumer<'_>,
@@ -192,19 +199,19 @@ impl Stage {
             "tick" => Command::Tick,
             "submit" => {
                 let number = args.take_key("key").unwrap_or("0").parse()?;
-                let name = next(args)?;
+                let name = next_arg(args)?;
                 Command::Key(KeyCommand::Submit {
-                    minion: id(name),
+                    minion: minion_id(name),
                     public_key: public_key(name, number),
                     source: None,
                 })
             }
             "accept" | "reject" | "delete" => {
                 let number: u8 = args.take_key("key").unwrap_or("0").parse()?;
-                let names = rest(args);
+                let names = remaining_args(args);
                 let keys = names
                     .iter()
-                    .map(|name| (id(name), public_key(name, number).fingerprint()))
+                    .map(|name| (minion_id(name), public_key(name, number).fingerprint()))
                     .collect();
                 let by = "ops".into();
                 Command::Key(match verb {
@@ -216,31 +223,35 @@ impl Stage {
             "facts" => {
                 let incarnation = args.take_key("incarnation").unwrap_or("1").parse()?;
                 let os = args.take_key("os").unwrap_or("debian");
-                facts(next(args)?, incarnation, os)
+                report_grains(next_arg(args)?, incarnation, os)
             }
-            "open" => self.open(args)?,
+            "open" => self.parse_open(args)?,
             "pause" | "resume" => Command::Job(JobCommand::Pause {
-                jid: self.jid(next(args)?),
+                jid: self.jid(next_arg(args)?),
                 paused: verb == "pause",
                 by: "ops".into(),
             }),
-            "end" => Command::Job(JobCommand::End { jid: self.jid(next(args)?), by: "ops".into() }),
+            "end" => {
+                Command::Job(JobCommand::End { jid: self.jid(next_arg(args)?), by: "ops".into() })
+            }
             "take" => {
-                let jid = self.jid(next(args)?);
-                let names = rest(args);
+                let jid = self.jid(next_arg(args)?);
+                let names = remaining_args(args);
                 let accepted = names.iter().map(|name| Ok((jid, Ordinal(self.ordinal(name)?))));
                 Command::Job(JobCommand::Accept { accepted: accepted.collect::<Fallible<_>>()? })
             }
-            "return" => self.record(args)?,
+            "return" => self.parse_return(args)?,
             // `mine MINION FUNCTION=VALUE` reports a value. Without a value it deletes one.
             "mine" => {
                 let stamp =
                     args.take_key("stamp").unwrap_or("1.1").split_once('.').ok_or("stamp=I.C")?;
                 let stamp = (stamp.0.parse()?, stamp.1.parse()?);
-                let ordinal = self.ordinal(next(args)?)?;
+                let ordinal = self.ordinal(next_arg(args)?)?;
                 match args.next_key() {
-                    Some((function, value)) => mine(ordinal, function, Some(value.into()), stamp),
-                    None => mine(ordinal, next(args)?, None, stamp),
+                    Some((function, value)) => {
+                        report_mine(ordinal, function, Some(value.into()), stamp)
+                    }
+                    None => report_mine(ordinal, next_arg(args)?, None, stamp),
                 }
             }
             "affirm" => {
@@ -251,8 +262,8 @@ impl Stage {
                 };
                 let held = stamp("held")?;
                 let stamp = stamp("stamp")?;
-                let minion = Ordinal(self.ordinal(next(args)?)?);
-                let function = next(args)?.to_owned();
+                let minion = Ordinal(self.ordinal(next_arg(args)?)?);
+                let function = next_arg(args)?.to_owned();
                 let affirmed = vec![MineAffirmation { minion, function, held, stamp }];
                 Command::Mine(MineCommand::Affirm { affirmed })
             }
@@ -263,16 +274,19 @@ impl Stage {
                 let ttl_ms = ttl.parse::<u64>()? * 1000;
                 let uses = uses.parse()?;
                 Command::Master(MasterCommand::Token {
-                    secret_hash: hash(next(args)?),
+                    secret_hash: hash(next_arg(args)?),
                     ttl_ms,
                     uses,
                 })
             }
             // The first master commits to the state secret of the given epoch.
             "draw" => {
-                let epoch = next(args)?.parse()?;
-                let listed =
-                    self.worlds[0].state.master_list().ok_or("there is no cluster")?.peek()?;
+                let epoch = next_arg(args)?.parse()?;
+                let listed = self.replicas[0]
+                    .tables
+                    .master_list()
+                    .ok_or("there is no cluster")?
+                    .decode_unverified()?;
                 let drawer = &listed.masters[0];
                 let drawn = DrawnSecret::new(
                     epoch,
@@ -284,20 +298,20 @@ impl Stage {
                 Command::Secret(SecretCommand::Draw(drawn))
             }
             "rotate" => Command::Secret(SecretCommand::Rotate {
-                epoch: next(args)?.parse()?,
+                epoch: next_arg(args)?.parse()?,
                 secret_check: vec![7],
             }),
             "join" => {
                 let number = args.take_key("key").unwrap_or("0").parse()?;
-                let secret_hash = hash(next(args)?);
-                let name = next(args)?;
+                let secret_hash = hash(next_arg(args)?);
+                let name = next_arg(args)?;
                 let public_key = public_key(name, number);
                 Command::Master(MasterCommand::Join { secret_hash, name: name.into(), public_key })
             }
             "rejoin" => {
                 let number = args.take_key("key").unwrap_or("0").parse()?;
-                let gone = MasterId(next(args)?.parse()?);
-                let name = next(args)?;
+                let gone = MasterId(next_arg(args)?.parse()?);
+                let name = next_arg(args)?;
                 let public_key = public_key(name, number);
                 Command::Master(MasterCommand::Rejoin { gone, name: name.into(), public_key })
             }
@@ -316,7 +330,7 @@ impl Stage {
                     masters.iter().map(|(id, name)| (*id, name.as_str())).collect();
                 let mut master_list = master_list(generation, version, &masters);
                 if let Some(joining) = joining {
-                    let mut listed = master_list.peek()?;
+                    let mut listed = master_list.decode_unverified()?;
                     for master in listed.masters.iter_mut().filter(|master| master.id.0 == joining)
                     {
                         master.state = MasterState::Joining;
@@ -327,15 +341,15 @@ impl Stage {
                 if forged {
                     let stranger = saltern_wire::crypto::Identity::from_seed([66; 32]);
                     assert_ne!(stranger.public_key(), ca().public_key());
-                    master_list = Signed::new(&master_list.peek()?, &stranger);
+                    master_list = Signed::new(&master_list.decode_unverified()?, &stranger);
                 }
 
                 Command::Master(MasterCommand::MasterList { master_list })
             }
             "set" => {
-                let name = next(args)?;
-                let value = next(args)?;
-                set(name, serde_json::from_str(value).unwrap_or_else(|_| value.into()))
+                let name = next_arg(args)?;
+                let value = next_arg(args)?;
+                set_setting(name, serde_json::from_str(value).unwrap_or_else(|_| value.into()))
             }
             _ => return Ok(None),
         };
@@ -345,7 +359,7 @@ impl Stage {
 
     /// Parses `open JOB MINION…` into the command that opens a job. The options are `ttl` in
     /// seconds, `foreign` (for another cluster), and `batch` with `wait` and `failhard`.
-    fn open(&mut self, args: &mut ArgumentConsumer<'_>) -> Fallible<Command> {
+    fn parse_open(&mut self, args: &mut ArgumentConsumer<'_>) -> Fallible<Command> {
         let ttl: u64 = args.take_key("ttl").unwrap_or("60").parse()?;
         let foreign = args.take_key("foreign").is_some();
 
@@ -359,12 +373,14 @@ impl Stage {
             }),
         };
 
-        let name = next(args)?;
-        let ordinals =
-            rest(args).iter().map(|name| self.ordinal(name)).collect::<Fallible<Vec<_>>>()?;
+        let name = next_arg(args)?;
+        let ordinals = remaining_args(args)
+            .iter()
+            .map(|name| self.ordinal(name))
+            .collect::<Fallible<Vec<_>>>()?;
         let slot = self.jobs.len() as u64 + 1;
-        let job_ttl_ms = if batch_policy.is_some() { WHOLE_MS } else { ttl * 1000 };
-        let mut new_job = job(self.worlds[0].now, slot, &ordinals, job_ttl_ms);
+        let job_ttl_ms = if batch_policy.is_some() { BATCH_DURATION_MS_MAX } else { ttl * 1000 };
+        let mut new_job = job(self.replicas[0].now, slot, &ordinals, job_ttl_ms);
         new_job.batched = batch_policy.is_some();
         if foreign {
             new_job.cluster = saltern_wire::ClusterId::from_bytes([8; 16]);
@@ -380,7 +396,7 @@ impl Stage {
     }
 
     /// Parses `return JOB MINION…` into the command that records the same return for each minion.
-    fn record(&mut self, args: &mut ArgumentConsumer<'_>) -> Fallible<Command> {
+    fn parse_return(&mut self, args: &mut ArgumentConsumer<'_>) -> Fallible<Command> {
         let kind = match args.take_key("kind") {
             Some("interrupted") => OutcomeKind::Interrupted,
             Some("refused") => OutcomeKind::Refused,
@@ -388,51 +404,52 @@ impl Stage {
         };
         let success = args.take_key("success").is_none_or(|text| text == "true");
         let value = args.take_key("value").unwrap_or("true").to_string();
-        let jid = self.jid(next(args)?);
-        let part: ReturnPart = parts(jid, &Outcome { kind, ..outcome(&value, success) }).remove(0);
-        let names = rest(args);
+        let jid = self.jid(next_arg(args)?);
+        let part: ReturnPart =
+            return_parts(jid, &Outcome { kind, ..outcome(&value, success) }).remove(0);
+        let names = remaining_args(args);
         let returns = names.iter().map(|name| Ok((Ordinal(self.ordinal(name)?), part.clone())));
         Ok(Command::Job(JobCommand::Record { returns: returns.collect::<Fallible<_>>()? }))
     }
 
     /// Runs the read-only query `verb` on the first replica, and returns the text to print.
-    fn ask(&self, verb: &str, args: &mut ArgumentConsumer<'_>) -> Fallible<String> {
-        let tables = &self.worlds[0].state;
+    fn run_query(&self, verb: &str, args: &mut ArgumentConsumer<'_>) -> Fallible<String> {
+        let tables = &self.replicas[0].tables;
         let mut lines: Vec<String> = Vec::new();
         match verb {
-            "keys" => lines.extend(tables.keys().iter().chain(&tables.denied()?).map(key)),
+            "keys" => lines.extend(tables.keys().iter().chain(&tables.denied()?).map(format_key)),
             "accepted" => lines.extend(
                 tables.accepted().iter().map(|(ordinal, name)| format!("{ordinal} {name}")),
             ),
-            "grains" => lines.push(match tables.facts(&id(next(args)?))? {
+            "grains" => lines.push(match tables.facts(&minion_id(next_arg(args)?))? {
                 None => "none".into(),
                 Some(facts) => format!(
                     "incarnation {} since +{}s {}",
                     facts.incarnation,
-                    facts.enrolled.since(self.begin).as_secs(),
+                    facts.enrolled.since(self.start_time).as_secs(),
                     serde_json::to_string(&facts.facts)?
                 ),
             }),
             "progress" => {
-                let all = tables.progress(&self.jid(next(args)?))?;
+                let all = tables.progress(&self.jid(next_arg(args)?))?;
                 lines.extend(
                     all.iter()
                         .map(|(ordinal, name, progress)| format!("{ordinal} {name} {progress:?}")),
                 );
             }
             "returns" => {
-                let all = tables.returns(&self.jid(next(args)?))?;
+                let all = tables.returns(&self.jid(next_arg(args)?))?;
                 lines.extend(
                     all.iter().map(|record| format!("{} {}", record.minion, record.outcome.value)),
                 );
             }
             "orphans" => {
-                let all = tables.orphans(&self.jid(next(args)?), 10)?;
+                let all = tables.orphans(&self.jid(next_arg(args)?), 10)?;
                 lines
                     .extend(all.iter().map(|part| format!("{} part {:?}", part.minion, part.part)));
             }
             "owed" => {
-                let owed = tables.open_jobs_for(Ordinal(self.ordinal(next(args)?)?));
+                let owed = tables.open_jobs_for(Ordinal(self.ordinal(next_arg(args)?)?));
                 lines.extend(owed.iter().map(|owed| {
                     format!(
                         "{} {}",
@@ -446,7 +463,7 @@ impl Stage {
                 format!("{} {open} {}/{}", self.job_name(job.jid), job.returned, job.targeted)
             })),
             "values" => {
-                let all = tables.mine(&tables.accepted_ordinals(), next(args)?)?;
+                let all = tables.mine(&tables.accepted_ordinals(), next_arg(args)?)?;
                 lines.extend(all.iter().map(|entry| {
                     format!(
                         "{} {} at {}.{}",
@@ -463,7 +480,7 @@ impl Stage {
                 );
             }
             "due" => lines.push(match tables.next_due()? {
-                Some(due) => format!("+{}s", due.since(self.begin).as_secs()),
+                Some(due) => format!("+{}s", due.since(self.start_time).as_secs()),
                 None => "never".into(),
             }),
             _ => return Err(format!("unknown command {verb}").into()),
@@ -473,19 +490,19 @@ impl Stage {
     }
 
     /// Runs one line of a script, and returns the text to print.
-    fn perform(&mut self, verb: &str, args: &mut ArgumentConsumer<'_>) -> Fallible<String> {
+    fn run_line(&mut self, verb: &str, args: &mut ArgumentConsumer<'_>) -> Fallible<String> {
         if verb == "pass" {
-            let seconds = next(args)?.parse()?;
-            self.worlds.iter_mut().for_each(|replica| replica.pass(seconds));
+            let seconds = next_arg(args)?.parse()?;
+            self.replicas.iter_mut().for_each(|replica| replica.advance_seconds(seconds));
             return Ok(String::new());
         }
 
         if verb == "lead" {
-            let seconds: u64 = next(args)?.parse()?;
+            let seconds: u64 = next_arg(args)?.parse()?;
             let mut output = String::new();
             for _ in 0..seconds {
-                for replica in &mut self.worlds {
-                    replica.pass(1);
+                for replica in &mut self.replicas {
+                    replica.advance_seconds(1);
                 }
 
                 // Print only the ticks that had an effect.
@@ -498,34 +515,34 @@ impl Stage {
         }
 
         let request = args.take_key("request").map(str::parse).transpose()?;
-        let answer = match self.command(verb, args)? {
+        let answer = match self.parse_command(verb, args)? {
             Some(command) => self.apply(request, &command),
-            None => self.ask(verb, args)?,
+            None => self.run_query(verb, args)?,
         };
         args.reject_next()?;
         Ok(answer)
     }
 }
 
-impl goldenscript::Runner for Stage {
+impl goldenscript::Runner for ScriptRunner {
     type Command = goldenscript::Command;
 
     fn run(&mut self, command: &goldenscript::Command, _: &Context) -> Fallible<String> {
-        self.perform(&command.name, &mut command.consume_args())
+        self.run_line(&command.name, &mut command.consume_args())
     }
 
     fn end_script(&mut self) -> Fallible<()> {
-        let [memory, rocks] = &self.worlds;
-        assert_eq!(digest(&memory.state), digest(&rocks.state), "memory and rocks differ");
+        let [memory, rocks] = &self.replicas;
+        assert_eq!(digest(&memory.tables), digest(&rocks.tables), "memory and rocks differ");
         Ok(())
     }
 }
 
-fn next<'a>(args: &mut ArgumentConsumer<'a>) -> Fallible<&'a str> {
+fn next_arg<'a>(args: &mut ArgumentConsumer<'a>) -> Fallible<&'a str> {
     args.next_pos().ok_or_else(|| "an argument is missing".into())
 }
 
-fn rest<'a>(args: &mut ArgumentConsumer<'a>) -> Vec<&'a str> {
+fn remaining_args<'a>(args: &mut ArgumentConsumer<'a>) -> Vec<&'a str> {
     std::iter::from_fn(|| args.next_pos()).collect()
 }
 
@@ -535,7 +552,7 @@ fn hash(secret: &str) -> [u8; 32] {
 
 /// Formats a key record for a script's output, and marks a key that is not the minion's default
 /// test key.
-fn key(record: &KeyRecord) -> String {
+fn format_key(record: &KeyRecord) -> String {
     let number = record.ordinal.map(|ordinal| format!("#{ordinal} ")).unwrap_or_default();
     let print = record.fingerprint().to_string();
     let by = record.decided_by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default();
@@ -559,14 +576,14 @@ macro_rules! families {
 
 /// Runs every script in the directory `tests/scripts/<family>`, in the order of their names.
 fn run_scripts_in(family: &str) {
-    let dir = here("scripts").join(family);
+    let dir = test_data_path("scripts").join(family);
     let mut scripts: Vec<_> =
         std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     scripts.sort();
     assert!(!scripts.is_empty(), "{} is empty", dir.display());
 
     for script in scripts {
-        goldenscript::run(&mut Stage::new(), &script)
+        goldenscript::run(&mut ScriptRunner::new(), &script)
             .unwrap_or_else(|error| panic!("{}: {error}", script.display()));
     }
 }

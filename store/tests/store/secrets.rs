@@ -1,19 +1,21 @@
 //! Tests of rotating the state secret (the key that the masters share), of sharing the CA's key,
 //! and of what a removed master can still do.
 
-use crate::world::{Bench, World, bootstrap_at, identity, job, master_list, public_key, sign};
+use crate::world::{
+    TestReplica, TestStorage, bootstrap_at, identity, job, master_list, public_key, sign,
+};
 use saltern_store::command::{
     Applied, Command, CommandError, JobCommand, MasterCommand, Reply, SecretCommand,
 };
 use saltern_store::pillar::{PillarCommand, SealedValue};
 use saltern_store::secret::DrawnSecret;
-use saltern_store::view::Secrets;
+use saltern_store::view::SecretEpochs;
 use saltern_wire::crypto::Signed;
 use saltern_wire::crypto::threshold::{Accusation, DealerCommitment, Holders, Share, Sharing};
 use saltern_wire::io::Address;
 use saltern_wire::level::LEVEL;
-use saltern_wire::master::{MasterList, MasterState, Retired};
-use saltern_wire::pillar::Readers;
+use saltern_wire::master::{MasterList, MasterState, RetiredMaster};
+use saltern_wire::pillar::SecretReaders;
 use saltern_wire::{LogicalTime, MasterId};
 
 fn rotate(epoch: u64) -> Command {
@@ -22,19 +24,19 @@ fn rotate(epoch: u64) -> Command {
 
 /// Builds the command that commits to a new state secret for `epoch`. It claims to come from the
 /// master id `drawer`, and is signed with the key of the master named `signer`.
-fn draw_as(replica: &World, epoch: u64, drawer: u64, signer: &str) -> Command {
-    let master_list = replica.state.master_list().unwrap().peek().unwrap();
+fn draw_as(replica: &TestReplica, epoch: u64, drawer: u64, signer: &str) -> Command {
+    let master_list = replica.tables.master_list().unwrap().decode_unverified().unwrap();
     let drawn =
         DrawnSecret::new(epoch, vec![7; 60], &master_list, MasterId(drawer), &identity(signer, 0));
     Command::Secret(SecretCommand::Draw(drawn))
 }
 
 /// Applies master alpha's commitment to a new state secret for `epoch`.
-fn draw(replica: &mut World, epoch: u64) -> Applied {
+fn draw(replica: &mut TestReplica, epoch: u64) -> Applied {
     replica.run(draw_as(replica, epoch, 1, "alpha"))
 }
 
-fn want(epoch: u64) -> Command {
+fn request_rotation(epoch: u64) -> Command {
     Command::Secret(SecretCommand::Want { epoch })
 }
 
@@ -45,11 +47,11 @@ fn assert_refused(applied: Applied, expected: &str) {
 
 /// Returns a test CA key as a single share.
 fn whole_key() -> Share {
-    Share::whole(&[5; 32].into())
+    Share::from_seed(&[5; 32].into())
 }
 
 /// Applies a new master list that is signed with [`whole_key`].
-fn put_signed_by_key(replica: &mut World, version: u64, masters: &[(u64, &str)]) {
+fn put_signed_by_key(replica: &mut TestReplica, version: u64, masters: &[(u64, &str)]) {
     replica
         .run(Command::Master(MasterCommand::MasterList {
             master_list: signed_by_key(version, masters),
@@ -58,14 +60,14 @@ fn put_signed_by_key(replica: &mut World, version: u64, masters: &[(u64, &str)])
 }
 
 fn signed_by_key(version: u64, masters: &[(u64, &str)]) -> Signed<MasterList> {
-    let listed = master_list(1, version, masters).peek().unwrap();
-    Signed::with(&listed, whole_key().sign_alone(&Signed::message(&listed)))
+    let listed = master_list(1, version, masters).decode_unverified().unwrap();
+    Signed::from_parts(&listed, whole_key().sign_alone(&Signed::message(&listed)))
 }
 
 /// Creates a cluster of the masters alpha and beta, in which alpha holds the entire CA key,
 /// [`whole_key`].
-fn pair_with_key() -> World {
-    let mut replica = World::new(&Bench::memory());
+fn pair_with_key() -> TestReplica {
+    let mut replica = TestReplica::new(&TestStorage::memory());
     let mut bootstrap_command = bootstrap_at(LEVEL);
     if let Command::Master(MasterCommand::Bootstrap { ca, master_list, .. }) =
         &mut bootstrap_command
@@ -98,7 +100,7 @@ fn join(name: &str) -> Command {
 
 /// Builds the command that proposes `sharing`, a new split of the CA's key. Its dealers (the
 /// masters that hand out the new shares) currently hold `shares`.
-fn share(sharing: &Sharing, shares: &[Share]) -> Command {
+fn propose_sharing(sharing: &Sharing, shares: &[Share]) -> Command {
     let Sharing { number, dealers, holders, .. } = sharing.clone();
     let commitments = dealers
         .iter()
@@ -115,38 +117,44 @@ fn sharing(number: u64, dealers: &[u64], holders: &[u64]) -> Sharing {
 
 /// Builds the command that reports that alpha and beta now hold `shares` of the CA's key, from
 /// sharing number 2.
-fn shared(shares: &[Share]) -> Command {
+fn complete_sharing(shares: &[Share]) -> Command {
     let shares = (1..).map(MasterId).zip(shares.iter().map(Share::public_key)).collect();
     Command::Secret(SecretCommand::Shared { holders: Holders { number: 2, threshold: 2, shares } })
 }
 
-fn put(replica: &mut World, version: u64, masters: &[(u64, &str)]) -> Applied {
+fn apply_master_list(replica: &mut TestReplica, version: u64, masters: &[(u64, &str)]) -> Applied {
     replica.run(Command::Master(MasterCommand::MasterList {
         master_list: master_list(1, version, masters),
     }))
 }
 
 /// Creates a cluster of the masters alpha and beta, with a join token that has one use left.
-fn pair(storage: &Bench) -> World {
-    let mut replica = World::new(storage);
+fn two_masters(storage: &TestStorage) -> TestReplica {
+    let mut replica = TestReplica::new(storage);
     replica.run(bootstrap_at(LEVEL)).unwrap();
     let token = MasterCommand::Token { secret_hash: [5; 32], ttl_ms: 3_600_000, uses: 2 };
     replica.run(Command::Master(token)).unwrap();
     let public_key = public_key("beta", 0);
     let join = MasterCommand::Join { secret_hash: [5; 32], name: "beta".into(), public_key };
     replica.run(Command::Master(join)).unwrap();
-    put(&mut replica, 2, &[(1, "alpha"), (2, "beta")]).unwrap();
+    apply_master_list(&mut replica, 2, &[(1, "alpha"), (2, "beta")]).unwrap();
     replica
 }
 
 #[test]
-fn a_master_that_leaves_asks_for_a_new_secret_and_tokens_end_with_the_old_one() {
-    for storage in Bench::both() {
-        let mut replica = pair(&storage);
-        assert_eq!(replica.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 0 });
-        put(&mut replica, 3, &[(1, "alpha")]).unwrap();
-        assert_eq!(replica.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 1 });
-        assert!(replica.state.token_ends(&[5; 32]).unwrap().is_some());
+fn removing_a_master_requires_a_new_secret_and_rotation_revokes_join_tokens() {
+    for storage in TestStorage::both() {
+        let mut replica = two_masters(&storage);
+        assert_eq!(
+            replica.tables.secret_epochs().unwrap(),
+            SecretEpochs { epoch: 0, desired_epoch: 0 }
+        );
+        apply_master_list(&mut replica, 3, &[(1, "alpha")]).unwrap();
+        assert_eq!(
+            replica.tables.secret_epochs().unwrap(),
+            SecretEpochs { epoch: 0, desired_epoch: 1 }
+        );
+        assert!(replica.tables.join_token_expiry(&[5; 32]).unwrap().is_some());
         assert_refused(draw(&mut replica, 2), "is not wanted as its successor");
 
         draw(&mut replica, 1).unwrap();
@@ -155,10 +163,13 @@ fn a_master_that_leaves_asks_for_a_new_secret_and_tokens_end_with_the_old_one() 
             "one after the other"
         );
         assert_eq!(replica.run(rotate(1)), Ok(Reply::Done));
-        assert_eq!(replica.state.secrets().unwrap(), Secrets { epoch: 1, wanted: 1 });
-        assert_eq!(replica.state.ca().unwrap().secret_check, vec![7; 60]);
         assert_eq!(
-            replica.state.token_ends(&[5; 32]).unwrap(),
+            replica.tables.secret_epochs().unwrap(),
+            SecretEpochs { epoch: 1, desired_epoch: 1 }
+        );
+        assert_eq!(replica.tables.ca().unwrap().secret_check, vec![7; 60]);
+        assert_eq!(
+            replica.tables.join_token_expiry(&[5; 32]).unwrap(),
             None,
             "its secret could be worked out"
         );
@@ -172,22 +183,29 @@ fn a_master_that_leaves_asks_for_a_new_secret_and_tokens_end_with_the_old_one() 
 #[test]
 fn a_secret_that_was_drawn_before_a_removal_never_comes_into_force() {
     for (drawer, signer) in [(1, "alpha"), (2, "beta")] {
-        let mut replica = pair(&Bench::memory());
-        replica.run(want(0)).unwrap();
-        replica.run(want(0)).unwrap();
-        assert_eq!(replica.state.secrets().unwrap().wanted, 1, "asked twice, it is one");
+        let mut replica = two_masters(&TestStorage::memory());
+        replica.run(request_rotation(0)).unwrap();
+        replica.run(request_rotation(0)).unwrap();
+        assert_eq!(
+            replica.tables.secret_epochs().unwrap().desired_epoch,
+            1,
+            "asked twice, it is one"
+        );
 
         let drawn_before = draw_as(&replica, 1, drawer, signer);
         replica.run(drawn_before.clone()).unwrap();
 
-        put(&mut replica, 3, &[(1, "alpha")]).unwrap();
+        apply_master_list(&mut replica, 3, &[(1, "alpha")]).unwrap();
 
         assert_refused(replica.run(rotate(1)), "is not the one that the log has committed to");
         assert_refused(
             replica.run(drawn_before),
             "is not signed by a master of the current master list",
         );
-        assert_eq!(replica.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 2 });
+        assert_eq!(
+            replica.tables.secret_epochs().unwrap(),
+            SecretEpochs { epoch: 0, desired_epoch: 2 }
+        );
     }
 }
 
@@ -195,8 +213,8 @@ fn a_secret_that_was_drawn_before_a_removal_never_comes_into_force() {
 /// leader can arrange.
 #[test]
 fn a_removed_master_that_still_leads_cannot_choose_the_next_secret() {
-    let mut replica = pair(&Bench::memory());
-    put(&mut replica, 3, &[(1, "alpha")]).unwrap();
+    let mut replica = two_masters(&TestStorage::memory());
+    apply_master_list(&mut replica, 3, &[(1, "alpha")]).unwrap();
 
     assert_refused(replica.run(rotate(1)), "is not the one that the log has committed to");
     for claimed_drawer in [1, 2] {
@@ -207,12 +225,15 @@ fn a_removed_master_that_still_leads_cannot_choose_the_next_secret() {
     draw(&mut replica, 1).unwrap();
     let its_own = Command::Secret(SecretCommand::Rotate { epoch: 1, secret_check: vec![8; 60] });
     assert_refused(replica.run(its_own), "is not the one that the log has committed to");
-    assert_eq!(replica.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 1 });
+    assert_eq!(
+        replica.tables.secret_epochs().unwrap(),
+        SecretEpochs { epoch: 0, desired_epoch: 1 }
+    );
 }
 
 #[test]
 fn a_removed_master_neither_uses_a_join_token_nor_completes_a_join() {
-    let mut replica = pair(&Bench::memory());
+    let mut replica = two_masters(&TestStorage::memory());
     replica.run(join("sleeper")).unwrap();
 
     replica
@@ -223,7 +244,7 @@ fn a_removed_master_neither_uses_a_join_token_nor_completes_a_join() {
         }))
         .unwrap();
 
-    put(&mut replica, 3, &[(1, "alpha")]).unwrap();
+    apply_master_list(&mut replica, 3, &[(1, "alpha")]).unwrap();
 
     for name in ["sleeper", "newcomer"] {
         assert_refused(
@@ -232,36 +253,36 @@ fn a_removed_master_neither_uses_a_join_token_nor_completes_a_join() {
         );
     }
 
-    assert_eq!(replica.state.masters().unwrap().len(), 1);
+    assert_eq!(replica.tables.masters().unwrap().len(), 1);
 }
 
 #[test]
 fn a_removed_master_opens_no_job() {
-    let mut replica = pair(&Bench::memory());
+    let mut replica = two_masters(&TestStorage::memory());
     replica.enrol(&["web1"]);
 
-    let open = |replica: &mut World, slot: u64| {
-        let now = LogicalTime::from_unix_micros(replica.state.time().unix_micros() + 100 * slot);
+    let open = |replica: &mut TestReplica, slot: u64| {
+        let now = LogicalTime::from_unix_micros(replica.tables.time().unix_micros() + 100 * slot);
         let mut job = job(now, slot, &[1], 60_000);
         job.master = MasterId(2);
         replica.run(Command::Job(JobCommand::Open { job: sign(&job) }))
     };
 
     assert!(matches!(open(&mut replica, 1), Ok(Reply::Opened { .. })));
-    put(&mut replica, 3, &[(1, "alpha")]).unwrap();
+    apply_master_list(&mut replica, 3, &[(1, "alpha")]).unwrap();
     let refused = open(&mut replica, 2).unwrap_err().to_string();
     assert!(refused.contains("is not one of the cluster"), "{refused}");
 }
 
 #[test]
-fn one_master_is_dealt_the_whole_key_only_after_the_master_list_has_let_the_others_go() {
+fn one_master_gets_the_entire_ca_key_only_after_the_others_are_removed() {
     let mut replica = pair_with_key();
     let first = sharing(2, &[1], &[1, 2]);
     let shares = [1, 2].map(|holder| whole_key().part_for(MasterId(1), MasterId(holder), &first));
-    replica.run(share(&first, &[whole_key()])).unwrap();
-    replica.run(shared(&shares)).unwrap();
+    replica.run(propose_sharing(&first, &[whole_key()])).unwrap();
+    replica.run(complete_sharing(&shares)).unwrap();
 
-    let to_beta_alone = share(&sharing(3, &[1, 2], &[2]), &shares);
+    let to_beta_alone = propose_sharing(&sharing(3, &[1, 2], &[2]), &shares);
     assert_refused(replica.run(to_beta_alone.clone()), "remove or demote masters first");
     put_signed_by_key(&mut replica, 3, &[(2, "beta")]);
     assert_eq!(replica.run(to_beta_alone), Ok(Reply::Done));
@@ -271,23 +292,23 @@ fn one_master_is_dealt_the_whole_key_only_after_the_master_list_has_let_the_othe
 fn a_sharing_is_bound_to_the_commitments_of_its_dealers() {
     let mut replica = pair_with_key();
     let next = sharing(2, &[1], &[1, 2]);
-    for wrong_shares in [vec![], vec![Share::whole(&[6; 32].into())]] {
+    for wrong_shares in [vec![], vec![Share::from_seed(&[6; 32].into())]] {
         assert_refused(
-            replica.run(share(&next, &wrong_shares)),
+            replica.run(propose_sharing(&next, &wrong_shares)),
             "has no commitment that fits the share of the dealer",
         );
     }
 
     assert_refused(
-        replica.run(share(&sharing(7, &[1], &[1, 2]), &[whole_key()])),
+        replica.run(propose_sharing(&sharing(7, &[1], &[1, 2]), &[whole_key()])),
         "the next sharing of the CA's key has the number",
     );
-    replica.run(share(&next, &[whole_key()])).unwrap();
+    replica.run(propose_sharing(&next, &[whole_key()])).unwrap();
 
     // These two shares lie on a constant polynomial. They combine to the key, but they are not the
     // shares that were dealt.
     assert!(matches!(
-        replica.run(shared(&[whole_key(), whole_key()])),
+        replica.run(complete_sharing(&[whole_key(), whole_key()])),
         Err(CommandError::Invalid(_))
     ));
 }
@@ -303,13 +324,13 @@ fn one_report_of_wrong_dealing_is_kept_for_each_holder() {
     accuse(report(1, 2)).unwrap();
     accuse(report(1, 2)).unwrap();
 
-    assert_eq!(replica.state.ca_custody().unwrap().unwrap().accusations, [report(1, 2)]);
+    assert_eq!(replica.tables.ca_custody().unwrap().unwrap().accusations, [report(1, 2)]);
 }
 
 #[test]
-fn no_master_list_is_planned_by_which_one_master_passes_for_another() {
-    let mut replica = pair(&Bench::memory());
-    let honest = master_list(1, 3, &[(1, "alpha"), (2, "beta")]).peek().unwrap();
+fn a_master_list_that_lets_one_master_impersonate_another_is_refused() {
+    let mut replica = two_masters(&TestStorage::memory());
+    let honest = master_list(1, 3, &[(1, "alpha"), (2, "beta")]).decode_unverified().unwrap();
     let mut check = |forge: fn(&mut MasterList), expected: &str| {
         let mut master_list = honest.clone();
         forge(&mut master_list);
@@ -337,7 +358,7 @@ fn no_master_list_is_planned_by_which_one_master_passes_for_another() {
     check(|next| next.masters[0].state = MasterState::Joining, "neither moves nor joins anew");
     check(|next| next.succeeds.push(next.cluster), "names former masters or clusters");
     check(
-        |next| next.retired.push(Retired { id: MasterId(9), public_key: public_key("x", 0) }),
+        |next| next.retired.push(RetiredMaster { id: MasterId(9), public_key: public_key("x", 0) }),
         "names former masters",
     );
     assert_eq!(
@@ -348,7 +369,7 @@ fn no_master_list_is_planned_by_which_one_master_passes_for_another() {
 
 #[test]
 fn a_value_sealed_under_a_former_state_secret_is_refused_and_a_new_value_keeps_its_readers() {
-    let set = |epoch: Option<u64>, readers: Option<&Readers>| {
+    let set = |epoch: Option<u64>, readers: Option<&SecretReaders>| {
         let value = epoch.map(|epoch| SealedValue {
             epoch,
             key: public_key("data", 0),
@@ -361,20 +382,20 @@ fn a_value_sealed_under_a_former_state_secret_is_refused_and_a_new_value_keeps_i
         })
     };
 
-    let readers = Readers { minions: vec!["db-*".into()], ..Readers::default() };
-    for storage in Bench::both() {
-        let mut replica = pair(&storage);
+    let readers = SecretReaders { minions: vec!["db-*".into()], ..SecretReaders::default() };
+    for storage in TestStorage::both() {
+        let mut replica = two_masters(&storage);
         assert!(matches!(replica.run(set(None, Some(&readers))), Err(CommandError::NotFound(_))));
         replica.run(set(Some(0), Some(&readers))).unwrap();
 
         // After a rotation, a value that is encrypted under epoch 0 is refused.
-        replica.run(want(0)).unwrap();
+        replica.run(request_rotation(0)).unwrap();
         draw(&mut replica, 1).unwrap();
         replica.run(rotate(1)).unwrap();
         assert!(matches!(replica.run(set(Some(0), None)), Err(CommandError::Conflict(_))));
 
         replica.run(set(Some(1), None)).unwrap();
-        let stored = replica.state.sealed_secret("db").unwrap().unwrap();
+        let stored = replica.tables.sealed_secret("db").unwrap().unwrap();
         assert_eq!((stored.value.epoch, &stored.record.readers), (1, &readers));
 
         let delete = || Command::Pillar(PillarCommand::DeleteSecret { name: "db".into() });

@@ -1,34 +1,40 @@
 //! Tests of creating, streaming, resuming and installing snapshots, and of what an interruption
 //! leaves behind.
 
-use crate::world::{Bench, World, current, digest, outcome, parts, record};
+use crate::world::{
+    TestReplica, TestStorage, current_file_content, digest, outcome, record_return, return_parts,
+};
 use saltern_store::command::Command;
 use saltern_store::kv::Engine;
 use saltern_store::kv::memory::MemoryEngine;
-use saltern_store::{Manifest, Receiving, Snapshot, Snapshots, StoreError, StoreHealth, Tables};
+use saltern_store::{
+    IncomingSnapshot, Manifest, Snapshot, Snapshots, StoreError, StoreHealth, Tables,
+};
 use saltern_wire::LogicalTime;
 use std::path::Path;
 use std::sync::Arc;
 
-fn snapshots(storage: &Bench) -> Snapshots {
+fn snapshots(storage: &TestStorage) -> Snapshots {
     Snapshots::open(storage.engine.clone(), &storage.dir("snapshots"), StoreHealth::new()).unwrap()
 }
 
 /// Creates a replica with two minions and `jobs` open jobs, each with one large return.
-fn filled(storage: &Bench, jobs: u64) -> World {
-    let mut replica = World::new(storage);
+fn replica_with_jobs(storage: &TestStorage, jobs: u64) -> TestReplica {
+    let mut replica = TestReplica::new(storage);
     replica.enrol(&["a", "b"]);
     for _ in 0..jobs {
-        replica.pass(1);
-        let jid = replica.open(0, &[1, 2]);
-        replica.run(record(1, parts(jid, &outcome(&"x".repeat(5000), true)))).unwrap();
+        replica.advance_seconds(1);
+        let jid = replica.open_job(0, &[1, 2]);
+        replica
+            .run(record_return(1, return_parts(jid, &outcome(&"x".repeat(5000), true))))
+            .unwrap();
     }
     replica
 }
 
 /// Transfers up to `chunks` missing chunks of at most `len` bytes each. Returns whether the
 /// receiver then has all data.
-fn stream(from: &Snapshots, to: &Receiving, len: usize, chunks: usize) -> bool {
+fn stream(from: &Snapshots, to: &IncomingSnapshot, len: usize, chunks: usize) -> bool {
     for _ in 0..chunks {
         let Some(piece) = to.missing().unwrap().into_iter().next() else { return true };
         let bytes = from.read_chunk(&to.manifest().id, &piece.file, piece.offset, len).unwrap();
@@ -38,29 +44,32 @@ fn stream(from: &Snapshots, to: &Receiving, len: usize, chunks: usize) -> bool {
 }
 
 /// Returns the number of bytes of the snapshot that have been received so far.
-fn here(receiving: &Receiving) -> u64 {
+fn received_bytes(receiving: &IncomingSnapshot) -> u64 {
     receiving.manifest().bytes()
         - receiving.missing().unwrap().iter().map(|piece| piece.len).sum::<u64>()
 }
 
 #[test]
 fn a_snapshot_is_streamed_with_an_interruption_and_installed() {
-    for (source, target) in [(Bench::memory(), Bench::memory()), (Bench::rocks(), Bench::rocks())] {
-        let mut sender = filled(&source, 40);
+    for (source, target) in [
+        (TestStorage::memory(), TestStorage::memory()),
+        (TestStorage::rocks(), TestStorage::rocks()),
+    ] {
+        let mut sender = replica_with_jobs(&source, 40);
         let sending = snapshots(&source);
-        let snapshot = sending.create(&sender.state).unwrap();
-        assert_eq!(snapshot.manifest.applied, sender.state.applied_index());
-        assert_eq!(snapshot.manifest.position, sender.state.position());
+        let snapshot = sending.create(&sender.tables).unwrap();
+        assert_eq!(snapshot.manifest.applied, sender.tables.applied_index());
+        assert_eq!(snapshot.manifest.position, sender.tables.position());
         assert_eq!(
-            sending.create(&sender.state).unwrap(),
+            sending.create(&sender.tables).unwrap(),
             snapshot,
             "nothing was applied in between"
         );
 
-        let snapshot_digest = digest(&sender.state);
+        let snapshot_digest = digest(&sender.tables);
         sender.run(Command::Tick).unwrap();
 
-        let mut receiver = filled(&target, 3);
+        let mut receiver = replica_with_jobs(&target, 3);
         let receiving = snapshots(&target);
 
         // Encode and decode the manifest, as the network does, and transfer only a few chunks.
@@ -68,7 +77,7 @@ fn a_snapshot_is_streamed_with_an_interruption_and_installed() {
         let partial = receiving.receive(manifest.clone()).unwrap();
         assert!(!stream(&sending, &partial, 700, 5), "interrupted");
 
-        let bytes_before = here(&partial);
+        let bytes_before = received_bytes(&partial);
         assert!(bytes_before > 0);
         assert!(partial.finish().is_err(), "not whole yet");
 
@@ -76,35 +85,43 @@ fn a_snapshot_is_streamed_with_an_interruption_and_installed() {
         drop(receiving);
         let receiving = snapshots(&target);
         let rest = receiving.receive(manifest).unwrap();
-        assert_eq!(here(&rest), bytes_before, "{}: what had come before counts", source.name);
+        assert_eq!(
+            received_bytes(&rest),
+            bytes_before,
+            "{}: what had come before counts",
+            source.name
+        );
         assert!(stream(&sending, &rest, 100_000, 1000));
 
         let received = rest.finish().unwrap();
         assert_eq!(receiving.current(), Some(received.clone()));
-        receiving.install(&receiver.state, &received).unwrap();
+        receiving.install(&receiver.tables, &received).unwrap();
 
-        assert_eq!(digest(&receiver.state), snapshot_digest, "{}", source.name);
-        assert_eq!(receiver.state.position(), snapshot.manifest.position);
-        assert_eq!(receiver.state.counts().open_jobs, 40);
+        assert_eq!(digest(&receiver.tables), snapshot_digest, "{}", source.name);
+        assert_eq!(receiver.tables.position(), snapshot.manifest.position);
+        assert_eq!(receiver.tables.counts().open_jobs, 40);
 
         // The installed tables apply the next entry like the sender's, and survive reopening.
-        receiver.next = receiver.state.applied_index() + 1;
+        receiver.next_index = receiver.tables.applied_index() + 1;
         receiver.run(Command::Tick).unwrap();
-        let after = digest(&receiver.state);
-        assert_eq!(after, digest(&sender.state), "{}", source.name);
+        let after = digest(&receiver.tables);
+        assert_eq!(after, digest(&sender.tables), "{}", source.name);
 
         drop(receiver);
-        assert_eq!(digest(&target.state()), after);
+        assert_eq!(digest(&target.open_tables()), after);
         assert_eq!(snapshots(&target).current(), Some(received));
     }
 }
 
 #[test]
-fn a_file_that_was_changed_on_the_way_is_received_anew() {
-    for (source, target) in [(Bench::memory(), Bench::memory()), (Bench::rocks(), Bench::rocks())] {
-        let from = filled(&source, 5);
+fn a_file_that_was_corrupted_in_transit_is_received_again() {
+    for (source, target) in [
+        (TestStorage::memory(), TestStorage::memory()),
+        (TestStorage::rocks(), TestStorage::rocks()),
+    ] {
+        let from = replica_with_jobs(&source, 5);
         let sending = snapshots(&source);
-        let made = sending.create(&from.state).unwrap();
+        let made = sending.create(&from.tables).unwrap();
         let receiving = snapshots(&target);
         let file = made.manifest.files.iter().max_by_key(|file| file.len).unwrap().clone();
         let half = receiving.receive(made.manifest.clone()).unwrap();
@@ -125,12 +142,12 @@ fn a_file_that_was_changed_on_the_way_is_received_anew() {
 }
 
 #[test]
-fn pieces_must_fit_where_they_are_said_to_belong() {
-    let storage = Bench::memory();
-    let from = filled(&storage, 1);
+fn chunks_with_a_wrong_file_or_offset_are_refused() {
+    let storage = TestStorage::memory();
+    let from = replica_with_jobs(&storage, 1);
     let snapshots = snapshots(&storage);
-    let made = snapshots.create(&from.state).unwrap();
-    let other = Bench::memory();
+    let made = snapshots.create(&from.tables).unwrap();
+    let other = TestStorage::memory();
     let to =
         Snapshots::open(other.engine.clone(), &other.dir("snapshots"), StoreHealth::new()).unwrap();
     let receiving = to.receive(made.manifest.clone()).unwrap();
@@ -148,13 +165,13 @@ fn pieces_must_fit_where_they_are_said_to_belong() {
 
 #[test]
 fn the_snapshot_before_the_current_one_stays_for_slow_receivers_and_older_ones_go() {
-    for storage in Bench::both() {
-        let mut replica = filled(&storage, 2);
+    for storage in TestStorage::both() {
+        let mut replica = replica_with_jobs(&storage, 2);
         let snapshots = snapshots(&storage);
         let mut ids = Vec::new();
         let mut first = None;
         for _ in 0..3 {
-            let made = snapshots.create(&replica.state).unwrap();
+            let made = snapshots.create(&replica.tables).unwrap();
             ids.push(made.manifest.id.clone());
             first.get_or_insert(made);
             replica.run(Command::Tick).unwrap();
@@ -167,7 +184,7 @@ fn the_snapshot_before_the_current_one_stays_for_slow_receivers_and_older_ones_g
 
         let first = first.unwrap();
         assert!(matches!(
-            snapshots.install(&replica.state, &first),
+            snapshots.install(&replica.tables, &first),
             Err(StoreError::Snapshot { .. })
         ));
 
@@ -179,9 +196,9 @@ fn the_snapshot_before_the_current_one_stays_for_slow_receivers_and_older_ones_g
 
 #[test]
 fn a_torn_snapshot_is_not_served() {
-    for storage in Bench::both() {
-        let replica = filled(&storage, 2);
-        let made = snapshots(&storage).create(&replica.state).unwrap();
+    for storage in TestStorage::both() {
+        let replica = replica_with_jobs(&storage, 2);
+        let made = snapshots(&storage).create(&replica.tables).unwrap();
         let file = made.manifest.files.iter().find(|file| file.len > 0).unwrap();
         let path = storage.dir("snapshots").join(&made.manifest.id).join(&file.name);
         storage.engine.remove(&path).unwrap();
@@ -200,9 +217,10 @@ fn a_torn_snapshot_is_not_served() {
 /// found a checkpoint that had lost a file this way.
 #[test]
 fn beginning_to_receive_leaves_a_checkpoint_under_way_alone() {
-    let source = Bench::rocks();
-    let target = Bench::rocks();
-    let manifest = snapshots(&source).create(&filled(&source, 1).state).unwrap().manifest;
+    let source = TestStorage::rocks();
+    let target = TestStorage::rocks();
+    let manifest =
+        snapshots(&source).create(&replica_with_jobs(&source, 1).tables).unwrap().manifest;
     let receiving = snapshots(&target);
     let file = target.dir("snapshots").join("making.tmp").join("000007.sst");
     target.engine.make_dir(file.parent().unwrap()).unwrap();
@@ -218,27 +236,30 @@ fn beginning_to_receive_leaves_a_checkpoint_under_way_alone() {
 /// Checks the leftovers of an interrupted install on both engines, by laying them out by hand.
 /// [`crashes`](crate::crashes) tests every point of interruption.
 #[test]
-fn what_an_interrupted_install_leaves_is_cleared_away() {
-    for storage in Bench::both() {
-        let replica = filled(&storage, 2);
-        let before = digest(&replica.state);
+fn the_leftovers_of_an_interrupted_install_are_removed() {
+    for storage in TestStorage::both() {
+        let replica = replica_with_jobs(&storage, 2);
+        let before = digest(&replica.tables);
         let snapshots = snapshots(&storage);
-        let snapshot = snapshots.create(&replica.state).unwrap();
+        let snapshot = snapshots.create(&replica.tables).unwrap();
         drop(replica);
 
         // The snapshot was copied, but `CURRENT` was not switched. The old instance stays live.
         let from = storage.dir("snapshots").join(&snapshot.manifest.id);
         let next = storage.dir("state").join("state-2");
         storage.engine.clone_dir(&from, &next).unwrap();
-        let tables = storage.state();
+        let tables = storage.open_tables();
         assert_eq!(digest(&tables), before, "{}", storage.name);
         assert_eq!(storage.engine.list(&storage.dir("state")).unwrap(), ["CURRENT", "state-1"]);
         drop(tables);
 
         // `CURRENT` was switched, but the old instance was not removed. The new instance is live.
         storage.engine.clone_dir(&from, &next).unwrap();
-        storage.engine.replace_file(&storage.dir("state").join("CURRENT"), &current(2)).unwrap();
-        let tables = storage.state();
+        storage
+            .engine
+            .replace_file(&storage.dir("state").join("CURRENT"), &current_file_content(2))
+            .unwrap();
+        let tables = storage.open_tables();
         assert_eq!(digest(&tables), before, "{}", storage.name);
         assert_eq!(storage.engine.list(&storage.dir("state")).unwrap(), ["CURRENT", "state-2"]);
 
@@ -264,10 +285,10 @@ fn what_an_interrupted_install_leaves_is_cleared_away() {
 
 #[test]
 fn a_power_cut_after_an_install_leaves_the_installed_state() {
-    let source = Bench::memory();
-    let from = filled(&source, 4);
+    let source = TestStorage::memory();
+    let from = replica_with_jobs(&source, 4);
     let sending = snapshots(&source);
-    let made = sending.create(&from.state).unwrap();
+    let made = sending.create(&from.tables).unwrap();
     let disk = MemoryEngine::new();
     let engine: Arc<dyn Engine> = Arc::new(disk.clone());
     let open_tables =
@@ -293,19 +314,19 @@ fn a_power_cut_after_an_install_leaves_the_installed_state() {
     assert_eq!(tables.time(), LogicalTime::ZERO);
     receiving.install(&tables, &received).unwrap();
     disk.crash();
-    assert_eq!(digest(&open_tables()), digest(&from.state));
+    assert_eq!(digest(&open_tables()), digest(&from.tables));
 }
 
 #[test]
 fn a_snapshot_that_is_being_read_stays_however_many_newer_ones_are_made() {
-    for storage in Bench::both() {
-        let mut replica = filled(&storage, 2);
+    for storage in TestStorage::both() {
+        let mut replica = replica_with_jobs(&storage, 2);
         let snapshots = snapshots(&storage);
-        let first = snapshots.create(&replica.state).unwrap().manifest;
-        let held = snapshots.hold(&first.id);
+        let first = snapshots.create(&replica.tables).unwrap().manifest;
+        let held = snapshots.pin(&first.id);
         for _ in 0..4 {
             replica.run(Command::Tick).unwrap();
-            snapshots.create(&replica.state).unwrap();
+            snapshots.create(&replica.tables).unwrap();
         }
 
         let file = &first.files[0].name;
@@ -317,7 +338,7 @@ fn a_snapshot_that_is_being_read_stays_however_many_newer_ones_are_made() {
 
         drop(held);
         replica.run(Command::Tick).unwrap();
-        snapshots.create(&replica.state).unwrap();
+        snapshots.create(&replica.tables).unwrap();
         assert!(snapshots.read_chunk(&first.id, file, 0, 10).is_err(), "{}", storage.name);
         assert_eq!(
             storage.engine.list(&storage.dir("snapshots")).unwrap().len(),
@@ -328,12 +349,12 @@ fn a_snapshot_that_is_being_read_stays_however_many_newer_ones_are_made() {
 }
 
 #[test]
-fn what_came_of_an_older_snapshot_does_not_travel_again() {
-    let source = Bench::rocks();
-    let target = Bench::rocks();
-    let mut from = filled(&source, 400);
+fn data_received_for_an_older_snapshot_is_not_sent_again() {
+    let source = TestStorage::rocks();
+    let target = TestStorage::rocks();
+    let mut from = replica_with_jobs(&source, 400);
     let sending = snapshots(&source);
-    let first = sending.create(&from.state).unwrap().manifest;
+    let first = sending.create(&from.tables).unwrap().manifest;
     let receiving = snapshots(&target);
     let partial = receiving.receive(first.clone()).unwrap();
 
@@ -349,45 +370,45 @@ fn what_came_of_an_older_snapshot_does_not_travel_again() {
 
     // A newer snapshot shares both files, so those bytes count as received.
     from.run(Command::Tick).unwrap();
-    let second = sending.create(&from.state).unwrap();
+    let second = sending.create(&from.tables).unwrap();
     assert_ne!(second.manifest.id, first.id);
 
     let rest = receiving.receive(second.manifest.clone()).unwrap();
-    assert_eq!(here(&rest), complete_file.len + 1000, "tables that both have");
+    assert_eq!(received_bytes(&rest), complete_file.len + 1000, "tables that both have");
     assert!(stream(&sending, &rest, 100_000, 1000));
 
     let received = rest.finish().unwrap();
-    let to = target.state();
+    let to = target.open_tables();
     receiving.install(&to, &received).unwrap();
-    assert_eq!(digest(&to), digest(&from.state));
+    assert_eq!(digest(&to), digest(&from.tables));
 
     let names = target.engine.list(&target.dir("snapshots")).unwrap();
     assert_eq!(names.len(), 2, "nothing is left of the first one: {names:?}");
 
     // A completely received snapshot is reused too, so the next one only transfers new files.
     from.run(Command::Tick).unwrap();
-    let third = sending.create(&from.state).unwrap();
+    let third = sending.create(&from.tables).unwrap();
     let rest = receiving.receive(third.manifest.clone()).unwrap();
     assert!(
-        here(&rest) >= complete_file.len + partial_file.len,
+        received_bytes(&rest) >= complete_file.len + partial_file.len,
         "{} of {} bytes are here",
-        here(&rest),
+        received_bytes(&rest),
         third.manifest.bytes()
     );
 
     assert!(stream(&sending, &rest, 100_000, 1000));
     receiving.install(&to, &rest.finish().unwrap()).unwrap();
-    assert_eq!(digest(&to), digest(&from.state));
+    assert_eq!(digest(&to), digest(&from.tables));
 }
 
 #[test]
-fn a_snapshot_is_made_while_entries_are_applied_and_stands_between_two_calls() {
-    let storage = Bench::rocks();
-    let mut replica = filled(&storage, 50);
+fn a_concurrent_snapshot_never_contains_half_of_an_apply_call() {
+    let storage = TestStorage::rocks();
+    let mut replica = replica_with_jobs(&storage, 50);
     let snapshots = snapshots(&storage);
-    let items: Vec<_> = (0..400).map(|_| replica.item(Command::Tick)).collect();
+    let items: Vec<_> = (0..400).map(|_| replica.command_entry(Command::Tick)).collect();
     let made = std::thread::scope(|scope| {
-        let tables = &replica.state;
+        let tables = &replica.tables;
         let making =
             scope.spawn(|| (0..4).map(|_| snapshots.create(tables).unwrap()).collect::<Vec<_>>());
         for pair in items.chunks(2) {
@@ -407,33 +428,33 @@ fn a_snapshot_is_made_while_entries_are_applied_and_stands_between_two_calls() {
 /// Checks a race that the Jepsen mix `crashes` found. A master exited because it finished its own,
 /// older snapshot after it had received the leader's and before it had installed it.
 #[test]
-fn an_older_snapshot_that_is_finished_later_does_not_take_the_place_of_a_newer_one() {
-    let source = Bench::memory();
-    let target = Bench::memory();
-    let ahead = filled(&source, 3);
-    let behind = filled(&target, 1);
+fn an_older_snapshot_that_finishes_later_does_not_replace_a_newer_one() {
+    let source = TestStorage::memory();
+    let target = TestStorage::memory();
+    let ahead = replica_with_jobs(&source, 3);
+    let behind = replica_with_jobs(&target, 1);
     let sending = snapshots(&source);
     let own = snapshots(&target);
-    let manifest = sending.create(&ahead.state).unwrap().manifest;
+    let manifest = sending.create(&ahead.tables).unwrap().manifest;
     let receiving = own.receive(manifest.clone()).unwrap();
     assert!(stream(&sending, &receiving, 1 << 20, 100));
 
     let received = receiving.finish().unwrap();
-    own.create(&behind.state).unwrap();
+    own.create(&behind.tables).unwrap();
     assert_eq!(own.current().as_ref(), Some(&received));
 
-    own.install(&behind.state, &received).unwrap();
-    assert_eq!(digest(&behind.state), digest(&ahead.state));
+    own.install(&behind.tables, &received).unwrap();
+    assert_eq!(digest(&behind.tables), digest(&ahead.tables));
 }
 
 #[test]
 fn a_snapshot_that_comes_twice_leaves_the_first_copy_in_place() {
-    let source = Bench::memory();
-    let target = Bench::memory();
+    let source = TestStorage::memory();
+    let target = TestStorage::memory();
     let sending = snapshots(&source);
 
     let own = snapshots(&target);
-    let manifest = sending.create(&filled(&source, 1).state).unwrap().manifest;
+    let manifest = sending.create(&replica_with_jobs(&source, 1).tables).unwrap().manifest;
     let marker = target.dir("snapshots").join(&manifest.id).join("marker");
     for _ in 0..2 {
         let receiving = own.receive(manifest.clone()).unwrap();

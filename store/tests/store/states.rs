@@ -2,13 +2,14 @@
 //! limits.
 
 use crate::world::{
-    BEGIN, Bench, World, accept, delete, digest, facts, fingerprint, id, job, mine, outcome, parts,
-    public_key, record, set, sign, submit, take,
+    START_MICROS, TestReplica, TestStorage, accept_job, accept_key, delete_key, digest,
+    fingerprint, job, minion_id, outcome, public_key, record_return, report_grains, report_mine,
+    return_parts, set_setting, sign, submit_key,
 };
 use saltern_store::command::{Command, CommandError, Effect, JobCommand, KeyCommand, Reply};
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{Payload, StoreError, StoreHealth, Tables};
-use saltern_wire::job::{OutcomeKind, Progress, Recorded, ReturnPart};
+use saltern_wire::job::{OutcomeKind, Progress, ReturnPart, ReturnVerdict};
 use saltern_wire::limits::RETURN_PART_BYTES_MAX;
 use saltern_wire::{JobId, LogicalTime, Ordinal, RequestId};
 use serde_json::json;
@@ -17,96 +18,106 @@ use std::sync::Arc;
 
 /// Fills the replica with keys, grains, a mine value and a job for three minions, of which only the
 /// first has returned. Returns the job's id.
-fn busy(replica: &mut World) -> JobId {
+fn populate(replica: &mut TestReplica) -> JobId {
     replica.enrol(&["web1", "web2", "web3"]);
-    replica.run(submit("web4")).unwrap();
-    replica.run(facts("web1", 1, "debian")).unwrap();
-    replica.run(mine(1, "net", Some(json!({"ip": "10.0.0.1"})), (1, 1))).unwrap();
-    let jid = replica.open(0, &[1, 2, 3]);
-    replica.run(take(jid, 1)).unwrap();
-    replica.run(take(jid, 2)).unwrap();
-    replica.run(record(1, parts(jid, &outcome("true", true)))).unwrap();
+    replica.run(submit_key("web4")).unwrap();
+    replica.run(report_grains("web1", 1, "debian")).unwrap();
+    replica.run(report_mine(1, "net", Some(json!({"ip": "10.0.0.1"})), (1, 1))).unwrap();
+    let jid = replica.open_job(0, &[1, 2, 3]);
+    replica.run(accept_job(jid, 1)).unwrap();
+    replica.run(accept_job(jid, 2)).unwrap();
+    replica.run(record_return(1, return_parts(jid, &outcome("true", true)))).unwrap();
     jid
 }
 
 #[test]
-fn a_reopened_state_is_the_same_and_goes_on() {
-    for storage in Bench::both() {
-        let mut replica = World::new(&storage);
-        let jid = busy(&mut replica);
+fn reopened_tables_are_unchanged_and_keep_working() {
+    for storage in TestStorage::both() {
+        let mut replica = TestReplica::new(&storage);
+        let jid = populate(&mut replica);
         let members = replica.entry(Payload::Membership(b"members".to_vec()));
-        replica.state.apply(&[members]).unwrap();
-        let before =
-            (digest(&replica.state), replica.state.counts(), replica.state.progress(&jid).unwrap());
+        replica.tables.apply(&[members]).unwrap();
+        let before = (
+            digest(&replica.tables),
+            replica.tables.counts(),
+            replica.tables.progress(&jid).unwrap(),
+        );
 
-        drop(replica.state);
-        replica.state = storage.state();
-        let after =
-            (digest(&replica.state), replica.state.counts(), replica.state.progress(&jid).unwrap());
+        drop(replica.tables);
+        replica.tables = storage.open_tables();
+        let after = (
+            digest(&replica.tables),
+            replica.tables.counts(),
+            replica.tables.progress(&jid).unwrap(),
+        );
         assert_eq!(before, after, "{}", storage.name);
-        assert_eq!(replica.state.membership(), Some(b"members".to_vec()));
-        assert_eq!(replica.state.position(), Some(format!("1.{}", replica.next - 1).into_bytes()));
+        assert_eq!(replica.tables.membership(), Some(b"members".to_vec()));
+        assert_eq!(
+            replica.tables.position(),
+            Some(format!("1.{}", replica.next_index - 1).into_bytes())
+        );
 
         // The counters and open jobs were rebuilt: a new minion gets an unused ordinal, and the job
         // finishes with its last return.
         replica.enrol(&["web5"]);
-        assert_eq!(replica.state.ordinal_of(&id("web5")), Some(Ordinal(4)));
+        assert_eq!(replica.tables.ordinal_of(&minion_id("web5")), Some(Ordinal(4)));
 
-        replica.run(record(2, parts(jid, &outcome("true", true)))).unwrap();
-        let last = replica.apply(record(3, parts(jid, &outcome("no", false))));
+        replica.run(record_return(2, return_parts(jid, &outcome("true", true)))).unwrap();
+        let last = replica.apply(record_return(3, return_parts(jid, &outcome("no", false))));
         assert!(
             last.effects.iter().any(|effect| *effect == Effect::JobDone { jid }),
             "{}",
             storage.name
         );
-        assert!(replica.state.open_jobs().is_empty());
+        assert!(replica.tables.open_jobs().is_empty());
     }
 }
 
 #[test]
 fn entries_come_in_order_and_without_a_gap() {
-    let mut replica = World::new(&Bench::memory());
+    let mut replica = TestReplica::new(&TestStorage::memory());
     replica.run(Command::Tick).unwrap();
-    replica.next = 5;
-    let gap = replica.item(Command::Tick);
-    let refused = replica.state.apply(&[gap]).unwrap_err();
+    replica.next_index = 5;
+    let gap = replica.command_entry(Command::Tick);
+    let refused = replica.tables.apply(&[gap]).unwrap_err();
     assert!(matches!(refused, StoreError::Order { last: 1, found: 5 }), "{refused}");
 
-    let after = replica.state.apply(&[]).unwrap_err();
+    let after = replica.tables.apply(&[]).unwrap_err();
     assert!(matches!(after, StoreError::Broken), "a replica that has seen this must stop: {after}");
 }
 
 #[test]
-fn grouping_entries_into_calls_does_not_show() {
-    let one = Bench::memory();
-    let many = Bench::memory();
-    let mut single = World::new(&one);
-    let mut grouped = World::new(&many);
+fn the_grouping_of_entries_does_not_change_the_result() {
+    let one = TestStorage::memory();
+    let many = TestStorage::memory();
+    let mut single = TestReplica::new(&one);
+    let mut grouped = TestReplica::new(&many);
 
-    let jid = JobId::mint(LogicalTime::from_unix_micros(BEGIN), 0);
+    let jid = JobId::mint(LogicalTime::from_unix_micros(START_MICROS), 0);
     let commands = || {
-        let open = job(LogicalTime::from_unix_micros(BEGIN), 0, &[1, 2], 1000);
+        let open = job(LogicalTime::from_unix_micros(START_MICROS), 0, &[1, 2], 1000);
         vec![
-            submit("a"),
-            accept("a"),
-            submit("b"),
-            accept("b"),
+            submit_key("a"),
+            accept_key("a"),
+            submit_key("b"),
+            accept_key("b"),
             Command::Job(JobCommand::Open { job: sign(&open) }),
-            take(jid, 1),
-            record(1, parts(jid, &outcome("x", true))),
-            mine(1, "f", Some(json!(1)), (1, 1)),
-            delete("a"),
+            accept_job(jid, 1),
+            record_return(1, return_parts(jid, &outcome("x", true))),
+            report_mine(1, "f", Some(json!(1)), (1, 1)),
+            delete_key("a"),
             Command::Tick,
-            record(2, parts(jid, &outcome("y", true))),
+            record_return(2, return_parts(jid, &outcome("y", true))),
         ]
     };
 
     for command in commands() {
         drop(single.run(command));
     }
-    let items: Vec<_> = commands().into_iter().map(|command| grouped.item(command)).collect();
-    grouped.state.apply(&items).unwrap();
-    assert_eq!(digest(&single.state), digest(&grouped.state));
+    let items: Vec<_> =
+        commands().into_iter().map(|command| grouped.command_entry(command)).collect();
+    grouped.tables.apply(&items).unwrap();
+    assert_eq!(digest(&single.tables), digest(&grouped.tables));
 }
 
 #[test]
@@ -114,18 +125,23 @@ fn a_crash_goes_back_to_the_last_flush_and_replaying_leads_to_the_same_state() {
     let disk = MemoryEngine::new();
     let state =
         Tables::open(Arc::new(disk.clone()), Path::new("m/state"), StoreHealth::new()).unwrap();
-    let mut replica = World { state, next: 1, now: LogicalTime::from_unix_micros(BEGIN) };
+    let mut replica = TestReplica {
+        tables: state,
+        next_index: 1,
+        now: LogicalTime::from_unix_micros(START_MICROS),
+    };
     replica.enrol(&["a", "b"]);
-    replica.state.flush().unwrap();
-    let flushed = replica.state.applied_index();
+    replica.tables.flush().unwrap();
+    let flushed = replica.tables.applied_index();
 
     // Apply more entries without flushing, and crash.
-    let later: Vec<_> = ["c", "d"].iter().flat_map(|name| [submit(name), accept(name)]).collect();
-    let items: Vec<_> = later.into_iter().map(|command| replica.item(command)).collect();
-    replica.state.apply(&items).unwrap();
-    let before = digest(&replica.state);
+    let later: Vec<_> =
+        ["c", "d"].iter().flat_map(|name| [submit_key(name), accept_key(name)]).collect();
+    let items: Vec<_> = later.into_iter().map(|command| replica.command_entry(command)).collect();
+    replica.tables.apply(&items).unwrap();
+    let before = digest(&replica.tables);
     disk.crash();
-    let refused = replica.state.apply(&[]).unwrap_err();
+    let refused = replica.tables.apply(&[]).unwrap_err();
     assert!(refused.to_string().contains("crashed"), "{refused}");
 
     let state = Tables::open(Arc::new(disk), Path::new("m/state"), StoreHealth::new()).unwrap();
@@ -137,20 +153,20 @@ fn a_crash_goes_back_to_the_last_flush_and_replaying_leads_to_the_same_state() {
 }
 
 #[test]
-fn the_newest_job_of_each_minion_is_found_as_far_as_one_looks() {
-    for storage in Bench::both() {
-        let mut replica = World::new(&storage);
+fn the_newest_job_of_each_minion_is_found_within_the_scan_limit() {
+    for storage in TestStorage::both() {
+        let mut replica = TestReplica::new(&storage);
         replica.enrol(&["a", "b", "c", "d"]);
-        let old = replica.open(0, &[1, 2, 3]);
-        let open_later_job = |replica: &mut World, minion| {
-            replica.pass(1);
-            replica.open(0, &[minion])
+        let old = replica.open_job(0, &[1, 2, 3]);
+        let open_later_job = |replica: &mut TestReplica, minion| {
+            replica.advance_seconds(1);
+            replica.open_job(0, &[minion])
         };
         let newer: Vec<JobId> = (0..100).map(|_| open_later_job(&mut replica, 1)).collect();
         let newest = open_later_job(&mut replica, 2);
 
-        let all = replica.state.accepted_ordinals();
-        let found = replica.state.newest_jobs_of(&all, 1_000).unwrap();
+        let all = replica.tables.accepted_ordinals();
+        let found = replica.tables.newest_jobs_of(&all, 1_000).unwrap();
         let expected = [(Ordinal(1), newer[99]), (Ordinal(2), newest), (Ordinal(3), old)];
         assert_eq!(
             found.into_iter().collect::<Vec<_>>(),
@@ -159,7 +175,7 @@ fn the_newest_job_of_each_minion_is_found_as_far_as_one_looks() {
             storage.name
         );
 
-        let near: Vec<_> = replica.state.newest_jobs_of(&all, 101).unwrap().into_keys().collect();
+        let near: Vec<_> = replica.tables.newest_jobs_of(&all, 101).unwrap().into_keys().collect();
         assert_eq!(
             near,
             [Ordinal(1), Ordinal(2)],
@@ -171,48 +187,48 @@ fn the_newest_job_of_each_minion_is_found_as_far_as_one_looks() {
 
 #[test]
 fn time_rises_with_every_proposal_and_no_stamp_turns_it_back() {
-    let mut replica = World::new(&Bench::memory());
+    let mut replica = TestReplica::new(&TestStorage::memory());
     let first = replica.apply(Command::Tick).time;
-    assert_eq!(first.unix_micros(), BEGIN);
+    assert_eq!(first.unix_micros(), START_MICROS);
 
     replica.now = LogicalTime::ZERO;
-    assert_eq!(replica.apply(Command::Tick).time.unix_micros(), BEGIN + 1);
+    assert_eq!(replica.apply(Command::Tick).time.unix_micros(), START_MICROS + 1);
     let blank = replica.entry(Payload::Blank);
-    assert_eq!(replica.state.apply(&[blank]).unwrap()[0].time.unix_micros(), BEGIN + 1);
+    assert_eq!(replica.tables.apply(&[blank]).unwrap()[0].time.unix_micros(), START_MICROS + 1);
 
-    replica.now = LogicalTime::from_unix_micros(BEGIN + 100);
-    assert_eq!(replica.apply(Command::Tick).time.unix_micros(), BEGIN + 100);
-    assert_eq!(replica.state.time().unix_micros(), BEGIN + 100);
+    replica.now = LogicalTime::from_unix_micros(START_MICROS + 100);
+    assert_eq!(replica.apply(Command::Tick).time.unix_micros(), START_MICROS + 100);
+    assert_eq!(replica.tables.time().unix_micros(), START_MICROS + 100);
 }
 
 #[test]
-fn a_repeated_request_finds_the_first_answer_for_a_day() {
-    let mut replica = World::new(&Bench::memory());
+fn a_repeated_request_gets_its_first_reply_for_a_day() {
+    let mut replica = TestReplica::new(&TestStorage::memory());
     replica.enrol(&["a"]);
     let request = RequestId::from_bytes([3; 16]);
     let open = job(replica.now, 0, &[1], 1000);
     let command = Command::Job(JobCommand::Open { job: sign(&open) });
-    let send_request = |replica: &mut World| {
-        let item = replica.item_as(Some(request), command.clone());
-        replica.state.apply(&[item]).unwrap().remove(0)
+    let send_request = |replica: &mut TestReplica| {
+        let item = replica.request_entry(Some(request), command.clone());
+        replica.tables.apply(&[item]).unwrap().remove(0)
     };
     let first = send_request(&mut replica);
-    assert_eq!(first.applied, Ok(Reply::Opened { jid: open.jid, minions: vec![id("a")] }));
+    assert_eq!(first.applied, Ok(Reply::Opened { jid: open.jid, minions: vec![minion_id("a")] }));
     assert_eq!(first.effects.len(), 1);
 
     // Just under a day later, the request gets the same reply and has no effects.
-    replica.pass(24 * 3600 - 1);
+    replica.advance_seconds(24 * 3600 - 1);
     replica.run(Command::Tick).unwrap();
     let second = send_request(&mut replica);
     assert_eq!((second.applied.clone(), second.effects), (first.applied, Vec::new()));
 
-    let (revision, answer) = replica.state.answer_to(request).unwrap().unwrap();
+    let (revision, answer) = replica.tables.stored_reply(request).unwrap().unwrap();
     assert_eq!((revision, answer), (first.revision, second.applied));
 
     // After a day the request id has expired, and the command is applied as a new one.
-    replica.pass(2);
+    replica.advance_seconds(2);
     replica.run(Command::Tick).unwrap();
-    assert_eq!(replica.state.answer_to(request).unwrap(), None);
+    assert_eq!(replica.tables.stored_reply(request).unwrap(), None);
     assert!(
         matches!(send_request(&mut replica).applied, Err(CommandError::Conflict(_))),
         "the job itself is still known"
@@ -221,111 +237,111 @@ fn a_repeated_request_finds_the_first_answer_for_a_day() {
 
 #[test]
 fn a_long_return_is_put_together_from_its_parts_in_any_order() {
-    for storage in Bench::both() {
-        let mut replica = World::new(&storage);
+    for storage in TestStorage::both() {
+        let mut replica = TestReplica::new(&storage);
         replica.enrol(&["a", "b"]);
-        let jid = replica.open(0, &[1, 2]);
+        let jid = replica.open_job(0, &[1, 2]);
         let long = outcome(&"x".repeat(3 * RETURN_PART_BYTES_MAX), true);
-        let mut pieces = parts(jid, &long);
+        let mut pieces = return_parts(jid, &long);
         assert_eq!(pieces.len(), 4);
 
         // Send all parts but one, out of order and twice each.
         pieces.rotate_left(2);
         let last = pieces.pop().unwrap();
         for piece in pieces.iter().chain(&pieces) {
-            let verdict = replica.run(record(1, vec![piece.clone()])).unwrap();
-            assert_eq!(verdict, Reply::Recorded(vec![Recorded::Part]), "{}", storage.name);
+            let verdict = replica.run(record_return(1, vec![piece.clone()])).unwrap();
+            assert_eq!(verdict, Reply::Recorded(vec![ReturnVerdict::Part]), "{}", storage.name);
         }
 
-        assert_eq!(replica.state.returns(&jid).unwrap(), []);
+        assert_eq!(replica.tables.returns(&jid).unwrap(), []);
 
         // The missing part completes the return, even after the tables were reopened.
-        drop(replica.state);
-        replica.state = storage.state();
-        let done = replica.apply(record(1, vec![last.clone()]));
-        assert_eq!(done.applied, Ok(Reply::Recorded(vec![Recorded::Committed])));
+        drop(replica.tables);
+        replica.tables = storage.open_tables();
+        let done = replica.apply(record_return(1, vec![last.clone()]));
+        assert_eq!(done.applied, Ok(Reply::Recorded(vec![ReturnVerdict::Committed])));
         assert_eq!(
-            replica.run(record(1, vec![last])).unwrap(),
-            Reply::Recorded(vec![Recorded::Duplicate])
+            replica.run(record_return(1, vec![last])).unwrap(),
+            Reply::Recorded(vec![ReturnVerdict::Duplicate])
         );
-        assert_eq!(replica.state.return_of(&jid, Ordinal(1)).unwrap().unwrap().outcome, long);
+        assert_eq!(replica.tables.return_of(&jid, Ordinal(1)).unwrap().unwrap().outcome, long);
     }
 }
 
 #[test]
-fn parts_of_two_answers_never_mix() {
-    let mut replica = World::new(&Bench::memory());
+fn parts_of_two_returns_never_mix() {
+    let mut replica = TestReplica::new(&TestStorage::memory());
     replica.enrol(&["a"]);
-    let jid = replica.open(0, &[1]);
+    let jid = replica.open_job(0, &[1]);
     let parts_of =
-        |letter: &str| parts(jid, &outcome(&letter.repeat(2 * RETURN_PART_BYTES_MAX), true));
+        |letter: &str| return_parts(jid, &outcome(&letter.repeat(2 * RETURN_PART_BYTES_MAX), true));
     let one = parts_of("1");
     let two = parts_of("2");
-    replica.run(record(1, one[..2].to_vec())).unwrap();
+    replica.run(record_return(1, one[..2].to_vec())).unwrap();
 
     // A part of a different return discards the parts that were received before.
-    replica.run(record(1, two[1..].to_vec())).unwrap();
-    replica.run(record(1, one[2..].to_vec())).unwrap();
-    assert_eq!(replica.state.return_of(&jid, Ordinal(1)).unwrap(), None);
+    replica.run(record_return(1, two[1..].to_vec())).unwrap();
+    replica.run(record_return(1, one[2..].to_vec())).unwrap();
+    assert_eq!(replica.tables.return_of(&jid, Ordinal(1)).unwrap(), None);
 
-    replica.run(record(1, two.clone())).unwrap();
-    let stored = replica.state.return_of(&jid, Ordinal(1)).unwrap().unwrap();
+    replica.run(record_return(1, two.clone())).unwrap();
+    let stored = replica.tables.return_of(&jid, Ordinal(1)).unwrap().unwrap();
     assert!(stored.outcome.value.as_str().unwrap().bytes().all(|byte| byte == b'2'));
 
-    let verdicts = replica.run(record(1, one)).unwrap();
-    assert_eq!(verdicts, Reply::Recorded(vec![Recorded::Conflict; 3]));
-    assert_eq!(replica.state.conflicts_of(&jid, Ordinal(1)).unwrap(), 3);
+    let verdicts = replica.run(record_return(1, one)).unwrap();
+    assert_eq!(verdicts, Reply::Recorded(vec![ReturnVerdict::Conflict; 3]));
+    assert_eq!(replica.tables.conflicts_of(&jid, Ordinal(1)).unwrap(), 3);
 }
 
 #[test]
-fn pieces_from_before_a_restart_go_with_the_answer_that_wins() {
+fn incomplete_returns_are_handled_the_same_after_reopening() {
     // The set of minions with incomplete returns is kept in memory. Reopened tables must rebuild
     // it, and so behave like tables that were never closed.
     let run = |reopened: bool| {
-        let storage = Bench::memory();
-        let mut replica = World::new(&storage);
+        let storage = TestStorage::memory();
+        let mut replica = TestReplica::new(&storage);
         replica.enrol(&["a", "b", "c"]);
-        let jid = replica.open(0, &[1, 2, 3]);
-        let large = parts(jid, &outcome(&"1".repeat(2 * RETURN_PART_BYTES_MAX), true));
+        let jid = replica.open_job(0, &[1, 2, 3]);
+        let large = return_parts(jid, &outcome(&"1".repeat(2 * RETURN_PART_BYTES_MAX), true));
         for ordinal in [1, 3] {
-            replica.run(record(ordinal, large[..2].to_vec())).unwrap();
+            replica.run(record_return(ordinal, large[..2].to_vec())).unwrap();
         }
 
-        replica.run(record(2, large.clone())).unwrap();
+        replica.run(record_return(2, large.clone())).unwrap();
         if reopened {
-            drop(replica.state);
-            replica.state = storage.state();
+            drop(replica.tables);
+            replica.tables = storage.open_tables();
         }
 
-        replica.run(record(1, parts(jid, &outcome("short", true)))).unwrap();
-        replica.run(record(3, large[2..].to_vec())).unwrap();
-        assert!(replica.state.open_jobs().is_empty());
-        digest(&replica.state)
+        replica.run(record_return(1, return_parts(jid, &outcome("short", true)))).unwrap();
+        replica.run(record_return(3, large[2..].to_vec())).unwrap();
+        assert!(replica.tables.open_jobs().is_empty());
+        digest(&replica.tables)
     };
 
     assert_eq!(run(true), run(false));
 }
 
 #[test]
-fn a_return_that_cannot_be_used_settles_the_minion_with_the_reason() {
-    let mut replica = World::new(&Bench::memory());
+fn an_invalid_return_is_recorded_as_a_failure_with_the_reason() {
+    let mut replica = TestReplica::new(&TestStorage::memory());
     replica.enrol(&["a", "b", "c", "d"]);
-    replica.run(set("return_bytes_max", json!(100))).unwrap();
-    let jid = replica.open(0, &[1, 2, 3, 4]);
-    let good = parts(jid, &outcome("fine", true)).remove(0);
+    replica.run(set_setting("return_bytes_max", json!(100))).unwrap();
+    let jid = replica.open_job(0, &[1, 2, 3, 4]);
+    let good = return_parts(jid, &outcome("fine", true)).remove(0);
 
     // Three minions each send a different kind of invalid return.
     let wrong_digest = ReturnPart { body: b"rubbish".to_vec(), ..good.clone() };
     let wrong_number = ReturnPart { part: 3, ..good.clone() };
-    let large = parts(jid, &outcome(&"x".repeat(200), true)).remove(0);
+    let large = return_parts(jid, &outcome(&"x".repeat(200), true)).remove(0);
     for (ordinal, part, reason) in [
         (1, wrong_digest.clone(), "digest"),
         (2, wrong_number, "part 3 of 1"),
         (3, large, "return_bytes_max"),
     ] {
-        let verdict = replica.run(record(ordinal, vec![part])).unwrap();
-        assert_eq!(verdict, Reply::Recorded(vec![Recorded::Committed]));
-        let stored = replica.state.return_of(&jid, Ordinal(ordinal)).unwrap().unwrap();
+        let verdict = replica.run(record_return(ordinal, vec![part])).unwrap();
+        assert_eq!(verdict, Reply::Recorded(vec![ReturnVerdict::Committed]));
+        let stored = replica.tables.return_of(&jid, Ordinal(ordinal)).unwrap().unwrap();
         assert!(!stored.outcome.success && stored.outcome.kind == OutcomeKind::Finished);
         assert!(
             stored.outcome.value.as_str().unwrap().contains(reason),
@@ -335,13 +351,13 @@ fn a_return_that_cannot_be_used_settles_the_minion_with_the_reason() {
     }
 
     assert_eq!(
-        replica.run(record(1, vec![wrong_digest])).unwrap(),
-        Reply::Recorded(vec![Recorded::Duplicate])
+        replica.run(record_return(1, vec![wrong_digest])).unwrap(),
+        Reply::Recorded(vec![ReturnVerdict::Duplicate])
     );
 
-    replica.run(record(4, vec![good])).unwrap();
+    replica.run(record_return(4, vec![good])).unwrap();
     let all_progress: Vec<_> = replica
-        .state
+        .tables
         .progress(&jid)
         .unwrap()
         .into_iter()
@@ -355,25 +371,25 @@ fn a_return_that_cannot_be_used_settles_the_minion_with_the_reason() {
 
 #[test]
 fn expiry_is_bounded_per_tick_and_comes_to_an_end() {
-    let mut replica = World::new(&Bench::memory());
-    replica.run(set("auto_accept", json!(true))).unwrap();
+    let mut replica = TestReplica::new(&TestStorage::memory());
+    replica.run(set_setting("auto_accept", json!(true))).unwrap();
     let names: Vec<String> = (0..5000).map(|number| format!("m{number}")).collect();
-    let items: Vec<_> = names.iter().map(|name| replica.item(submit(name))).collect();
-    replica.state.apply(&items).unwrap();
-    let jid = replica.open(0, &(1..=5000).collect::<Vec<_>>());
-    replica.pass(61);
-    assert!(replica.state.next_due().unwrap().unwrap() <= replica.now);
+    let items: Vec<_> = names.iter().map(|name| replica.command_entry(submit_key(name))).collect();
+    replica.tables.apply(&items).unwrap();
+    let jid = replica.open_job(0, &(1..=5000).collect::<Vec<_>>());
+    replica.advance_seconds(61);
+    assert!(replica.tables.next_due().unwrap().unwrap() <= replica.now);
 
     let first = replica.apply(Command::Tick).effects.len();
     assert_eq!(first, 4096);
-    assert_eq!(replica.state.open_jobs(), [jid]);
+    assert_eq!(replica.tables.open_jobs(), [jid]);
 
     let second = replica.apply(Command::Tick).effects.len();
     assert_eq!(second, 5000 - 4096 + 1, "the rest, and that the job is done");
-    assert!(replica.state.open_jobs().is_empty());
+    assert!(replica.tables.open_jobs().is_empty());
     assert!(
         replica
-            .state
+            .tables
             .progress(&jid)
             .unwrap()
             .iter()
@@ -383,36 +399,36 @@ fn expiry_is_bounded_per_tick_and_comes_to_an_end() {
 
 #[test]
 fn a_purged_job_leaves_nothing_and_its_late_returns_are_orphans() {
-    let mut replica = World::new(&Bench::memory());
+    let mut replica = TestReplica::new(&TestStorage::memory());
     replica.enrol(&["a", "b"]);
-    let empty = digest_without_time(&replica);
-    let jid = replica.open(0, &[1, 2]);
-    replica.run(record(1, parts(jid, &outcome("x", true)))).unwrap();
-    replica.run(record(2, parts(jid, &outcome("x", true)))).unwrap();
-    assert_eq!(replica.state.jobs(None, 10, false).unwrap().len(), 1);
+    let empty = contents(&replica);
+    let jid = replica.open_job(0, &[1, 2]);
+    replica.run(record_return(1, return_parts(jid, &outcome("x", true)))).unwrap();
+    replica.run(record_return(2, return_parts(jid, &outcome("x", true)))).unwrap();
+    assert_eq!(replica.tables.jobs(None, 10, false).unwrap().len(), 1);
 
-    replica.pass(25 * 3600 + 1);
+    replica.advance_seconds(25 * 3600 + 1);
     replica.run(Command::Tick).unwrap();
-    assert_eq!(replica.state.jobs(None, 10, false).unwrap(), []);
-    assert_eq!(replica.state.job(&jid).unwrap(), None);
-    assert_eq!(replica.state.returns(&jid).unwrap(), []);
-    assert_eq!(replica.state.newest_job(), Some(jid));
-    assert_eq!(digest_without_time(&replica), empty);
+    assert_eq!(replica.tables.jobs(None, 10, false).unwrap(), []);
+    assert_eq!(replica.tables.job(&jid).unwrap(), None);
+    assert_eq!(replica.tables.returns(&jid).unwrap(), []);
+    assert_eq!(replica.tables.newest_job(), Some(jid));
+    assert_eq!(contents(&replica), empty);
 
-    let late = replica.run(record(1, parts(jid, &outcome("late", true)))).unwrap();
-    assert_eq!(late, Reply::Recorded(vec![Recorded::Orphan]));
-    assert_eq!(replica.state.orphans(&jid, 10).unwrap().len(), 1);
+    let late = replica.run(record_return(1, return_parts(jid, &outcome("late", true)))).unwrap();
+    assert_eq!(late, Reply::Recorded(vec![ReturnVerdict::Orphan]));
+    assert_eq!(replica.tables.orphans(&jid, 10).unwrap().len(), 1);
 
-    replica.pass(24 * 3600 + 1);
+    replica.advance_seconds(24 * 3600 + 1);
     replica.run(Command::Tick).unwrap();
-    assert_eq!(replica.state.orphans(&jid, 10).unwrap(), []);
-    assert_eq!(replica.state.next_due().unwrap(), None);
+    assert_eq!(replica.tables.orphans(&jid, 10).unwrap(), []);
+    assert_eq!(replica.tables.next_due().unwrap(), None);
 }
 
 /// Returns the keys, counts, next expiry and jobs of the replica, which do not depend on its log
 /// position or time.
-fn digest_without_time(replica: &World) -> impl PartialEq + std::fmt::Debug + use<> {
-    let tables = &replica.state;
+fn contents(replica: &TestReplica) -> impl PartialEq + std::fmt::Debug + use<> {
+    let tables = &replica.tables;
     (
         tables.keys(),
         tables.counts(),
@@ -423,37 +439,40 @@ fn digest_without_time(replica: &World) -> impl PartialEq + std::fmt::Debug + us
 
 #[test]
 fn an_open_job_is_never_purged() {
-    let mut replica = World::new(&Bench::memory());
+    let mut replica = TestReplica::new(&TestStorage::memory());
     replica.enrol(&["a"]);
-    let jid = replica.open(0, &[1]);
-    replica.run(take(jid, 1)).unwrap();
-    replica.pass(365 * 24 * 3600);
+    let jid = replica.open_job(0, &[1]);
+    replica.run(accept_job(jid, 1)).unwrap();
+    replica.advance_seconds(365 * 24 * 3600);
     replica.run(Command::Tick).unwrap();
-    assert_eq!(replica.state.open_jobs(), [jid]);
-    assert!(replica.state.job(&jid).unwrap().unwrap().accepted.contains(1));
+    assert_eq!(replica.tables.open_jobs(), [jid]);
+    assert!(replica.tables.job(&jid).unwrap().unwrap().accepted.contains(1));
 }
 
 #[test]
-fn names_of_returns_outlive_the_keys() {
-    let mut replica = World::new(&Bench::memory());
+fn returns_keep_their_minion_id_after_the_key_is_deleted() {
+    let mut replica = TestReplica::new(&TestStorage::memory());
     replica.enrol(&["a", "b"]);
-    let jid = replica.open(0, &[1, 2]);
-    replica.run(record(1, parts(jid, &outcome("x", true)))).unwrap();
-    replica.run(delete("a")).unwrap();
-    replica.run(delete("b")).unwrap();
-    assert_eq!(replica.state.returns(&jid).unwrap()[0].minion, id("a"));
+    let jid = replica.open_job(0, &[1, 2]);
+    replica.run(record_return(1, return_parts(jid, &outcome("x", true)))).unwrap();
+    replica.run(delete_key("a")).unwrap();
+    replica.run(delete_key("b")).unwrap();
+    assert_eq!(replica.tables.returns(&jid).unwrap()[0].minion, minion_id("a"));
 
-    let progress: Vec<_> = replica.state.progress(&jid).unwrap();
+    let progress: Vec<_> = replica.tables.progress(&jid).unwrap();
     assert_eq!(
         progress,
-        [(Ordinal(1), id("a"), Progress::Returned), (Ordinal(2), id("b"), Progress::Unreachable)]
+        [
+            (Ordinal(1), minion_id("a"), Progress::Returned),
+            (Ordinal(2), minion_id("b"), Progress::Unreachable)
+        ]
     );
-    assert_eq!(replica.state.minion_by_ordinal(Ordinal(1)), None);
-    assert_eq!(replica.state.name_of(Ordinal(1)), Some(id("a")));
+    assert_eq!(replica.tables.minion_by_ordinal(Ordinal(1)), None);
+    assert_eq!(replica.tables.name_of(Ordinal(1)), Some(minion_id("a")));
 
     replica.enrol(&["a"]);
     assert_eq!(
-        replica.state.ordinal_of(&id("a")),
+        replica.tables.ordinal_of(&minion_id("a")),
         Some(Ordinal(3)),
         "a number is never given twice"
     );
@@ -461,39 +480,39 @@ fn names_of_returns_outlive_the_keys() {
 
 #[test]
 fn pages_of_jobs_come_newest_first() {
-    let mut replica = World::new(&Bench::memory());
+    let mut replica = TestReplica::new(&TestStorage::memory());
     replica.enrol(&["a", "b"]);
     let mut jids = Vec::new();
     for _ in 0..10 {
-        replica.pass(1);
-        jids.push(replica.open(0, &[1, 2]));
+        replica.advance_seconds(1);
+        jids.push(replica.open_job(0, &[1, 2]));
     }
 
     jids.reverse();
     for jid in &jids[3..] {
-        replica.run(record(1, parts(*jid, &outcome("x", true)))).unwrap();
-        replica.run(record(2, parts(*jid, &outcome("x", true)))).unwrap();
+        replica.run(record_return(1, return_parts(*jid, &outcome("x", true)))).unwrap();
+        replica.run(record_return(2, return_parts(*jid, &outcome("x", true)))).unwrap();
     }
 
     let names = |page: Vec<saltern_store::view::JobSummary>| {
         page.into_iter().map(|job| job.jid).collect::<Vec<_>>()
     };
-    let first = names(replica.state.jobs(None, 4, false).unwrap());
+    let first = names(replica.tables.jobs(None, 4, false).unwrap());
     assert_eq!(first, jids[..4]);
-    assert_eq!(names(replica.state.jobs(first.last().copied(), 99, false).unwrap()), jids[4..]);
-    assert_eq!(names(replica.state.jobs(None, 99, true).unwrap()), jids[..3]);
+    assert_eq!(names(replica.tables.jobs(first.last().copied(), 99, false).unwrap()), jids[4..]);
+    assert_eq!(names(replica.tables.jobs(None, 99, true).unwrap()), jids[..3]);
 
-    let done = &replica.state.jobs(Some(jids[3]), 1, false).unwrap()[0];
+    let done = &replica.tables.jobs(Some(jids[3]), 1, false).unwrap()[0];
     assert_eq!((done.targeted, done.returned, done.done.is_some()), (2, 2, true));
 }
 
 #[test]
-fn one_address_leaves_places_for_the_keys_of_others() {
-    let mut replica = World::new(&Bench::memory());
-    replica.run(set("pending_keys_max", json!(10))).unwrap();
+fn one_address_cannot_use_up_the_limit_of_pending_keys() {
+    let mut replica = TestReplica::new(&TestStorage::memory());
+    replica.run(set_setting("pending_keys_max", json!(10))).unwrap();
 
     let submit = |name: &str, source: &str| {
-        let minion = id(name);
+        let minion = minion_id(name);
         let public_key = public_key(name, 0);
         let source = Some(source.to_owned());
         Command::Key(KeyCommand::Submit { minion, public_key, source })
@@ -504,37 +523,38 @@ fn one_address_leaves_places_for_the_keys_of_others() {
     let refused = refused.expect("it does not get all").to_string();
     assert!(refused.starts_with("5 keys from the same address are pending"), "{refused}");
 
-    let is_full = |source: &str| replica.state.check_pending(Some(&source.to_owned())).is_err();
+    let is_full = |source: &str| replica.tables.check_pending(Some(&source.to_owned())).is_err();
     assert_eq!((["192.0.2.1", "192.0.2.2"].map(is_full)), [true, false]);
     replica.run(submit("web", "192.0.2.2")).unwrap();
     assert_eq!(
-        replica.state.key(&id("web")).and_then(|key| key.source).as_deref(),
+        replica.tables.key(&minion_id("web")).and_then(|key| key.source).as_deref(),
         Some("192.0.2.2")
     );
 
     replica.run(submit("x9", "192.0.2.1")).unwrap_err();
-    replica.run(accept("x0")).unwrap();
+    replica.run(accept_key("x0")).unwrap();
     replica.run(submit("x9", "192.0.2.1")).expect("a decision makes room");
 }
 
 /// Checks the quota for returns to unknown jobs (orphans). A minion can invent any number of them,
 /// and each is stored on every master.
 #[test]
-fn made_up_returns_take_a_bounded_place_and_leave_room_for_other_minions() {
-    let storage = Bench::memory();
-    let mut replica = World::new(&storage);
+fn orphan_returns_are_limited_per_minion() {
+    let storage = TestStorage::memory();
+    let mut replica = TestReplica::new(&storage);
     replica.enrol(&["hostile", "honest"]);
 
-    let jid =
-        |number: u64| JobId::mint(LogicalTime::from_unix_micros(BEGIN + number * 1_000_000), 0);
-    let send_and_check_stored = |replica: &mut World, ordinal, number| {
+    let jid = |number: u64| {
+        JobId::mint(LogicalTime::from_unix_micros(START_MICROS + number * 1_000_000), 0)
+    };
+    let send_and_check_stored = |replica: &mut TestReplica, ordinal, number| {
         let body = vec![7; RETURN_PART_BYTES_MAX];
         let part = ReturnPart { jid: jid(number), part: 0, parts: 2, digest: [1; 32], body };
         assert_eq!(
-            replica.run(record(ordinal, vec![part])),
-            Ok(Reply::Recorded(vec![Recorded::Orphan]))
+            replica.run(record_return(ordinal, vec![part])),
+            Ok(Reply::Recorded(vec![ReturnVerdict::Orphan]))
         );
-        !replica.state.orphans(&jid(number), 1).unwrap().is_empty()
+        !replica.tables.orphans(&jid(number), 1).unwrap().is_empty()
     };
 
     // The hostile minion (1) sends 160 MiB, of which about 64 MiB are stored. The honest minion (2)
@@ -548,23 +568,23 @@ fn made_up_returns_take_a_bounded_place_and_leave_room_for_other_minions() {
         "{stored_count} pieces"
     );
     assert_eq!(
-        replica.state.orphans(&jid(0), 1).unwrap().len(),
+        replica.tables.orphans(&jid(0), 1).unwrap().len(),
         1,
         "the other minion's orphan was pushed out"
     );
 
     // The quota still applies after the tables are reopened.
-    replica.state.flush().unwrap();
-    let World { state, next, now } = replica;
+    replica.tables.flush().unwrap();
+    let TestReplica { tables: state, next_index: next, now } = replica;
     drop(state);
-    let mut replica = World { state: storage.state(), next, now };
+    let mut replica = TestReplica { tables: storage.open_tables(), next_index: next, now };
     assert!(
         !send_and_check_stored(&mut replica, 1, part_count)
             && send_and_check_stored(&mut replica, 2, part_count),
         "a replica that starts anew decides alike"
     );
 
-    replica.pass(2 * 24 * 3600);
+    replica.advance_seconds(2 * 24 * 3600);
     replica.run(Command::Tick).unwrap();
     assert!(
         send_and_check_stored(&mut replica, 1, part_count + 1),
@@ -573,27 +593,27 @@ fn made_up_returns_take_a_bounded_place_and_leave_room_for_other_minions() {
 }
 
 #[test]
-fn limits_of_the_truth_are_refusals() {
-    let mut replica = World::new(&Bench::memory());
-    replica.run(set("pending_keys_max", json!(2))).unwrap();
-    replica.run(set("open_jobs_max", json!(1))).unwrap();
+fn commands_beyond_a_limit_are_refused() {
+    let mut replica = TestReplica::new(&TestStorage::memory());
+    replica.run(set_setting("pending_keys_max", json!(2))).unwrap();
+    replica.run(set_setting("open_jobs_max", json!(1))).unwrap();
 
     // A third pending key is refused until one of the two is accepted.
-    replica.run(submit("a")).unwrap();
-    replica.run(submit("b")).unwrap();
-    let refused = replica.run(submit("c")).unwrap_err();
+    replica.run(submit_key("a")).unwrap();
+    replica.run(submit_key("b")).unwrap();
+    let refused = replica.run(submit_key("c")).unwrap_err();
     assert!(
         matches!(&refused, CommandError::Limit(text) if text.contains("pending_keys_max")),
         "{refused}"
     );
 
-    replica.run(accept("a")).unwrap();
-    replica.run(submit("c")).unwrap();
+    replica.run(accept_key("a")).unwrap();
+    replica.run(submit_key("c")).unwrap();
 
     // At most four other keys are stored as denied for one minion id.
     for number in 1..=4 {
         let command = KeyCommand::Submit {
-            minion: id("a"),
+            minion: minion_id("a"),
             public_key: public_key("a", number),
             source: None,
         };
@@ -601,13 +621,13 @@ fn limits_of_the_truth_are_refusals() {
     }
 
     let fifth =
-        KeyCommand::Submit { minion: id("a"), public_key: public_key("a", 5), source: None };
+        KeyCommand::Submit { minion: minion_id("a"), public_key: public_key("a", 5), source: None };
     assert!(matches!(replica.run(Command::Key(fifth)), Err(CommandError::Limit(_))));
-    assert_eq!(replica.state.key(&id("a")).unwrap().fingerprint(), fingerprint("a"));
+    assert_eq!(replica.tables.key(&minion_id("a")).unwrap().fingerprint(), fingerprint("a"));
 
     // A second open job is refused.
-    replica.open(0, &[1]);
-    replica.pass(1);
+    replica.open_job(0, &[1]);
+    replica.advance_seconds(1);
     let second = job(replica.now, 0, &[1], 1000);
     let refused = replica.run(Command::Job(JobCommand::Open { job: sign(&second) })).unwrap_err();
     assert!(

@@ -8,7 +8,7 @@ use saltern_store::command::{
 use saltern_store::kv::Engine;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::kv::rocks::RocksEngine;
-use saltern_store::{AppliedEntry, Item, Payload, StoreHealth, Tables};
+use saltern_store::{AppliedEntry, CommittedEntry, Payload, StoreHealth, Tables};
 use saltern_wire::access::Actor;
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::io::Address;
@@ -23,13 +23,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// A storage engine with a temporary directory.
-pub struct Bench {
+pub struct TestStorage {
     pub name: &'static str,
     pub engine: Arc<dyn Engine>,
     dir: tempfile::TempDir,
 }
 
-impl Bench {
+impl TestStorage {
     pub fn rocks() -> Self {
         Self { name: "rocks", engine: Arc::new(RocksEngine), dir: tempfile::tempdir().unwrap() }
     }
@@ -52,51 +52,59 @@ impl Bench {
     }
 
     /// Opens the tables in this storage.
-    pub fn state(&self) -> Arc<Tables> {
+    pub fn open_tables(&self) -> Arc<Tables> {
         Tables::open(self.engine.clone(), &self.dir("state"), StoreHealth::new()).unwrap()
     }
 }
 
 /// A single replica without Raft. Tests apply commands directly to its tables.
-pub struct World {
-    pub state: Arc<Tables>,
+pub struct TestReplica {
+    pub tables: Arc<Tables>,
     /// The log index of the next entry.
-    pub next: u64,
+    pub next_index: u64,
     /// The time that is stamped on the next proposal.
     pub now: LogicalTime,
 }
 
 /// The time at which tests start, 2026-11-23 00:00:00 UTC, in microseconds since the Unix epoch.
-pub const BEGIN: LogicalTimeMicros = 1_795_392_000_000_000;
+pub const START_MICROS: LogicalTimeMicros = 1_795_392_000_000_000;
 type LogicalTimeMicros = u64;
 
-impl World {
-    pub fn new(storage: &Bench) -> Self {
-        Self { state: storage.state(), next: 1, now: LogicalTime::from_unix_micros(BEGIN) }
+impl TestReplica {
+    pub fn new(storage: &TestStorage) -> Self {
+        Self {
+            tables: storage.open_tables(),
+            next_index: 1,
+            now: LogicalTime::from_unix_micros(START_MICROS),
+        }
     }
 
     /// Builds the next log entry from `command`, without applying it.
-    pub fn item(&mut self, command: Command) -> Item {
-        self.item_as(None, command)
+    pub fn command_entry(&mut self, command: Command) -> CommittedEntry {
+        self.request_entry(None, command)
     }
 
     /// Builds the next log entry from `command` with the id `request`, without applying it.
-    pub fn item_as(&mut self, request: Option<RequestId>, command: Command) -> Item {
+    pub fn request_entry(
+        &mut self,
+        request: Option<RequestId>,
+        command: Command,
+    ) -> CommittedEntry {
         let proposal = Proposal { request, by: MasterId(1), stamp: self.now, command, actor: None };
         self.entry(Payload::Proposal(Arc::new(proposal)))
     }
 
     /// Builds the next log entry from `payload`, without applying it.
-    pub fn entry(&mut self, payload: Payload) -> Item {
-        let index = self.next;
-        self.next += 1;
-        Item { index, position: format!("1.{index}").into_bytes(), payload }
+    pub fn entry(&mut self, payload: Payload) -> CommittedEntry {
+        let index = self.next_index;
+        self.next_index += 1;
+        CommittedEntry { index, position: format!("1.{index}").into_bytes(), payload }
     }
 
     /// Applies `command` as the next log entry, and returns its reply and effects.
     pub fn apply(&mut self, command: Command) -> AppliedEntry {
-        let item = self.item(command);
-        self.state.apply(&[item]).unwrap().remove(0)
+        let item = self.command_entry(command);
+        self.tables.apply(&[item]).unwrap().remove(0)
     }
 
     /// Applies `command` on behalf of `actor`, and returns its reply or rejection.
@@ -110,7 +118,7 @@ impl World {
         };
 
         let item = self.entry(Payload::Proposal(Arc::new(proposal)));
-        self.state.apply(&[item]).unwrap().remove(0).applied
+        self.tables.apply(&[item]).unwrap().remove(0).applied
     }
 
     /// Applies `command`, and returns its reply or rejection.
@@ -119,21 +127,21 @@ impl World {
     }
 
     /// Advances the clock that stamps the following proposals.
-    pub fn pass(&mut self, seconds: u64) {
+    pub fn advance_seconds(&mut self, seconds: u64) {
         self.now = self.now.plus(std::time::Duration::from_secs(seconds));
     }
 
     /// Submits and accepts the keys of the minions `names`, which get their ordinals in that order.
     pub fn enrol(&mut self, names: &[&str]) {
         for name in names {
-            self.run(submit(name)).unwrap();
-            self.run(accept(name)).unwrap();
+            self.run(submit_key(name)).unwrap();
+            self.run(accept_key(name)).unwrap();
         }
     }
 
     /// Opens a `test.ping` job that the minions `ordinals` can accept for a minute. `slot` makes
     /// the jid unique among jobs of the same time.
-    pub fn open(&mut self, slot: u64, ordinals: &[u32]) -> JobId {
+    pub fn open_job(&mut self, slot: u64, ordinals: &[u32]) -> JobId {
         let job = job(self.now, slot, ordinals, 60_000);
         let jid = job.jid;
         self.run(Command::Job(JobCommand::Open { job: sign(&job) })).unwrap();
@@ -141,7 +149,7 @@ impl World {
     }
 }
 
-pub fn id(name: &str) -> MinionId {
+pub fn minion_id(name: &str) -> MinionId {
     MinionId::new(name).unwrap()
 }
 
@@ -161,40 +169,49 @@ pub fn fingerprint(name: &str) -> Fingerprint {
     public_key(name, 0).fingerprint()
 }
 
-pub fn submit(name: &str) -> Command {
+pub fn submit_key(name: &str) -> Command {
     Command::Key(KeyCommand::Submit {
-        minion: id(name),
+        minion: minion_id(name),
         public_key: public_key(name, 0),
         source: None,
     })
 }
 
-pub fn accept(name: &str) -> Command {
-    Command::Key(KeyCommand::Accept { keys: vec![(id(name), fingerprint(name))], by: "ops".into() })
+pub fn accept_key(name: &str) -> Command {
+    Command::Key(KeyCommand::Accept {
+        keys: vec![(minion_id(name), fingerprint(name))],
+        by: "ops".into(),
+    })
 }
 
-pub fn delete(name: &str) -> Command {
-    Command::Key(KeyCommand::Delete { keys: vec![(id(name), fingerprint(name))], by: "ops".into() })
+pub fn delete_key(name: &str) -> Command {
+    Command::Key(KeyCommand::Delete {
+        keys: vec![(minion_id(name), fingerprint(name))],
+        by: "ops".into(),
+    })
 }
 
-pub fn reject(name: &str) -> Command {
-    Command::Key(KeyCommand::Reject { keys: vec![(id(name), fingerprint(name))], by: "ops".into() })
+pub fn reject_key(name: &str) -> Command {
+    Command::Key(KeyCommand::Reject {
+        keys: vec![(minion_id(name), fingerprint(name))],
+        by: "ops".into(),
+    })
 }
 
 /// Builds the command with which the minion `name` reports its incarnation and the grain `os`.
-pub fn facts(name: &str, incarnation: u64, os: &str) -> Command {
+pub fn report_grains(name: &str, incarnation: u64, os: &str) -> Command {
     let mut facts = Map::new();
     facts.insert("os".into(), os.into());
 
     Command::Minion(MinionCommand::Facts {
-        minion: id(name),
+        minion: minion_id(name),
         incarnation,
         version: "0.1.0".into(),
         facts,
     })
 }
 
-pub fn set(name: &str, value: Value) -> Command {
+pub fn set_setting(name: &str, value: Value) -> Command {
     Command::Settings(SettingsCommand::Set { name: name.into(), value })
 }
 
@@ -238,25 +255,25 @@ pub fn outcome(value: &str, success: bool) -> Outcome {
 }
 
 /// Splits `outcome` into the parts in which a minion sends its return.
-pub fn parts(jid: JobId, outcome: &Outcome) -> Vec<ReturnPart> {
+pub fn return_parts(jid: JobId, outcome: &Outcome) -> Vec<ReturnPart> {
     ReturnPart::split(jid, outcome).unwrap()
 }
 
 /// Builds the command that records `parts` of a return from the minion `ordinal`.
-pub fn record(ordinal: u32, parts: Vec<ReturnPart>) -> Command {
+pub fn record_return(ordinal: u32, parts: Vec<ReturnPart>) -> Command {
     let returns = parts.into_iter().map(|part| (Ordinal(ordinal), part)).collect();
     Command::Job(JobCommand::Record { returns })
 }
 
 /// Builds the command that records that the minion `ordinal` has accepted the job.
-pub fn take(jid: JobId, ordinal: u32) -> Command {
+pub fn accept_job(jid: JobId, ordinal: u32) -> Command {
     Command::Job(JobCommand::Accept { accepted: vec![(jid, Ordinal(ordinal))] })
 }
 
 /// Builds one command that records the acceptance of the job by the minion `accepted` and a return
 /// from the minion `returned`.
 pub fn deliver(jid: JobId, accepted: u32, returned: u32) -> Command {
-    let returns = parts(jid, &outcome("true", true))
+    let returns = return_parts(jid, &outcome("true", true))
         .into_iter()
         .map(|part| (Ordinal(returned), part))
         .collect();
@@ -275,7 +292,12 @@ pub fn affirm(ordinal: u32, function: &str, held: (u64, u64), stamp: (u64, u64))
 }
 
 /// Builds the command that reports a mine value. `stamp` is a pair of incarnation and counter.
-pub fn mine(ordinal: u32, function: &str, value: Option<Value>, stamp: (u64, u64)) -> Command {
+pub fn report_mine(
+    ordinal: u32,
+    function: &str,
+    value: Option<Value>,
+    stamp: (u64, u64),
+) -> Command {
     let stamp = saltern_wire::mine::MineStamp { incarnation: stamp.0, counter: stamp.1 };
     let report = saltern_wire::mine::MineReport { function: function.into(), value, stamp };
     Command::Mine(MineCommand::Report { minion: Ordinal(ordinal), reports: vec![report] })
@@ -349,7 +371,7 @@ pub fn bootstrap_at(level: u32) -> Command {
 }
 
 /// Returns the content of the tables' `CURRENT` file when the instance directory `number` is live.
-pub fn current(number: u64) -> Vec<u8> {
+pub fn current_file_content(number: u64) -> Vec<u8> {
     let name = format!("state-{number}");
     format!("{name} {:08x}\n", crc32c::crc32c(name.as_bytes())).into_bytes()
 }
@@ -360,6 +382,6 @@ pub fn digest(tables: &Tables) -> [u8; 32] {
 }
 
 /// Returns the absolute form of `path`, which is relative to this crate's `tests` directory.
-pub fn here(path: &str) -> PathBuf {
+pub fn test_data_path(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(path)
 }

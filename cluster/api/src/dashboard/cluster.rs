@@ -57,8 +57,8 @@ async fn forecast_region_losses(api: &Arc<Api>, status: &ClusterStatus) -> Vec<(
 
     let mut forecasts = Vec::new();
     for name in names.into_iter().take(FORECASTS_MAX) {
-        let query = Query(region::Asked { lose: format!("region:{name}") });
-        let answer = region::foretell(State(Arc::clone(api)), Fresh::whatever(), query).await;
+        let query = Query(region::ForecastQuery { lose: format!("region:{name}") });
+        let answer = region::predict(State(Arc::clone(api)), Fresh::already_checked(), query).await;
 
         // A failed forecast is left out, because the rest of the page is useful without it.
         if let Ok(answer) = answer {

@@ -99,7 +99,7 @@ pub fn badge(tone: Tone, label: impl Display) -> Markup {
 ///
 /// Returns `None` if all masters reported, or if `coverage` is `None`.
 pub fn coverage_warning(coverage: Option<Coverage>) -> Option<Markup> {
-    let coverage = coverage.filter(|coverage| !coverage.is_whole())?;
+    let coverage = coverage.filter(|coverage| !coverage.is_complete())?;
     let masters = plural(coverage.masters_all, "master");
     Some(badge(Tone::Warn, format!("by what {} of {masters} say", coverage.masters_heard)))
 }

@@ -10,7 +10,7 @@ use super::session::{PostedForm, Viewer, redirect};
 use super::text::{plural, truncate};
 use super::{json, states};
 use crate::http::{HttpError, Operator, PathPart, Query};
-use crate::routes::extract::{Fresh, RequestName};
+use crate::routes::extract::{ClientRequestId, Fresh};
 use crate::routes::{Api, changes, history, hold, job};
 use axum::Extension;
 use axum::extract::{self, State};
@@ -18,9 +18,9 @@ use axum::response::Response;
 use maud::{Markup, html};
 use saltern_delivery::watch::Returns;
 use saltern_wire::access::Role;
-use saltern_wire::api::changes::Changes;
+use saltern_wire::api::changes::JobChanges;
 use saltern_wire::api::{
-    ApiErrorCode, JobHistory, JobPage, JobState, JobSummary, JobView, Missing, ReturnView,
+    ApiErrorCode, JobHistory, JobPage, JobState, JobSummary, JobView, MissingMinion, ReturnView,
 };
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
@@ -56,11 +56,11 @@ pub async fn list(
     Query(parameters): Query<ListParameters>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let query = job::Page {
+    let query = job::JobListQuery {
         limit: Some(JOBS_PER_PAGE),
         before: parameters.before,
         active: parameters.active,
-        ..job::Page::default()
+        ..job::JobListQuery::default()
     };
 
     let answer = job::list(State(Arc::clone(&api)), operator, Query(query), fresh).await?;
@@ -226,7 +226,7 @@ pub async fn show(
     // they are listed like those of any other job.
     let changes = if states::returns_state_results(&job.function) {
         let state = State(Arc::clone(&api));
-        let answer = changes::show(state, operator, PathPart(jid), Fresh::whatever()).await;
+        let answer = changes::show(state, operator, PathPart(jid), Fresh::already_checked()).await;
         answer.ok().map(|answer| answer.0.value)
     } else {
         None
@@ -249,7 +249,7 @@ pub async fn show(
 pub(super) fn show_body(
     viewer: &Viewer,
     view: &JobView,
-    changes: Option<&Changes>,
+    changes: Option<&JobChanges>,
     parameters: &ShowParameters,
     now: LogicalTime,
 ) -> Markup {
@@ -352,7 +352,7 @@ fn missing_minions(view: &JobView) -> Markup {
     }
 }
 
-fn missing_row(name: Markup, missing: &Missing) -> Markup {
+fn missing_row(name: Markup, missing: &MissingMinion) -> Markup {
     html! {
         tr {
             th scope="row" { (name) }
@@ -436,12 +436,12 @@ pub async fn show_result(
         return Err(HttpError::new(ApiErrorCode::NotFound, message));
     }
 
-    let answer = history::tell(
+    let answer = history::show(
         State(Arc::clone(&api)),
         operator,
         PathPart(jid.to_string()),
-        Query(history::Part { minion: minion.clone() }),
-        Fresh::whatever(),
+        Query(history::HistoryQuery { minion: minion.clone() }),
+        Fresh::already_checked(),
     )
     .await?;
     let (_, history) = Freshness::split(answer);
@@ -632,7 +632,7 @@ pub async fn change(
     PathPart(jid): PathPart,
     Extension(form): Extension<PostedForm>,
 ) -> Result<Response, HttpError> {
-    let request = RequestName::new(form.field("request").parse::<RequestId>()?);
+    let request = ClientRequestId::new(form.field("request").parse::<RequestId>()?);
     let job = PathPart(jid.clone());
 
     let freshness = match form.field("operation") {

@@ -12,10 +12,10 @@ use super::layout::{Freshness, Page, Tab, all_events};
 use super::session::{PostedForm, Viewer, redirect};
 use super::text::{NO_VALUE, plural};
 use crate::http::{HttpError, JsonBody, Operator, Query};
-use crate::routes::extract::{Fresh, RequestName};
+use crate::routes::extract::{ClientRequestId, Fresh};
 use crate::routes::filter::GlobFilter;
 use crate::routes::key::{self, Decision};
-use crate::routes::{Api, step_name};
+use crate::routes::{Api, step_request_id};
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
@@ -346,7 +346,8 @@ pub async fn decide(
     for (index, select) in (0_u32..).zip(keys) {
         let state = State(Arc::clone(&api));
         let operator = Extension(operator.clone());
-        let request = RequestName::new(step_name(request_id, index * REQUEST_IDS_PER_KEY));
+        let request =
+            ClientRequestId::new(step_request_id(request_id, index * REQUEST_IDS_PER_KEY));
 
         // The confirmation page showed each key's state, so the user also means decided keys.
         let body = JsonBody(KeyDecision { select, include_decided: true });

@@ -36,9 +36,9 @@ pub mod session;
 mod states;
 mod text;
 
-use crate::http::Patience;
-use crate::http::asking::deadline;
-use crate::http::authorise::{authorise, require};
+use crate::http::DeadlineState;
+use crate::http::asking::enforce_deadline;
+use crate::http::authorise::{authorise, require_role};
 use crate::routes::{Api, event, job};
 use axum::Router;
 use axum::body::to_bytes;
@@ -89,7 +89,7 @@ const SECURITY_HEADERS: [(HeaderName, HeaderValue); 7] = [
 const ERROR_BYTES_MAX: usize = 64 * 1024;
 
 /// Builds the routes of the web UI. Of the layers on a route, the one added last runs first.
-pub fn router(api: &Arc<Api>, patience: Patience) -> Router<Arc<Api>> {
+pub fn router(api: &Arc<Api>, patience: DeadlineState) -> Router<Arc<Api>> {
     let viewer_pages = Router::new()
         .route("/ui/", get(cluster::show))
         .route("/ui/minions", get(minions::list))
@@ -111,12 +111,12 @@ pub fn router(api: &Arc<Api>, patience: Patience) -> Router<Arc<Api>> {
         .route("/ui/jobs/{jid}/change", get(jobs::confirm).post(jobs::change));
     let admin_pages = Router::new().route("/ui/keys/decide", get(keys::confirm).post(keys::decide));
 
-    let require_role = |role: Role| from_fn_with_state((role, api.consensus.clone()), require);
+    let require_role = |role: Role| from_fn_with_state((role, api.consensus.clone()), require_role);
     let pages = viewer_pages
         .route_layer(require_role(Role::Viewer))
         .merge(operator_pages.route_layer(require_role(Role::Operator)))
         .merge(admin_pages.route_layer(require_role(Role::Admin)))
-        .route_layer(from_fn_with_state(patience.clone(), deadline))
+        .route_layer(from_fn_with_state(patience.clone(), enforce_deadline))
         .route_layer(from_fn_with_state(Arc::clone(api), render_errors));
 
     // Streams have no deadline. They end when the session does.
@@ -133,7 +133,7 @@ pub fn router(api: &Arc<Api>, patience: Patience) -> Router<Arc<Api>> {
 
     let signing_in = Router::new()
         .route("/ui/login", post(login::sign_in))
-        .route_layer(from_fn_with_state(patience, deadline))
+        .route_layer(from_fn_with_state(patience, enforce_deadline))
         .route_layer(from_fn_with_state(api.authenticator().clone(), authorise))
         .route_layer(from_fn_with_state(Arc::clone(api), session::read_sign_in_form));
 

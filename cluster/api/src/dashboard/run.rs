@@ -8,14 +8,14 @@ use super::layout::{Freshness, Page, Tab};
 use super::session::{PostedForm, Viewer, redirect};
 use super::text::plural;
 use crate::http::{HttpError, JsonBody, Operator, Query};
-use crate::routes::extract::{Fresh, RequestName};
+use crate::routes::extract::{ClientRequestId, Fresh};
 use crate::routes::{Api, job};
 use axum::Extension;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use maud::{Markup, html};
-use saltern_wire::api::{ApiErrorCode, Submit};
+use saltern_wire::api::{ApiErrorCode, SubmitJobRequest};
 use saltern_wire::io::draw;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{Map, MinionId, Ordinal, RequestId};
@@ -89,7 +89,7 @@ pub async fn show(
             minions.sort();
 
             // The preview must not reveal minions outside the scope of the user's token.
-            minions.retain(|minion| operator.sees(minion));
+            minions.retain(|minion| operator.can_read(minion));
             Ok(minions)
         })
         .await?;
@@ -229,9 +229,9 @@ pub async fn submit(
     operator: Extension<Operator>,
     Extension(form): Extension<PostedForm>,
 ) -> Result<Response, HttpError> {
-    let request = RequestName::new(form.field("request").parse::<RequestId>()?);
+    let request = ClientRequestId::new(form.field("request").parse::<RequestId>()?);
     let kind = parse_target_kind(form.field("kind"))?;
-    let job = Submit {
+    let job = SubmitJobRequest {
         target: Target { kind, expression: form.field("target").to_owned() },
         function: form.field("function").trim().to_owned(),
         arguments: Vec::new(),

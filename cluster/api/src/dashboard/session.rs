@@ -199,7 +199,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Viewer {
 ///
 /// Rotating the state secret changes the key, and thereby signs every user out.
 fn cookie_sealer(api: &Api) -> Option<Sealer> {
-    let secret = api.credentials.ring.in_force(&api.consensus.tables().ca()?)?;
+    let secret = api.credentials.ring.current_secret(&api.consensus.tables().ca()?)?;
     Some(Sealer::new(blake3::derive_key("saltern 2026 page session", secret.as_slice())))
 }
 

@@ -11,8 +11,8 @@ use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
 use maud::{Markup, html};
-use saltern_delivery::watch::changes::states_of;
-use saltern_wire::api::changes::{Changes, Drift, StateStatus, StateSummary};
+use saltern_delivery::watch::changes::parse_state_results;
+use saltern_wire::api::changes::{Drift, JobChanges, StateStatus, StateSummary};
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::{JobId, LogicalTime, MinionId, Value};
 use std::collections::BTreeSet;
@@ -60,13 +60,13 @@ pub(super) fn returns_state_results(function: &str) -> bool {
 
 /// Renders the results of a job with one entry for each distinct change, and the minions that
 /// share it.
-pub(super) fn distinct_changes(job: &Changes) -> Markup {
+pub(super) fn distinct_changes(job: &JobChanges) -> Markup {
     let plan = job.plan.filter(|_| !job.changes.is_empty());
 
     html! {
         h2 { (plural(job.changes.len(), "distinct change")) }
         dl class="facts small" {
-            (fact("Revisions", code(job.revisions_in_words())))
+            (fact("Revisions", code(job.format_revisions())))
             @if let Some(plan) = plan {
                 (fact("To do exactly this", html! { code { "saltern apply " (plan) } }))
             }
@@ -98,7 +98,7 @@ pub(super) fn distinct_changes(job: &Changes) -> Markup {
 
 /// Renders one minion's return as a list of states. Returns `None` if it holds no state results.
 pub(super) fn state_results(value: &Value) -> Option<Markup> {
-    let states = states_of(value).filter(|states| !states.is_empty())?;
+    let states = parse_state_results(value).filter(|states| !states.is_empty())?;
     let entries = value.as_object()?.values();
     let revisions: BTreeSet<_> =
         entries.filter_map(|entry| entry["__revision__"].as_str()).collect();

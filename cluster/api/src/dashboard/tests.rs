@@ -15,8 +15,8 @@ use saltern_wire::access::Role;
 use saltern_wire::api::drills::ReportSummary;
 use saltern_wire::api::{
     ClusterStatus, Coverage, HistoryStep, HistoryStepKind, JobHistory, JobPage, JobState,
-    JobSummary, JobView, KeySelection, KeyView, MemberStatus, MinionList, MinionView, Missing,
-    Presence, ReturnView,
+    JobSummary, JobView, KeySelection, KeyView, MemberStatus, MinionList, MinionView,
+    MissingMinion, Presence, ReturnView,
 };
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Address;
@@ -220,7 +220,7 @@ fn job_view(text: &str) -> JobView {
         master: text.to_owned(),
         minions: vec![web.clone(), db.clone()],
         returns: BTreeMap::from([(web, returned)]),
-        missing: vec![Missing::new(db, Progress::Waiting, text.to_owned())],
+        missing: vec![MissingMinion::new(db, Progress::Waiting, text.to_owned())],
         coverage: PARTIAL_COVERAGE,
         unmatched: Vec::new(),
         next: None,

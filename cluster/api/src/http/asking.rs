@@ -22,15 +22,15 @@ use std::time::Duration;
 
 /// The extra time that a request may run after its deadline, so that its handler can report the
 /// outcome.
-const GRACE: Duration = Duration::from_millis(250);
+const DEADLINE_GRACE: Duration = Duration::from_millis(250);
 
 tokio::task_local! {
-    static ASKING: Asking;
+    static ASKING: RequestContext;
 }
 
 /// The context of the API request that is being served: its client and its deadline.
 #[derive(Debug, Clone)]
-pub struct Asking {
+pub struct RequestContext {
     /// The client that sent the request.
     pub client: Client,
     /// The time at which the client stops waiting, on this master's monotonic clock.
@@ -40,7 +40,7 @@ pub struct Asking {
     confirmed: Arc<AtomicBool>,
 }
 
-impl Asking {
+impl RequestContext {
     /// Creates the context for a request of `client` that no majority has confirmed yet.
     fn new(client: Client, deadline: Duration) -> Self {
         Self { client, deadline, confirmed: Arc::default() }
@@ -61,13 +61,13 @@ impl Asking {
 
 /// Returns the context of the request that the current task is serving, or `None` outside a
 /// request.
-pub fn asking() -> Option<Asking> {
+pub fn current_request() -> Option<RequestContext> {
     ASKING.try_with(Clone::clone).ok()
 }
 
 /// The state of the middleware that enforces request deadlines.
 #[derive(Clone)]
-pub struct Patience {
+pub struct DeadlineState {
     /// This master's clock.
     pub clock: Arc<dyn Clock>,
     /// The log in which timed-out requests are counted.
@@ -76,8 +76,12 @@ pub struct Patience {
 
 /// Runs a request with a deadline, as axum middleware, and responds with a timeout error if the
 /// handler exceeds it. Do not use it for streams, which last as long as the client watches.
-pub async fn deadline(State(state): State<Patience>, request: Request, next: Next) -> Response {
-    let timeout = match wanted(request.headers()) {
+pub async fn enforce_deadline(
+    State(state): State<DeadlineState>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let timeout = match requested_timeout(request.headers()) {
         Ok(timeout) => timeout,
         Err(error) => return error.into_response(),
     };
@@ -85,19 +89,19 @@ pub async fn deadline(State(state): State<Patience>, request: Request, next: Nex
 
     let is_read = request.method() == Method::GET;
     let deadline = state.clock.monotonic() + timeout;
-    let work = ASKING.scope(Asking::new(client, deadline), next.run(request));
-    match tokio::time::timeout(timeout + GRACE, work).await {
+    let work = ASKING.scope(RequestContext::new(client, deadline), next.run(request));
+    match tokio::time::timeout(timeout + DEADLINE_GRACE, work).await {
         Ok(response) => response,
         Err(_) => {
-            state.rejections.expire(Queue::Api);
-            late(timeout, is_read).into_response()
+            state.rejections.count_expired(Queue::Api);
+            timeout_error(timeout, is_read).into_response()
         }
     }
 }
 
 /// Returns the error for a request that did not finish within `timeout`. A read gets `Busy`. A
 /// write gets `Unknown`, because it may still be committed.
-pub fn late(timeout: Duration, is_read: bool) -> HttpError {
+pub fn timeout_error(timeout: Duration, is_read: bool) -> HttpError {
     let ms = timeout.as_millis();
     if is_read {
         let message = format!(
@@ -114,7 +118,7 @@ pub fn late(timeout: Duration, is_read: bool) -> HttpError {
 
 /// Returns the timeout from the client's deadline header, capped at `REQUEST_TIMEOUT`, which is
 /// also the default. Fails if the header is not a positive number of milliseconds.
-fn wanted(headers: &HeaderMap) -> Result<Duration, HttpError> {
+fn requested_timeout(headers: &HeaderMap) -> Result<Duration, HttpError> {
     let Some(value) = headers.get(DEADLINE_HEADER) else { return Ok(REQUEST_TIMEOUT) };
     let text = value.to_str().unwrap_or("(not text)");
     match text.parse::<u64>() {
@@ -131,15 +135,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_a_majority_confirmed_for_a_request_is_known_to_its_handler_and_to_no_other_request()
-     {
+    async fn a_confirmation_is_visible_only_within_its_own_request() {
         let serve_request = |confirm: bool| {
-            ASKING.scope(Asking::new(Client::Unknown, Duration::from_secs(1)), async move {
+            ASKING.scope(RequestContext::new(Client::Unknown, Duration::from_secs(1)), async move {
                 // Read the flag from a clone on another thread, as handlers do. The task-local is
                 // not available there.
-                let context = asking().expect("a request is served");
+                let context = current_request().expect("a request is served");
                 if confirm {
-                    asking().expect("the same one").confirm();
+                    current_request().expect("the same one").confirm();
                 }
                 std::thread::spawn(move || context.is_confirmed())
                     .join()
@@ -149,6 +152,6 @@ mod tests {
 
         assert!(serve_request(true).await);
         assert!(!serve_request(false).await);
-        assert!(asking().is_none(), "nothing is asked outside of a request");
+        assert!(current_request().is_none(), "nothing is asked outside of a request");
     }
 }

@@ -19,7 +19,7 @@
 //! refused even for root.
 
 use super::error::HttpError;
-use super::rate::Rates;
+use super::rate::ApiRateLimiter;
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, header};
@@ -28,7 +28,7 @@ use axum::response::{IntoResponse, Response};
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::replica::Replica;
 use saltern_wire::access::proof::{ChannelBinding, TokenProof, public_key_of};
-use saltern_wire::access::{Actor, ApiToken, Grant, Role, Sight, TOKEN_PREFIX, TokenId};
+use saltern_wire::access::{Actor, ApiToken, Grant, ReadScope, Role, TOKEN_PREFIX, TokenId};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Clock;
@@ -44,14 +44,14 @@ const BOOTSTRAP_NAME: &str = "token";
 
 /// The maximum time to wait for this master to catch up with the log when it sees an unknown token.
 /// The token may just have been created on another master.
-const LOOK_AGAIN_WITHIN: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The interval at which an open stream checks that its token is still valid.
-const RENEW_EVERY: Duration = Duration::from_millis(500);
+const REVALIDATE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The maximum number of requests with unknown tokens that may wait for a catch-up at the same
 /// time. This bounds the load that token guessing puts on the Raft group.
-const LOOKS_MAX: usize = 2;
+const CATCH_UPS_MAX: usize = 2;
 
 /// The origin of a request: the listener and the peer. The connection adds it to each request's
 /// extensions.
@@ -81,14 +81,14 @@ pub struct Operator {
     /// the bootstrap token.
     pub token: Option<TokenId>,
     /// The minions whose data the operator may read.
-    pub sight: Sight,
+    pub scope: ReadScope,
 }
 
 impl Operator {
     /// Returns an unrestricted admin without an API token. It represents a caller that this master
     /// trusts on its own: a privileged local user, or a holder of the bootstrap token.
-    pub fn vouched(name: impl Into<String>) -> Self {
-        Self { name: name.into(), role: Role::Admin, token: None, sight: Sight::default() }
+    pub fn local_admin(name: impl Into<String>) -> Self {
+        Self { name: name.into(), role: Role::Admin, token: None, scope: ReadScope::default() }
     }
 
     /// Returns this operator's identity in the form that accompanies a command in the log.
@@ -99,8 +99,8 @@ impl Operator {
     /// Checks that the operator has at least the role `required`.
     ///
     /// Fails with `Forbidden` if it does not.
-    pub fn require(&self, required: Role) -> Result<(), HttpError> {
-        let grant = Grant::of(self.role);
+    pub fn require_role(&self, required: Role) -> Result<(), HttpError> {
+        let grant = Grant::from_role(self.role);
         grant
             .require(&self.name, required)
             .map_err(|denied| HttpError::new(ApiErrorCode::Forbidden, denied.to_string()))
@@ -111,12 +111,12 @@ impl Operator {
 #[derive(Clone)]
 pub struct Authenticator {
     /// This master's bootstrap token, if it has one.
-    token: Option<Arc<Zeroizing<String>>>,
+    bootstrap_token: Option<Arc<Zeroizing<String>>>,
     own_uid: u32,
     replica: Option<Arc<dyn Replica>>,
     /// The permits for catching up with the log because of an unknown token.
-    looks: Arc<Semaphore>,
-    rates: Option<Arc<Rates>>,
+    catch_up_permits: Arc<Semaphore>,
+    rates: Option<Arc<ApiRateLimiter>>,
 }
 
 impl Authenticator {
@@ -124,27 +124,27 @@ impl Authenticator {
     /// local processes of root and of the user `own_uid`.
     pub fn new(token: Option<Zeroizing<String>>, own_uid: u32) -> Self {
         Self {
-            token: token.map(Arc::new),
+            bootstrap_token: token.map(Arc::new),
             own_uid,
             replica: None,
-            looks: Arc::new(Semaphore::new(LOOKS_MAX)),
+            catch_up_permits: Arc::new(Semaphore::new(CATCH_UPS_MAX)),
             rates: None,
         }
     }
 
     /// Makes the authenticator also accept the API tokens in the tables of `replica`.
-    pub fn over(self, replica: Arc<dyn Replica>) -> Self {
+    pub fn with_replica(self, replica: Arc<dyn Replica>) -> Self {
         Self { replica: Some(replica), ..self }
     }
 
     /// Makes the authenticator also limit the rate of requests that arrive over the network.
-    pub fn paced(self, clock: Arc<dyn Clock>) -> Self {
-        Self { rates: Some(Arc::new(Rates::new(clock))), ..self }
+    pub fn with_rate_limits(self, clock: Arc<dyn Clock>) -> Self {
+        Self { rates: Some(Arc::new(ApiRateLimiter::new(clock))), ..self }
     }
 
     /// Authenticates a request by a token proof, a bearer token or the socket's user, and applies
     /// the rate limits. `binding` identifies the TLS connection that a proof must be made for.
-    async fn admit_paced(
+    async fn admit_with_rate_limits(
         &self,
         caller: Option<Caller>,
         binding: Option<ChannelBinding>,
@@ -160,7 +160,7 @@ impl Authenticator {
 
         // Failed attempts and authenticated requests count against separate limits.
         let Some(rates) = &self.rates else { return admitted };
-        let operator = admitted.map_err(|error| rates.deny(caller, error))?;
+        let operator = admitted.map_err(|error| rates.count_failure(caller, error))?;
         let limit =
             |replica: &Arc<dyn Replica>| replica.tables().settings().api_requests_per_second;
         if matches!(caller, Some(Caller::Remote { .. })) {
@@ -191,7 +191,7 @@ impl Authenticator {
 
         match caller {
             Some(Caller::Local { uid }) if uid == 0 || uid == self.own_uid => {
-                Ok(Operator::vouched(user_name(uid)))
+                Ok(Operator::local_admin(user_name(uid)))
             }
             Some(Caller::Local { uid }) => Err(denied(format!(
                 "user {uid} may not use this socket: run as root or as user {}, \
@@ -210,16 +210,17 @@ impl Authenticator {
     ///
     /// Fails with `Denied` if the token is malformed, unknown, revoked or expired.
     pub async fn identify(&self, text: &[u8]) -> Result<Operator, HttpError> {
-        if let Some(bootstrap_token) = &self.token
+        if let Some(bootstrap_token) = &self.bootstrap_token
             && bool::from(text.ct_eq(bootstrap_token.as_bytes()))
         {
-            return Ok(Operator::vouched(BOOTSTRAP_NAME));
+            return Ok(Operator::local_admin(BOOTSTRAP_NAME));
         }
 
         let parsed = std::str::from_utf8(text).ok().filter(|text| text.starts_with(TOKEN_PREFIX));
-        let token = parsed.and_then(|text| text.parse::<ApiToken>().ok()).ok_or_else(wrong)?;
+        let token =
+            parsed.and_then(|text| text.parse::<ApiToken>().ok()).ok_or_else(wrong_token)?;
         self.catch_up(token.id).await;
-        self.held(token.id, |key| token.public_key().0.ct_eq(&key.0).into())
+        self.operator_for_token(token.id, |key| token.public_key().0.ct_eq(&key.0).into())
     }
 
     /// Returns the operator whose token `proof` proves, for the TLS connection with this `binding`.
@@ -229,16 +230,14 @@ impl Authenticator {
         proof: &TokenProof,
         binding: &ChannelBinding,
     ) -> Result<Operator, HttpError> {
-        if self
-            .token
-            .as_ref()
-            .is_some_and(|bootstrap_token| proof.proves(&public_key_of(bootstrap_token), binding))
-        {
-            return Ok(Operator::vouched(BOOTSTRAP_NAME));
+        if self.bootstrap_token.as_ref().is_some_and(|bootstrap_token| {
+            proof.is_valid_for(&public_key_of(bootstrap_token), binding)
+        }) {
+            return Ok(Operator::local_admin(BOOTSTRAP_NAME));
         }
-        let id = proof.id.ok_or_else(wrong)?;
+        let id = proof.id.ok_or_else(wrong_token)?;
         self.catch_up(id).await;
-        self.held(id, |key| proof.proves(key, binding))
+        self.operator_for_token(id, |key| proof.is_valid_for(key, binding))
     }
 
     /// Catches up with the committed log if the token `id` is not in this master's tables. Does
@@ -246,10 +245,10 @@ impl Authenticator {
     async fn catch_up(&self, id: TokenId) {
         if let Some(replica) = &self.replica
             && replica.tables().token(id).is_none()
-            && let Ok(_permit) = self.looks.try_acquire()
+            && let Ok(_permit) = self.catch_up_permits.try_acquire()
         {
             // Ignore errors. The local tables decide in any case.
-            let _ = replica.confirm(LOOK_AGAIN_WITHIN).await;
+            let _ = replica.confirm(CATCH_UP_TIMEOUT).await;
         }
     }
 
@@ -257,18 +256,20 @@ impl Authenticator {
     /// scope.
     ///
     /// Fails with `Denied` if its token has expired or was revoked since.
-    pub fn renew(&self, operator: &Operator) -> Result<Operator, HttpError> {
-        operator.token.map_or_else(|| Ok(operator.clone()), |id| self.held(id, |_| true))
+    pub fn revalidate(&self, operator: &Operator) -> Result<Operator, HttpError> {
+        operator
+            .token
+            .map_or_else(|| Ok(operator.clone()), |id| self.operator_for_token(id, |_| true))
     }
 
     /// Waits until the operator's token expires or is revoked. Never returns for an operator
     /// without an API token.
-    pub async fn until_ended(&self, operator: Operator) {
+    pub async fn until_access_ends(&self, operator: Operator) {
         if operator.token.is_none() {
             std::future::pending::<()>().await;
         }
-        while self.renew(&operator).is_ok() {
-            tokio::time::sleep(RENEW_EVERY).await;
+        while self.revalidate(&operator).is_ok() {
+            tokio::time::sleep(REVALIDATE_INTERVAL).await;
         }
     }
 
@@ -276,15 +277,15 @@ impl Authenticator {
     /// proof against the token's public key.
     ///
     /// Fails with `Denied` if the token is unknown or expired, or if that check fails.
-    fn held(
+    fn operator_for_token(
         &self,
         id: TokenId,
         is_authentic: impl FnOnce(&PublicKey) -> bool,
     ) -> Result<Operator, HttpError> {
-        let Some(replica) = &self.replica else { return Err(unknown(id)) };
-        let Some(stored) = replica.tables().token(id) else { return Err(unknown(id)) };
+        let Some(replica) = &self.replica else { return Err(unknown_token(id)) };
+        let Some(stored) = replica.tables().token(id) else { return Err(unknown_token(id)) };
         if !is_authentic(&stored.public_key) {
-            return Err(unknown(id));
+            return Err(unknown_token(id));
         }
 
         let record = stored.record;
@@ -300,7 +301,7 @@ impl Authenticator {
         }
 
         Ok(Operator {
-            sight: record.grant.sight(),
+            scope: record.grant.read_scope(),
             name: record.name,
             role: record.grant.role,
             token: Some(id),
@@ -313,7 +314,7 @@ fn denied(message: impl Into<String>) -> HttpError {
 }
 
 /// Returns the error for a token that is neither the bootstrap token nor a well-formed API token.
-fn wrong() -> HttpError {
+fn wrong_token() -> HttpError {
     denied(
         "the bearer token is wrong: use one of `saltern token create`, \
          or the one in this master's api_token_file",
@@ -322,7 +323,7 @@ fn wrong() -> HttpError {
 
 /// Returns the error for an API token that does not exist or has the wrong secret. Callers cannot
 /// tell the two cases apart.
-fn unknown(id: TokenId) -> HttpError {
+fn unknown_token(id: TokenId) -> HttpError {
     denied(format!(
         "the bearer token {id} is unknown, was revoked or has ended: ask an admin for another one"
     ))
@@ -344,7 +345,7 @@ pub async fn authorise(
 ) -> Response {
     let caller = request.extensions().get::<Caller>().copied();
     let binding = request.extensions().get::<ChannelBinding>().copied();
-    match authenticator.admit_paced(caller, binding, request.headers()).await {
+    match authenticator.admit_with_rate_limits(caller, binding, request.headers()).await {
         Ok(operator) => {
             request.extensions_mut().insert(operator);
             next.run(request).await
@@ -365,20 +366,25 @@ pub async fn authorise(
 
 /// Rejects a request whose operator lacks the required role, as axum middleware. The rejection is
 /// recorded in the audit log.
-pub async fn require(
+pub async fn require_role(
     State((needs, consensus)): State<(Role, Consensus)>,
     Extension(operator): Extension<Operator>,
     request: Request,
     next: Next,
 ) -> Response {
-    match operator.require(needs) {
+    match operator.require_role(needs) {
         Ok(()) => next.run(request).await,
         Err(refusal) => {
             let path = request.uri().path();
             tracing::warn!(operator = operator.name, role = %operator.role, %needs, path, "refused a request");
             let target = format!("{} {path}", request.method());
             consensus
-                .note_denied(operator.actor(), "api.ask".into(), target, refusal.0.message.clone())
+                .audit_denied_request(
+                    operator.actor(),
+                    "api.ask".into(),
+                    target,
+                    refusal.0.message.clone(),
+                )
                 .await;
             refusal.into_response()
         }
@@ -410,7 +416,7 @@ mod tests {
 
     /// Creates the test token on `master`, with the name `ci` and a lifetime of `ttl_ms`
     /// milliseconds.
-    fn make(master: &MemoryReplica, grant: Grant, ttl_ms: u64) {
+    fn create_token(master: &MemoryReplica, grant: Grant, ttl_ms: u64) {
         let id = token().id;
         let public_key = token().public_key();
         let create = AccessCommand::Create { id, public_key, name: "ci".into(), grant, ttl_ms };
@@ -422,37 +428,40 @@ mod tests {
         HeaderMap::from_iter([(header::AUTHORIZATION, value)])
     }
 
-    async fn ask(authenticator: &Authenticator, text: &str) -> Result<Operator, ApiErrorCode> {
+    async fn authenticate(
+        authenticator: &Authenticator,
+        text: &str,
+    ) -> Result<Operator, ApiErrorCode> {
         authenticator.admit(None, &bearer(text)).await.map_err(|HttpError(failure)| failure.code)
     }
 
     #[tokio::test]
-    async fn a_token_of_the_truth_says_who_asks_until_it_ends() {
+    async fn an_api_token_identifies_its_operator_until_it_is_revoked() {
         let masters = MemoryReplica::bootstrap(2);
-        let authenticator = Authenticator::new(None, 990).over(masters[1].replica());
+        let authenticator = Authenticator::new(None, 990).with_replica(masters[1].replica());
         let text = token().text();
         assert_eq!(
-            ask(&authenticator, &text).await,
+            authenticate(&authenticator, &text).await,
             Err(ApiErrorCode::Denied),
             "it does not exist yet"
         );
 
         // Hold the second master back from applying the token. It must catch up before it rejects a
         // token as unknown.
-        masters[1].hold();
-        make(&masters[0], Grant::viewer(), 1_000_000);
-        let operator = ask(&authenticator, &text).await.expect("it was made");
+        masters[1].start_lagging();
+        create_token(&masters[0], Grant::viewer(), 1_000_000);
+        let operator = authenticate(&authenticator, &text).await.expect("it was made");
         assert_eq!(
             (operator.name.as_str(), operator.role, operator.token),
             ("ci", Role::Viewer, Some(token().id))
         );
-        assert_eq!(authenticator.renew(&operator), Ok(operator.clone()));
+        assert_eq!(authenticator.revalidate(&operator), Ok(operator.clone()));
 
         // Access does not end for a valid token, or for a local admin.
-        for valid_operator in [operator.clone(), Operator::vouched("root")] {
+        for valid_operator in [operator.clone(), Operator::local_admin("root")] {
             let ended = tokio::time::timeout(
                 Duration::from_millis(50),
-                authenticator.until_ended(valid_operator),
+                authenticator.until_access_ends(valid_operator),
             )
             .await;
             assert!(ended.is_err(), "a stream goes on as long as its token is good");
@@ -462,34 +471,38 @@ mod tests {
         let altered = format!("{}0", &text[..text.len() - 1]);
         assert_ne!(altered, text);
         for wrong in [altered.as_str(), "slt_", &text[1..], &token().id.to_string()] {
-            assert_eq!(ask(&authenticator, wrong).await, Err(ApiErrorCode::Denied), "{wrong}");
+            assert_eq!(
+                authenticate(&authenticator, wrong).await,
+                Err(ApiErrorCode::Denied),
+                "{wrong}"
+            );
         }
 
         // The token grants only its own role.
-        let forbidden = operator.require(Role::Admin).expect_err("it looks");
+        let forbidden = operator.require_role(Role::Admin).expect_err("it looks");
         assert_eq!(forbidden.0.code, ApiErrorCode::Forbidden);
         assert!(forbidden.0.message.contains("ci has the role viewer"), "{forbidden:?}");
-        assert_eq!(operator.require(Role::Viewer), Ok(()));
+        assert_eq!(operator.require_role(Role::Viewer), Ok(()));
 
         // Revoking the token ends new requests, sessions and streams.
         masters[0]
             .apply(Command::Access(AccessCommand::Revoke { id: token().id }), None)
             .applied
             .expect("revoked");
-        assert_eq!(ask(&authenticator, &text).await, Err(ApiErrorCode::Denied));
-        assert!(authenticator.renew(&operator).is_err(), "a session ends with its token");
-        tokio::time::timeout(Duration::from_secs(60), authenticator.until_ended(operator))
+        assert_eq!(authenticate(&authenticator, &text).await, Err(ApiErrorCode::Denied));
+        assert!(authenticator.revalidate(&operator).is_err(), "a session ends with its token");
+        tokio::time::timeout(Duration::from_secs(60), authenticator.until_access_ends(operator))
             .await
             .expect("so does a stream");
     }
 
     #[tokio::test]
-    async fn a_token_ends_by_itself_although_nothing_is_written() {
+    async fn a_token_expires_even_if_the_log_is_idle() {
         let masters = MemoryReplica::bootstrap(1);
-        let authenticator = Authenticator::new(None, 990).over(masters[0].replica());
-        make(&masters[0], Grant::admin(), 1_000);
+        let authenticator = Authenticator::new(None, 990).with_replica(masters[0].replica());
+        create_token(&masters[0], Grant::admin(), 1_000);
         let ended = async {
-            while ask(&authenticator, &token().text()).await.is_ok() {
+            while authenticate(&authenticator, &token().text()).await.is_ok() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };

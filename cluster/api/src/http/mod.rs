@@ -32,7 +32,7 @@ pub mod serve;
 pub mod sight;
 pub mod stall;
 
-pub use asking::{Patience, asking};
+pub use asking::{DeadlineState, current_request};
 pub use authorise::{Authenticator, Caller, Operator};
 pub use error::HttpError;
 pub use extract::{JsonBody, PathPart, Query};

@@ -18,45 +18,45 @@ use std::sync::Arc;
 
 /// The maximum number of clients that a rate limit tracks at one time. A client is forgotten after
 /// two seconds without a request.
-const ASKERS_MAX: usize = 8192;
+const TRACKED_CLIENTS_MAX: usize = 8192;
 
 /// The number of failed authentications per second that one address is allowed. A script with a
 /// wrong token tends to retry continuously.
-const WRONG_PER_SECOND: u32 = 5;
+const FAILURES_PER_SECOND: u32 = 5;
 
 /// The number of failed authentications that one address is allowed in a burst.
-const WRONG_BURST: u32 = 50;
+const FAILURE_BURST: u32 = 50;
 
 /// The key of a rate limit: an API token or a client's address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Whose {
+enum RateKey {
     Token(TokenId),
     Address(IpAddr),
 }
 
 /// The token buckets of the API's rate limits.
-struct Shares {
+struct RateBuckets {
     /// The configured limit for which the request buckets were created.
     per_second: u32,
-    asked: Buckets<Whose>,
-    wrong: Buckets<IpAddr>,
+    requests: Buckets<RateKey>,
+    failures: Buckets<IpAddr>,
 }
 
 /// The rate limiter for API requests that arrive over the network.
-pub struct Rates {
+pub struct ApiRateLimiter {
     clock: Arc<dyn Clock>,
-    shares: Mutex<Shares>,
+    buckets: Mutex<RateBuckets>,
 }
 
-impl Rates {
+impl ApiRateLimiter {
     /// Creates a limiter that has counted no requests yet.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        let buckets = Shares {
+        let buckets = RateBuckets {
             per_second: 0,
-            asked: Buckets::new(0, 0, ASKERS_MAX),
-            wrong: Buckets::new(WRONG_PER_SECOND, WRONG_BURST, ASKERS_MAX),
+            requests: Buckets::new(0, 0, TRACKED_CLIENTS_MAX),
+            failures: Buckets::new(FAILURES_PER_SECOND, FAILURE_BURST, TRACKED_CLIENTS_MAX),
         };
-        Self { clock, shares: Mutex::new(buckets) }
+        Self { clock, buckets: Mutex::new(buckets) }
     }
 
     /// Counts an authenticated request against the limits of its token and of its address.
@@ -75,18 +75,19 @@ impl Rates {
         }
 
         let now = self.clock.monotonic();
-        let mut buckets = self.shares.lock();
+        let mut buckets = self.buckets.lock();
         if buckets.per_second != per_second {
             buckets.per_second = per_second;
             // The setting has changed, so start new buckets. Allow bursts of two seconds' worth, as
             // scripts produce them.
-            buckets.asked = Buckets::new(per_second, per_second.saturating_mul(2), ASKERS_MAX);
+            buckets.requests =
+                Buckets::new(per_second, per_second.saturating_mul(2), TRACKED_CLIENTS_MAX);
         }
 
         // A request that exceeds the token's limit does not count against the address.
         let token_allows =
-            operator.token.is_none_or(|id| buckets.asked.take(Whose::Token(id), now));
-        if token_allows && buckets.asked.take(Whose::Address(peer.ip()), now) {
+            operator.token.is_none_or(|id| buckets.requests.take(RateKey::Token(id), now));
+        if token_allows && buckets.requests.take(RateKey::Address(peer.ip()), now) {
             return Ok(());
         }
 
@@ -105,10 +106,10 @@ impl Rates {
 
     /// Counts a failed authentication against the caller's address, and returns the error to send.
     /// This is `refusal` itself, or a `Busy` error if the address has failed too often.
-    pub fn deny(&self, caller: Option<Caller>, refusal: HttpError) -> HttpError {
+    pub fn count_failure(&self, caller: Option<Caller>, refusal: HttpError) -> HttpError {
         let Some(Caller::Remote { peer }) = caller else { return refusal };
-        let mut buckets = self.shares.lock();
-        if buckets.wrong.take(peer.ip(), self.clock.monotonic()) {
+        let mut buckets = self.buckets.lock();
+        if buckets.failures.take(peer.ip(), self.clock.monotonic()) {
             return refusal;
         }
 
@@ -124,15 +125,15 @@ impl Rates {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::access::{Role, Sight};
+    use saltern_wire::access::{ReadScope, Role};
     use std::sync::atomic::{AtomicU64, Ordering};
     use std::time::Duration;
 
     /// A test clock whose time, in milliseconds, is set by the test.
     #[derive(Default)]
-    struct Hand(AtomicU64);
+    struct ManualClock(AtomicU64);
 
-    impl Clock for Hand {
+    impl Clock for ManualClock {
         fn monotonic(&self) -> Duration {
             Duration::from_millis(self.0.load(Ordering::Relaxed))
         }
@@ -151,31 +152,35 @@ mod tests {
             name: format!("t{number}"),
             role: Role::Viewer,
             token: Some(TokenId([number; 8])),
-            sight: Sight::default(),
+            scope: ReadScope::default(),
         }
     }
 
     /// Makes 1,000 requests at a limit of 10 per second, and returns how many were admitted.
-    fn asked(rates: &Rates, caller: Option<Caller>, operator: &Operator) -> u32 {
+    fn count_admitted(rates: &ApiRateLimiter, caller: Option<Caller>, operator: &Operator) -> u32 {
         (0..1000).map(|_| u32::from(rates.admit(caller, operator, 10).is_ok())).sum()
     }
 
     #[test]
     fn each_token_and_each_address_has_its_share_and_the_socket_has_no_limit() {
-        let clock = Arc::new(Hand::default());
-        let rates = Rates::new(clock.clone());
-        assert_eq!(asked(&rates, remote(1), &bearer(1)), 20, "two seconds' worth at once");
-        assert_eq!(asked(&rates, remote(2), &bearer(1)), 0, "the token's share is used up");
+        let clock = Arc::new(ManualClock::default());
+        let rates = ApiRateLimiter::new(clock.clone());
+        assert_eq!(count_admitted(&rates, remote(1), &bearer(1)), 20, "two seconds' worth at once");
+        assert_eq!(
+            count_admitted(&rates, remote(2), &bearer(1)),
+            0,
+            "the token's share is used up"
+        );
 
         let HttpError(failure) = rates.admit(remote(2), &bearer(1), 10).expect_err("used up");
         assert_eq!(failure.code, ApiErrorCode::Busy);
         assert!(failure.message.contains("the token t1 asks more than 10 times"), "{failure}");
-        assert_eq!(asked(&rates, remote(1), &bearer(2)), 0, "the address's is, too");
-        assert_eq!(asked(&rates, remote(3), &bearer(3)), 20, "others have theirs");
-        assert_eq!(asked(&rates, Some(Caller::Local { uid: 0 }), &bearer(1)), 1000);
+        assert_eq!(count_admitted(&rates, remote(1), &bearer(2)), 0, "the address's is, too");
+        assert_eq!(count_admitted(&rates, remote(3), &bearer(3)), 20, "others have theirs");
+        assert_eq!(count_admitted(&rates, Some(Caller::Local { uid: 0 }), &bearer(1)), 1000);
 
         clock.0.store(1000, Ordering::Relaxed);
-        assert_eq!(asked(&rates, remote(1), &bearer(1)), 10, "it comes back");
+        assert_eq!(count_admitted(&rates, remote(1), &bearer(1)), 10, "it comes back");
         assert!(
             (0..1000).all(|_| rates.admit(remote(9), &bearer(9), 0).is_ok()),
             "no limit was set"
@@ -183,15 +188,17 @@ mod tests {
     }
 
     #[test]
-    fn guessing_is_answered_with_a_limit() {
-        let rates = Rates::new(Arc::new(Hand::default()));
+    fn failed_authentications_are_limited_per_address() {
+        let rates = ApiRateLimiter::new(Arc::new(ManualClock::default()));
         let wrong = || HttpError::new(ApiErrorCode::Denied, "wrong");
         let denied = |last_octet| {
             (0..200)
-                .filter(|_| rates.deny(remote(last_octet), wrong()).0.code == ApiErrorCode::Denied)
+                .filter(|_| {
+                    rates.count_failure(remote(last_octet), wrong()).0.code == ApiErrorCode::Denied
+                })
                 .count()
         };
         assert_eq!((denied(1), denied(1), denied(2)), (50, 0, 50));
-        assert_eq!(rates.deny(Some(Caller::Local { uid: 5 }), wrong()), wrong());
+        assert_eq!(rates.count_failure(Some(Caller::Local { uid: 5 }), wrong()), wrong());
     }
 }

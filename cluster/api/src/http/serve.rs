@@ -8,7 +8,7 @@
 
 use super::authorise::Caller;
 use super::error::HttpError;
-use super::stall::Draining;
+use super::stall::WriteTimeoutStream;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
@@ -19,7 +19,7 @@ use saltern_consensus::admission::Client;
 use saltern_consensus::admission::budget::FairBudget;
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_pubsub::congestion::Congestion;
-use saltern_pubsub::zmq::source;
+use saltern_pubsub::zmq::source_network;
 use saltern_wire::access::proof::{ChannelBinding, EXPORTER_LABEL};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::limits::HANDSHAKE_TIMEOUT_MS;
@@ -66,7 +66,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub struct ConnectionContext {
     router: Router,
     /// The budget of concurrent connections, shared fairly among clients.
-    places: FairBudget<Client>,
+    slots: FairBudget<Client>,
     rejections: Arc<RejectionLog>,
     cancel: CancellationToken,
 }
@@ -75,18 +75,18 @@ impl ConnectionContext {
     /// Creates a context whose connections are served by `router` until `cancel` is cancelled.
     /// Refused connections are counted in `rejections`.
     pub fn new(router: Router, rejections: Arc<RejectionLog>, cancel: CancellationToken) -> Self {
-        Self { router, places: FairBudget::new(CONNECTIONS_MAX), rejections, cancel }
+        Self { router, slots: FairBudget::new(CONNECTIONS_MAX), rejections, cancel }
     }
 
     /// Reserves a slot for one more connection of `client`. Returns `None`, and records the
     /// rejection, if the client already has its share.
-    fn enter(
+    fn reserve_slot(
         &self,
         client: &Client,
     ) -> Option<saltern_consensus::admission::budget::Reservation<Client>> {
-        let slot = self.places.take(client.clone(), 1);
+        let slot = self.slots.take(client.clone(), 1);
         if slot.is_none() {
-            self.rejections.refuse_of(Reason::ApiClient, &client.to_string());
+            self.rejections.count_and_report(Reason::ApiClient, &client.to_string());
         }
         slot
     }
@@ -94,7 +94,7 @@ impl ConnectionContext {
 
 /// The raw HTTP response for a client on the Unix socket that has too many connections. TLS
 /// connections are closed without a response.
-const TOO_MANY: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\ncontent-type: application/json\r\nretry-after: 1\r\n\
+const TOO_MANY_CONNECTIONS_RESPONSE: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\ncontent-type: application/json\r\nretry-after: 1\r\n\
     connection: close\r\ncontent-length: 178\r\n\r\n\
     {\"error\":{\"code\":\"busy\",\"message\":\"this client has too many connections already: close some\",\
     \"remedy\":\"wait for the seconds in Retry-After and ask again, or ask another master\"}}";
@@ -111,21 +111,21 @@ pub async fn serve_unix(listener: UnixListener, context: ConnectionContext, task
         match accepted.and_then(|(stream, _)| stream.peer_cred().map(|peer| (stream, peer))) {
             Ok((stream, peer)) => {
                 let client = Client::Local { uid: peer.uid() };
-                let Some(slot) = context.enter(&client) else {
+                let Some(slot) = context.reserve_slot(&client) else {
                     // Respond without waiting for the request. The client will find the response in
                     // its socket buffer.
-                    _ = stream.try_write(TOO_MANY);
+                    _ = stream.try_write(TOO_MANY_CONNECTIONS_RESPONSE);
                     continue;
                 };
 
-                let connection = converse(
+                let connection = serve_connection(
                     stream,
                     Caller::Local { uid: peer.uid() },
                     None,
                     client,
                     context.clone(),
                 );
-                tasks.spawn(holding(slot, connection));
+                tasks.spawn(run_holding_slot(slot, connection));
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection on the API's socket; trying again");
@@ -156,8 +156,8 @@ pub async fn serve_tls(
                 let client = client_at(peer);
 
                 // Close excess connections before spending any work on the TLS handshake.
-                let Some(slot) = context.enter(&client) else { continue };
-                prepare(&stream);
+                let Some(slot) = context.reserve_slot(&client) else { continue };
+                set_socket_options(&stream);
                 congestion.select(&stream);
 
                 let handshake = acceptor.accept(stream);
@@ -173,8 +173,14 @@ pub async fn serve_tls(
                                 None,
                             );
                             let binding = exported.ok().map(ChannelBinding);
-                            converse(stream, Caller::Remote { peer }, binding, client, context)
-                                .await;
+                            serve_connection(
+                                stream,
+                                Caller::Remote { peer },
+                                binding,
+                                client,
+                                context,
+                            )
+                            .await;
                         }
                         Ok(Err(error)) => {
                             tracing::debug!(%peer, %error, "a TLS handshake on the API's port failed")
@@ -185,7 +191,7 @@ pub async fn serve_tls(
                     }
                 };
 
-                tasks.spawn(holding(slot, connection));
+                tasks.spawn(run_holding_slot(slot, connection));
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection on the API's port; trying again");
@@ -198,21 +204,21 @@ pub async fn serve_tls(
 /// Returns the client against whose share a connection from `peer` is counted. All addresses of one
 /// IPv6 network count as one client.
 fn client_at(peer: SocketAddr) -> Client {
-    Client::Remote(source(peer.ip()))
+    Client::Remote(source_network(peer.ip()))
 }
 
 /// Enables `TCP_NODELAY` and keepalive on an accepted connection.
 ///
 /// Errors are ignored, because a broken socket soon fails on use as well. Even without keepalive, a
 /// vanished peer is noticed when it stops reading.
-fn prepare(stream: &TcpStream) {
+fn set_socket_options(stream: &TcpStream) {
     let _ = stream.set_nodelay(true);
     let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
     let _ = socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive);
 }
 
 /// Runs `connection` to its end, and then releases its `slot`.
-async fn holding(
+async fn run_holding_slot(
     slot: saltern_consensus::admission::budget::Reservation<Client>,
     connection: impl Future<Output = ()>,
 ) {
@@ -222,7 +228,7 @@ async fn holding(
 
 /// Serves the HTTP requests of one connection until it closes or the context is cancelled.
 /// `binding` is the channel binding of a TLS connection.
-async fn converse<S>(
+async fn serve_connection<S>(
     stream: S,
     caller: Caller,
     binding: Option<ChannelBinding>,
@@ -231,7 +237,7 @@ async fn converse<S>(
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let ConnectionContext { router, rejections, cancel, places: _ } = context;
+    let ConnectionContext { router, rejections, cancel, slots: _ } = context;
 
     // Attach the connection's identity to each request, for the middleware and the handlers.
     let request_client = client.clone();
@@ -251,7 +257,7 @@ async fn converse<S>(
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)
         .max_buf_size(HEADER_BYTES_MAX)
-        .serve_connection(TokioIo::new(Draining::new(stream)), service);
+        .serve_connection(TokioIo::new(WriteTimeoutStream::new(stream)), service);
     tokio::pin!(connection);
 
     // On cancellation, give a request in progress some time to finish.
@@ -264,15 +270,15 @@ async fn converse<S>(
     };
 
     if let Err(error) = result {
-        if stalled(&error) {
-            rejections.refuse_of(Reason::ApiSlowReader, &client.to_string());
+        if is_stall(&error) {
+            rejections.count_and_report(Reason::ApiSlowReader, &client.to_string());
         }
         tracing::debug!(?caller, %error, "an API connection ended early");
     }
 }
 
 /// Returns whether a connection failed because its client did not read the response.
-fn stalled(error: &hyper::Error) -> bool {
+fn is_stall(error: &hyper::Error) -> bool {
     let cause =
         std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<std::io::Error>());
     cause.is_some_and(|cause| cause.kind() == std::io::ErrorKind::TimedOut)
@@ -302,7 +308,8 @@ mod tests {
             RejectionLog::new(Arc::new(SystemClock::new())),
             CancellationToken::new(),
         );
-        let enter = |peer: &str| context.enter(&client_at(peer.parse().expect("an address")));
+        let enter =
+            |peer: &str| context.reserve_slot(&client_at(peer.parse().expect("an address")));
         let held: Vec<_> = (0..CONNECTIONS_MAX)
             .filter_map(|host| enter(&format!("[2001:db8::{host:x}]:9")))
             .collect();

@@ -15,33 +15,37 @@ use saltern_wire::event::Event;
 use saltern_wire::{MinionId, Value};
 
 /// The names of the fields in an event's data that contain lists of minions.
-const LISTS: [&str; 3] = ["minions", "new", "lost"];
+const MINION_LIST_FIELDS: [&str; 3] = ["minions", "new", "lost"];
 
 impl Operator {
     /// Returns whether this operator may read the data of `minion`.
-    pub fn sees(&self, minion: &MinionId) -> bool {
-        self.sight.has(minion)
+    pub fn can_read(&self, minion: &MinionId) -> bool {
+        self.scope.contains(minion)
     }
 
     /// Checks that this operator may read the data of `minion`.
     ///
     /// Fails with `Forbidden` unless the token's targets include `minion`.
-    pub fn look_at(&self, minion: &MinionId) -> Result<(), HttpError> {
-        if self.sees(minion) { Ok(()) } else { Err(self.unseen(&format!("minion {minion}"))) }
+    pub fn require_read(&self, minion: &MinionId) -> Result<(), HttpError> {
+        if self.can_read(minion) {
+            Ok(())
+        } else {
+            Err(self.out_of_scope(&format!("minion {minion}")))
+        }
     }
 
     /// Checks that this operator may read the data of every minion. Use it for data that concerns
     /// all minions, which `what` describes for the error message.
     ///
     /// Fails with `Forbidden` if the token is restricted to some targets.
-    pub fn look_at_all(&self, what: &str) -> Result<(), HttpError> {
-        if self.sight.is_whole() { Ok(()) } else { Err(self.unseen(what)) }
+    pub fn require_read_all(&self, what: &str) -> Result<(), HttpError> {
+        if self.scope.is_unrestricted() { Ok(()) } else { Err(self.out_of_scope(what)) }
     }
 
     /// Builds the `Forbidden` error for reading `what`. The message lists the operator's targets.
-    fn unseen(&self, what: &str) -> HttpError {
+    fn out_of_scope(&self, what: &str) -> HttpError {
         let name = &self.name;
-        let scope = &self.sight;
+        let scope = &self.scope;
         let message = format!(
             "{name} may not read {what}: its targets are {scope}; ask an admin for a token that may"
         );
@@ -50,32 +54,34 @@ impl Operator {
 
     /// Returns the ordinals (dense numeric ids) of the accepted minions whose data this operator
     /// may read, or `None` if the operator is unrestricted.
-    pub fn seen(&self, tables: &Tables) -> Option<RoaringBitmap> {
+    pub fn readable_ordinals(&self, tables: &Tables) -> Option<RoaringBitmap> {
         let ordinals = || {
             tables
                 .accepted()
                 .into_iter()
-                .filter(|(_, id)| self.sees(id))
+                .filter(|(_, id)| self.can_read(id))
                 .map(|(ordinal, _)| ordinal.0)
         };
-        (!self.sight.is_whole()).then(|| ordinals().collect())
+        (!self.scope.is_unrestricted()).then(|| ordinals().collect())
     }
 
     /// Removes from a job's `view` all minions that this operator may not read, and adjusts the
     /// summary's counts.
     ///
     /// Fails with `Forbidden` if the operator may read none of the job's minions.
-    pub fn part_of(&self, mut view: JobView) -> Result<JobView, HttpError> {
-        if self.sight.is_whole() {
+    pub fn filter_job(&self, mut view: JobView) -> Result<JobView, HttpError> {
+        if self.scope.is_unrestricted() {
             return Ok(view);
         }
 
-        view.minions.retain(|minion| self.sees(minion));
-        view.returns.retain(|minion, _| self.sees(minion));
-        view.missing.retain(|missing| self.sees(&missing.minion));
-        view.unmatched.retain(|missing| self.sees(&missing.minion));
+        view.minions.retain(|minion| self.can_read(minion));
+        view.returns.retain(|minion, _| self.can_read(minion));
+        view.missing.retain(|missing| self.can_read(&missing.minion));
+        view.unmatched.retain(|missing| self.can_read(&missing.minion));
         if view.minions.is_empty() {
-            return Err(self.unseen(&format!("the job {}, which is for others", view.summary.jid)));
+            return Err(
+                self.out_of_scope(&format!("the job {}, which is for others", view.summary.jid))
+            );
         }
 
         let count = |number: usize| cast::saturating::<u32>(number);
@@ -86,10 +92,10 @@ impl Operator {
 
     /// Returns whether this operator may read an event of a job's stream. An event about a single
     /// minion requires access to that minion.
-    pub fn sees_step(&self, event: &JobEvent) -> bool {
+    pub fn can_read_job_event(&self, event: &JobEvent) -> bool {
         match event {
-            JobEvent::Return { minion, .. } => self.sees(minion),
-            JobEvent::Missing(missing) => self.sees(&missing.minion),
+            JobEvent::Return { minion, .. } => self.can_read(minion),
+            JobEvent::Missing(missing) => self.can_read(&missing.minion),
             JobEvent::Batch(_) | JobEvent::Done { .. } => true,
         }
     }
@@ -98,8 +104,8 @@ impl Operator {
     ///
     /// Returns `None` if the event names minions and none of them is readable. For a restricted
     /// operator, also returns `None` for a master's notices, because they may concern any minion.
-    pub fn part_of_event(&self, mut event: Event) -> Option<Event> {
-        if self.sight.is_whole() {
+    pub fn filter_event(&self, mut event: Event) -> Option<Event> {
+        if self.scope.is_unrestricted() {
             return Some(event);
         }
 
@@ -107,12 +113,12 @@ impl Operator {
         let is_readable = |value: &Value| {
             let id =
                 value.get("id").unwrap_or(value).as_str().and_then(|id| MinionId::new(id).ok());
-            id.is_some_and(|id| self.sees(&id))
+            id.is_some_and(|id| self.can_read(&id))
         };
 
         let mut named = 0;
         let mut readable = 0;
-        for field in LISTS {
+        for field in MINION_LIST_FIELDS {
             if let Some(Value::Array(minions)) = event.data.get_mut(field) {
                 named += minions.len();
                 minions.retain(is_readable);
@@ -140,12 +146,12 @@ mod tests {
 
     fn operator(targets: &[&str]) -> Operator {
         let targets = targets.iter().map(|target| (*target).to_owned()).collect();
-        let grant = Grant { targets, ..Grant::of(Role::Viewer) };
-        Operator { sight: grant.sight(), ..Operator::vouched("ci") }
+        let grant = Grant { targets, ..Grant::from_role(Role::Viewer) };
+        Operator { scope: grant.read_scope(), ..Operator::local_admin("ci") }
     }
 
     #[test]
-    fn an_event_shows_no_minion_that_its_watcher_does_not_see() {
+    fn events_reveal_no_minion_outside_the_operators_scope() {
         let read = |targets: &[&str], tag: &str, data: Value| {
             let event = Event {
                 tag: tag.into(),
@@ -154,7 +160,7 @@ mod tests {
                 time: LogicalTime::ZERO,
                 data,
             };
-            operator(targets).part_of_event(event).map(|event| event.data)
+            operator(targets).filter_event(event).map(|event| event.data)
         };
 
         // Lists of minions are filtered for a restricted operator, and intact for an unrestricted
@@ -187,11 +193,11 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_what_is_seen() {
+    fn a_refusal_lists_the_operators_targets() {
         let ci = operator(&["web-*", "lb-?"]);
-        assert_eq!(ci.look_at(&MinionId::new("lb-1").expect("an id")), Ok(()));
+        assert_eq!(ci.require_read(&MinionId::new("lb-1").expect("an id")), Ok(()));
         let refused = ci
-            .look_at(&MinionId::new("db-1").expect("an id"))
+            .require_read(&MinionId::new("db-1").expect("an id"))
             .expect_err("it is not its own")
             .0
             .message;
@@ -199,7 +205,7 @@ mod tests {
             refused.contains("ci may not read minion db-1: its targets are web-*, lb-?"),
             "{refused}"
         );
-        assert!(ci.look_at_all("the audit log").is_err());
-        assert_eq!(operator(&[]).look_at_all("the audit log"), Ok(()));
+        assert!(ci.require_read_all("the audit log").is_err());
+        assert_eq!(operator(&[]).require_read_all("the audit log"), Ok(()));
     }
 }

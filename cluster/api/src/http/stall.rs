@@ -16,36 +16,36 @@ use tokio::time::Sleep;
 pub const STALL_MAX: Duration = Duration::from_secs(20);
 
 /// A stream whose writes fail with `TimedOut` if they make no progress for [`STALL_MAX`].
-pub struct Draining<S> {
+pub struct WriteTimeoutStream<S> {
     inner: S,
     /// The timer that runs while a write is pending.
-    stalled: Option<Pin<Box<Sleep>>>,
+    stall_timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S> Draining<S> {
+impl<S> WriteTimeoutStream<S> {
     /// Wraps `inner` with the write timeout.
     pub fn new(inner: S) -> Self {
-        Self { inner, stalled: None }
+        Self { inner, stall_timer: None }
     }
 
     /// Applies the timeout to the `result` of polling a write. A ready result is passed through and
     /// resets the timer. A pending one becomes a `TimedOut` error once the timer expires.
-    fn judge<T>(
+    fn apply_timeout<T>(
         &mut self,
         result: Poll<io::Result<T>>,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<T>> {
         if result.is_ready() {
-            self.stalled = None;
+            self.stall_timer = None;
             return result;
         }
-        let timer = self.stalled.get_or_insert_with(|| Box::pin(tokio::time::sleep(STALL_MAX)));
+        let timer = self.stall_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(STALL_MAX)));
         ready!(timer.as_mut().poll(context));
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client does not read")))
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Draining<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeoutStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -55,24 +55,24 @@ impl<S: AsyncRead + Unpin> AsyncRead for Draining<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Draining<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeoutStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let result = Pin::new(&mut self.inner).poll_write(context, bytes);
-        self.judge(result, context)
+        self.apply_timeout(result, context)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.inner).poll_flush(context);
-        self.judge(flushed, context)
+        self.apply_timeout(flushed, context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let closed = Pin::new(&mut self.inner).poll_shutdown(context);
-        self.judge(closed, context)
+        self.apply_timeout(closed, context)
     }
 
     fn poll_write_vectored(
@@ -81,7 +81,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Draining<S> {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let result = Pin::new(&mut self.inner).poll_write_vectored(context, slices);
-        self.judge(result, context)
+        self.apply_timeout(result, context)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -95,10 +95,10 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     #[tokio::test(start_paused = true)]
-    async fn a_peer_that_takes_nothing_is_given_up_and_a_slow_one_is_not() {
+    async fn a_stalled_reader_times_out_and_a_slow_one_does_not() {
         // The peer reads nothing, so a write beyond its buffer times out.
         let (near, mut far) = tokio::io::duplex(1024);
-        let mut stream = Draining::new(near);
+        let mut stream = WriteTimeoutStream::new(near);
         stream.write_all(&[0; 1024]).await.expect("room");
         let result = stream.write_all(&[0; 1]).await.expect_err("the peer is stalled");
         assert_eq!(result.kind(), io::ErrorKind::TimedOut);
@@ -117,7 +117,7 @@ mod tests {
             }
         };
 
-        let mut stream = Draining::new(near);
+        let mut stream = WriteTimeoutStream::new(near);
         let (result, ()) = tokio::join!(stream.write_all(&[0; 160]), reads);
         result.expect("it took something all the time");
     }

@@ -1,10 +1,10 @@
 //! Tests of the HTTP layer: authentication, limits, listeners, and the common format of errors.
 
-use super::asking::deadline;
+use super::asking::enforce_deadline;
 use super::authorise::authorise;
 use super::serve::{no_such_method, no_such_path};
 use super::*;
-use crate::routes::health::{self, checks};
+use crate::routes::health::{self, readiness_checks};
 use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, HeaderValue, Request, StatusCode, header};
 use axum::middleware::from_fn_with_state;
@@ -16,7 +16,7 @@ use saltern_consensus::handle::{ProposeError, Quorum, RaftStatus};
 use saltern_consensus::space::DiskSpace;
 use saltern_pubsub::clock::SystemClock;
 use saltern_store::command::CommandError;
-use saltern_wire::api::{ApiErrorBody, ApiErrorCode, DEADLINE_HEADER, Submit};
+use saltern_wire::api::{ApiErrorBody, ApiErrorCode, DEADLINE_HEADER, SubmitJobRequest};
 use saltern_wire::io::Clock;
 use saltern_wire::limits::API_BODY_BYTES_MAX;
 use saltern_wire::master::MasterState;
@@ -43,7 +43,7 @@ fn bearer(text: &str) -> HeaderMap {
 }
 
 #[tokio::test]
-async fn callers_are_known_by_the_kernel_or_by_the_token() {
+async fn callers_are_authenticated_by_peer_credentials_or_by_token() {
     let remote = Some(Caller::Remote { peer: ([127, 0, 0, 1], 5).into() });
     let local = |uid| Some(Caller::Local { uid });
     let no_headers = HeaderMap::new();
@@ -69,7 +69,7 @@ async fn callers_are_known_by_the_kernel_or_by_the_token() {
         let admitted = authenticator().admit(caller, headers).await;
         match expected {
             Some(name) => {
-                assert_eq!(admitted, Ok(Operator::vouched(name)), "{caller:?} {headers:?}")
+                assert_eq!(admitted, Ok(Operator::local_admin(name)), "{caller:?} {headers:?}")
             }
             None => {
                 let HttpError(failure) = admitted.expect_err("refused");
@@ -96,16 +96,16 @@ async fn callers_are_known_by_the_kernel_or_by_the_token() {
     );
 }
 
-fn patience() -> Patience {
+fn deadline_state() -> DeadlineState {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    Patience { rejections: RejectionLog::new(Arc::clone(&clock)), clock }
+    DeadlineState { rejections: RejectionLog::new(Arc::clone(&clock)), clock }
 }
 
 /// Returns a router with all the middleware of the real one, and with handlers that need no
 /// cluster.
 fn router() -> Router {
     let echo = |Extension(Operator { name, .. }): Extension<Operator>,
-                JsonBody(submit): JsonBody<Submit>| async move {
+                JsonBody(submit): JsonBody<SubmitJobRequest>| async move {
         format!("{name} {}", submit.function)
     };
 
@@ -115,7 +115,7 @@ fn router() -> Router {
     Router::new()
         .route("/submit", post(echo))
         .route("/slow", get(slow).post(slow))
-        .route_layer(from_fn_with_state(patience(), deadline))
+        .route_layer(from_fn_with_state(deadline_state(), enforce_deadline))
         .route_layer(from_fn_with_state(authenticator(), authorise))
         .route("/livez", get(health::livez))
         .fallback(no_such_path)
@@ -123,7 +123,7 @@ fn router() -> Router {
 }
 
 /// Sends `request` to the test router, and returns the response's status, headers and body.
-async fn ask(request: Request<Body>) -> (StatusCode, HeaderMap, String) {
+async fn send(request: Request<Body>) -> (StatusCode, HeaderMap, String) {
     let response = router().oneshot(request).await.expect("a router does not fail");
     let status = response.status();
     let headers = response.headers().clone();
@@ -132,14 +132,14 @@ async fn ask(request: Request<Body>) -> (StatusCode, HeaderMap, String) {
 }
 
 /// Sends a request that must fail, and returns the response's status and parsed error.
-async fn failure(request: Request<Body>) -> (StatusCode, saltern_wire::api::ApiError) {
-    let (status, _, body) = ask(request).await;
+async fn send_expecting_error(request: Request<Body>) -> (StatusCode, saltern_wire::api::ApiError) {
+    let (status, _, body) = send(request).await;
     let body: ApiErrorBody = serde_json::from_str(&body).expect(&body);
     (status, body.error)
 }
 
 /// Sets the deadline header of `request` to `ms`.
-fn hasty(mut request: Request<Body>, ms: &'static str) -> Request<Body> {
+fn with_deadline(mut request: Request<Body>, ms: &'static str) -> Request<Body> {
     request.headers_mut().insert(DEADLINE_HEADER, HeaderValue::from_static(ms));
     request
 }
@@ -160,7 +160,7 @@ async fn every_refusal_has_the_same_body() {
     };
 
     let valid_body = r#"{"target": {"expression": "*"}, "function": "test.ping"}"#;
-    let (status, _, body) = ask(as_root(request("POST", "/submit", valid_body))).await;
+    let (status, _, body) = send(as_root(request("POST", "/submit", valid_body))).await;
     assert_eq!((status, body.as_str()), (StatusCode::OK, "root test.ping"));
 
     // Each case is a bad request with its expected status, error code and part of the message.
@@ -190,40 +190,40 @@ async fn every_refusal_has_the_same_body() {
             "30000 ms: the outcome is unknown",
         ),
         (
-            as_root(hasty(request("POST", "/slow", ""), "1500")),
+            as_root(with_deadline(request("POST", "/slow", ""), "1500")),
             503,
             ApiErrorCode::Unknown,
             "1500 ms",
         ),
         (
-            as_root(hasty(request("POST", "/slow", ""), "soon")),
+            as_root(with_deadline(request("POST", "/slow", ""), "soon")),
             400,
             ApiErrorCode::Invalid,
             "\"soon\"",
         ),
         (
-            as_root(hasty(request("POST", "/slow", ""), "0")),
+            as_root(with_deadline(request("POST", "/slow", ""), "0")),
             400,
             ApiErrorCode::Invalid,
             "at least 1",
         ),
     ] {
-        let (actual_status, failure) = failure(request).await;
+        let (actual_status, failure) = send_expecting_error(request).await;
         assert_eq!((actual_status.as_u16(), failure.code), (status, code), "{failure}");
         assert!(failure.message.contains(expected_message), "{failure}");
     }
 
     // A request without a token is challenged, except on the health path.
-    let (status, headers, _) = ask(request("POST", "/submit", valid_body)).await;
+    let (status, headers, _) = send(request("POST", "/submit", valid_body)).await;
     assert_eq!(status, StatusCode::UNAUTHORIZED);
     assert_eq!(headers.get(header::WWW_AUTHENTICATE), Some(&HeaderValue::from_static("Bearer")));
 
-    let (status, _, body) = ask(request("GET", "/livez", "")).await;
+    let (status, _, body) = send(request("GET", "/livez", "")).await;
     assert_eq!((status, body.as_str()), (StatusCode::OK, "ok\n"), "needs no token");
 }
 
 #[test]
-fn the_truth_is_quoted_with_the_code_that_decides_the_exit() {
+fn consensus_and_command_errors_map_to_api_codes_and_exit_codes() {
     for (refusal, code, exit) in [
         (HttpError::from(ProposeError::NoQuorum), ApiErrorCode::NoQuorum, 75),
         (ProposeError::Unknown.into(), ApiErrorCode::Unknown, 75),
@@ -246,7 +246,7 @@ fn the_truth_is_quoted_with_the_code_that_decides_the_exit() {
 }
 
 #[test]
-fn readiness_names_what_is_missing() {
+fn readiness_names_the_checks_that_fail() {
     let raft = |fresh: bool, last_log, applied| RaftStatus {
         quorum: Quorum {
             fresh,
@@ -271,9 +271,13 @@ fn readiness_names_what_is_missing() {
     // A disk that is too full only for returns leaves the master ready, because the minions hold
     // their returns. A disk that is too full for jobs makes it unready.
     for (free_bytes, expected) in [(4 << 30, 0), (900 << 20, 0), (300 << 20, 1), (1, 1)] {
-        let results = checks(&raft(true, 10, 10), Some(MasterState::Active), &disk(free_bytes));
-        let failed: Vec<_> =
-            results.iter().filter(|check| check.fault.is_some()).map(|check| check.name).collect();
+        let results =
+            readiness_checks(&raft(true, 10, 10), Some(MasterState::Active), &disk(free_bytes));
+        let failed: Vec<_> = results
+            .iter()
+            .filter(|check| check.failure.is_some())
+            .map(|check| check.name)
+            .collect();
         assert_eq!(failed, ["disk_space"][..expected], "{free_bytes}");
     }
 
@@ -286,9 +290,12 @@ fn readiness_names_what_is_missing() {
         (raft(true, 10, 10), Some(MasterState::Draining), vec!["not_draining"]),
         (raft(false, 10, 10), None, vec!["quorum", "caught_up"]),
     ] {
-        let results = checks(&raft, own_state, &disk(4 << 30));
-        let failed: Vec<_> =
-            results.iter().filter(|check| check.fault.is_some()).map(|check| check.name).collect();
+        let results = readiness_checks(&raft, own_state, &disk(4 << 30));
+        let failed: Vec<_> = results
+            .iter()
+            .filter(|check| check.failure.is_some())
+            .map(|check| check.name)
+            .collect();
         assert_eq!(failed, expected, "{raft:?} {own_state:?}");
     }
 }
@@ -314,7 +321,7 @@ async fn a_stale_socket_is_replaced_and_a_live_one_is_not() {
 }
 
 #[tokio::test]
-async fn a_used_port_is_named() {
+async fn the_error_for_a_used_port_names_the_address() {
     let first = bind_tcp(([127, 0, 0, 1], 0).into()).expect("any port");
     let address = first.local_addr().expect("an address");
     let error = bind_tcp(address).expect_err("taken").to_string();
@@ -330,7 +337,7 @@ async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
     let unix = bind_unix(&path).await.expect("made");
     let tasks = TaskTracker::new();
     let stop = CancellationToken::new();
-    let rejections = patience().rejections;
+    let rejections = deadline_state().rejections;
     let router = Router::new().route("/livez", get(health::livez));
     tasks.spawn(serve_unix(
         unix,
@@ -385,7 +392,7 @@ async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
 }
 
 #[tokio::test]
-async fn the_socket_serves_its_own_user_and_stops_when_told() {
+async fn the_socket_serves_its_own_user_and_stops_when_cancelled() {
     let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("master.sock");
     let listener = bind_unix(&path).await.expect("made");
@@ -397,7 +404,7 @@ async fn the_socket_serves_its_own_user_and_stops_when_told() {
         Router::new().route("/who", get(who)).route_layer(from_fn_with_state(own, authorise));
     tasks.spawn(serve_unix(
         listener,
-        ConnectionContext::new(router, patience().rejections, stop.clone()),
+        ConnectionContext::new(router, deadline_state().rejections, stop.clone()),
         tasks.clone(),
     ));
 

@@ -1,7 +1,7 @@
 //! Routes for reading the audit log, and helpers for recording actions that have no Raft command of
 //! their own.
 
-use super::{Answered, Api};
+use super::{Api, ApiResult};
 use crate::http::{HttpError, Operator, Query};
 use crate::routes::extract::Fresh;
 use axum::Extension;
@@ -35,7 +35,7 @@ const PATTERN_STEPS_MAX: u64 = 1_000;
 const ACTION_BYTES: usize = 64;
 
 /// The longest time that a request waits for its audit entry to be committed.
-const NOTE_WITHIN: Duration = Duration::from_secs(3);
+const AUDIT_WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Filters and paging for the audit log.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -63,8 +63,8 @@ pub async fn list(
     Extension(operator): Extension<Operator>,
     Query(query): Query<AuditQuery>,
     _: Fresh,
-) -> Answered<AuditPage> {
-    operator.look_at_all("the audit log")?;
+) -> ApiResult<AuditPage> {
+    operator.require_read_all("the audit log")?;
 
     // Validate the paging parameters.
     let invalid = |message: String| Err(HttpError::new(ApiErrorCode::Invalid, message));
@@ -107,7 +107,7 @@ pub async fn list(
         };
 
         let page = tables.audit(query.after, query.before, limit, &matches_query)?;
-        Ok(AuditPage { entries: page.entries, next: page.upto, head: page.head })
+        Ok(AuditPage { entries: page.entries, next: page.resume_from, head: page.head })
     })
     .await
 }
@@ -118,19 +118,19 @@ impl Api {
     ///
     /// If the entry cannot be committed, the action is only written to this master's own log. An
     /// operator who is repairing a cluster without a quorum must not be stopped by the audit log.
-    pub(crate) async fn note(
+    pub(crate) async fn record_audit(
         &self,
         operator: &Operator,
         action: &str,
         target: &str,
         outcome: Option<&str>,
     ) {
-        self.note_under(None, operator, action, target, outcome).await;
+        self.record_audit_with_id(None, operator, action, target, outcome).await;
     }
 
     /// Records an action in the audit log like [`Api::record_audit`], with an optional request id.
     /// If several masters record the same action under the same id, the log gets only one entry.
-    pub(crate) async fn note_under(
+    pub(crate) async fn record_audit_with_id(
         &self,
         request_id: Option<RequestId>,
         operator: &Operator,
@@ -144,7 +144,7 @@ impl Api {
         let proposal = ProposeRequest::control(Command::Audit(note))
             .with_id(request_id)
             .on_behalf_of(operator.actor())
-            .within(NOTE_WITHIN);
+            .within(AUDIT_WRITE_TIMEOUT);
 
         let result = self.consensus.propose(proposal).await;
         let cause = match result.map(|committed| committed.applied) {

@@ -3,13 +3,13 @@
 
 use super::extract::Fresh;
 use super::job::no_such_job;
-use super::{Answered, Api};
+use super::{Api, ApiResult};
 use crate::http::{HttpError, Operator, PathPart};
 use axum::Extension;
 use axum::extract::State;
 use saltern_delivery::watch::{ViewError, changes};
 use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::changes::{Changes, Drift};
+use saltern_wire::api::changes::{Drift, JobChanges};
 use saltern_wire::plan::PlanId;
 use std::sync::Arc;
 
@@ -23,13 +23,13 @@ pub async fn show(
     Extension(operator): Extension<Operator>,
     PathPart(id): PathPart,
     _: Fresh,
-) -> Answered<Changes> {
+) -> ApiResult<JobChanges> {
     let id = id
         .parse::<PlanId>()
         .map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
-    api.read_in_steps(move |api, tables| {
-        changes::changes(tables, &api.presence, id, &operator.sight)
-            .map_err(refusal)?
+    api.read_unpinned(move |api, tables| {
+        changes::changes(tables, &api.presence, id, &operator.scope)
+            .map_err(view_error_to_http)?
             .ok_or_else(|| no_such_job(id.jid))
     })
     .await
@@ -42,12 +42,14 @@ pub async fn drift(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     _: Fresh,
-) -> Answered<Vec<Drift>> {
-    api.read_in_steps(move |_, tables| changes::drift(tables, &operator.sight).map_err(refusal))
-        .await
+) -> ApiResult<Vec<Drift>> {
+    api.read_unpinned(move |_, tables| {
+        changes::drift(tables, &operator.scope).map_err(view_error_to_http)
+    })
+    .await
 }
 
-fn refusal(error: ViewError) -> HttpError {
+fn view_error_to_http(error: ViewError) -> HttpError {
     match error {
         ViewError::Store(error) => error.into(),
         large @ ViewError::Large { .. } => HttpError::new(ApiErrorCode::Invalid, large.to_string()),

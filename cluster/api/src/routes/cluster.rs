@@ -1,8 +1,8 @@
 //! Routes for the status of the cluster and for joining new masters to it.
 
-use super::{Answered, Api};
+use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator};
-use crate::routes::extract::{Fresh, RequestName};
+use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
 use saltern_consensus::admission::Client;
@@ -30,13 +30,13 @@ const REFUSED_JOIN_PAUSE: Duration = Duration::from_secs(1);
 /// and of each member.
 ///
 /// Fails with `NoQuorum` if this master has not received the master list yet.
-pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> Answered<ClusterStatus> {
-    let Probes { silent, configured } = probe_members(&api).await;
+pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<ClusterStatus> {
+    let Probes { unresponsive: silent, configured } = probe_members(&api).await;
     let responsive =
         api.consensus.reachable().into_iter().filter(|id| !silent.contains(id)).collect();
     let survey = api.files.survey_of(&responsive).await;
 
-    api.read_in_steps(move |api, tables| {
+    api.read_unpinned(move |api, tables| {
         let Some(master_list) = api.master_list() else {
             let message =
                 "this master has not caught up with its cluster yet: try again, or ask another one";
@@ -55,7 +55,7 @@ pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> Answered<ClusterSt
         let members = master_list
             .masters
             .iter()
-            .map(|record| member(api, &raft, &survey, newest_log_index, record))
+            .map(|record| member_status(api, &raft, &survey, newest_log_index, record))
             .collect();
 
         let counts = tables.counts();
@@ -84,7 +84,7 @@ pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> Answered<ClusterSt
 /// The results of probing the other masters just now.
 pub(super) struct Probes {
     /// The masters that answered their last periodic probe, but not this one.
-    pub(super) silent: Vec<MasterId>,
+    pub(super) unresponsive: Vec<MasterId>,
     /// The cluster settings in the configuration of each master that answered, including this one.
     configured: BTreeMap<MasterId, ConfiguredSettings>,
 }
@@ -105,13 +105,13 @@ pub(super) async fn probe_members(api: &Api) -> Probes {
                 member.id,
                 api.consensus
                     .mesh()
-                    .ask(member.id, Channel::Control, &Request::Probe, PROBE_TIMEOUT)
+                    .call(member.id, Channel::Control, &Request::Probe, PROBE_TIMEOUT)
                     .await,
             )
         });
 
     let mut probes = Probes {
-        silent: Vec::new(),
+        unresponsive: Vec::new(),
         configured: [(api.consensus.id(), api.configured_settings.clone())].into(),
     };
 
@@ -119,7 +119,7 @@ pub(super) async fn probe_members(api: &Api) -> Probes {
         if let Ok(Response::Probe { configured, .. }) = response {
             probes.configured.insert(id, configured);
         } else {
-            probes.silent.push(id);
+            probes.unresponsive.push(id);
         }
     }
 
@@ -132,9 +132,9 @@ pub(super) async fn probe_members(api: &Api) -> Probes {
 pub async fn join_token(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    request_id: RequestName,
+    request_id: ClientRequestId,
     JsonBody(request): JsonBody<JoinTokenRequest>,
-) -> Answered<JoinTokenView> {
+) -> ApiResult<JoinTokenView> {
     let request_id = request_id.bind(&api, &operator, "cluster.join-token", &request)?;
     let (view, _) = grant::create_token(
         &api.consensus,
@@ -163,9 +163,9 @@ pub async fn join_token(
 pub async fn join(
     State(api): State<Arc<Api>>,
     Extension(client): Extension<Client>,
-    request_id: RequestName,
+    request_id: ClientRequestId,
     JsonBody(request): JsonBody<JoinRequest>,
-) -> Answered<JoinGrant> {
+) -> ApiResult<JoinGrant> {
     let Some(_slot) = api.joins.take(client.clone(), 1) else {
         return Err(HttpError::new(
             ApiErrorCode::Busy,
@@ -173,14 +173,14 @@ pub async fn join(
         ));
     };
 
-    let granted = match grant::examine_join(&api.consensus, &request).await {
+    let granted = match grant::validate_join(&api.consensus, &request).await {
         Ok(applicant) => {
             let request_id = request_id.bind_joiner(&api, &request)?;
             grant::issue(&api.consensus, &api.credentials, &applicant, Some(request_id)).await
         }
         Err(refusal) => {
             api.consensus
-                .note_refused_joiner(
+                .audit_refused_joiner(
                     RefusedJoiner::Stranger(client),
                     &request.joiner.name,
                     &refusal,
@@ -209,7 +209,7 @@ pub(crate) fn failure_tolerance(raft: &RaftStatus) -> u32 {
 
 /// Builds the status of the master in `record`. Its lag is measured against `newest_log_index`, the
 /// highest log index of any member.
-fn member(
+fn member_status(
     api: &Api,
     raft: &RaftStatus,
     survey: &Survey,
@@ -227,7 +227,7 @@ fn member(
         role: if quarantined.is_some() {
             "quarantined"
         } else {
-            role(raft_member, raft.quorum.leader, record)
+            role_name(raft_member, raft.quorum.leader, record)
         }
         .into(),
         state: record.state,
@@ -254,7 +254,7 @@ fn member(
 
 /// Returns the Raft role to display for a master. `raft_member` is `None` if the master is not in
 /// the Raft membership yet.
-fn role(
+fn role_name(
     raft_member: Option<&RaftMember>,
     leader: Option<MasterId>,
     record: &MasterRecord,
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn tolerance_counts_the_voters_that_answer() {
+    fn failure_tolerance_counts_only_reachable_voters() {
         for (voters, expect) in [
             (&[true][..], 0),
             (&[true, true], 0),

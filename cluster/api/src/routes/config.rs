@@ -1,8 +1,8 @@
 //! Routes for reading and changing the replicated cluster settings.
 
-use super::{Answered, Api, step_name};
+use super::{Api, ApiResult, step_request_id};
 use crate::http::{HttpError, JsonBody, Operator, PathPart};
-use crate::routes::extract::{Fresh, RequestName};
+use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
 use saltern_members::settings::{self, InvalidSetting};
@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// Handles `GET /v1/config`: returns all cluster settings.
 ///
 /// Fails if this master is too busy to read its tables.
-pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Settings> {
+pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<Settings> {
     api.read(|_, tables| Ok(tables.settings())).await
 }
 
@@ -27,21 +27,21 @@ pub async fn set(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(setting): PathPart,
-    request_id: RequestName,
+    request_id: ClientRequestId,
     JsonBody(value): JsonBody<Value>,
-) -> Answered<Settings> {
+) -> ApiResult<Settings> {
     let request_id = request_id.bind(&api, &operator, "config.set", &(&setting, &value))?;
-    let commands =
-        settings::plan_change(&api.consensus, &setting, &value).map_err(|error| refusal(&error))?;
+    let commands = settings::plan_change(&api.consensus, &setting, &value)
+        .map_err(|error| setting_error_to_http(&error))?;
     for (step, command) in (0..).zip(commands) {
-        api.propose(&operator, command, step_name(request_id, step)).await?.applied?;
+        api.propose(&operator, command, step_request_id(request_id, step)).await?.applied?;
     }
 
     tracing::info!(setting, %value, operator = operator.name, "changed a setting");
     Ok(api.answer(api.consensus.tables().settings()))
 }
 
-fn refusal(error: &InvalidSetting) -> HttpError {
+fn setting_error_to_http(error: &InvalidSetting) -> HttpError {
     let code = match error {
         InvalidSetting::Malformed(SettingError::Unknown { .. }) => ApiErrorCode::NotFound,
         InvalidSetting::Malformed(SettingError::Value { .. }) | InvalidSetting::Unsuitable(_) => {

@@ -5,13 +5,13 @@
 //! that setting nor a quorum.
 
 use crate::http::{HttpError, JsonBody, Operator};
-use crate::routes::extract::{Fresh, RequestName};
-use crate::routes::{Answered, Api};
+use crate::routes::extract::{ClientRequestId, Fresh};
+use crate::routes::{Api, ApiResult};
 use axum::Extension;
 use axum::extract::State;
 use saltern_consensus::handle::ProposeRequest;
-use saltern_members::drill::active_faults::Suffered;
-use saltern_members::drill::{Drill, down, shared_name};
+use saltern_members::drill::active_faults::InjectedFault;
+use saltern_members::drill::{Drill, down, shared_request_id};
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::drill::{DrillRequest, DrillView, Fault, FaultView, LeaseView};
@@ -22,18 +22,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The name of the setting that allows drills.
-const ALLOWS: &str = "drills_allowed";
+const DRILLS_ALLOWED_SETTING: &str = "drills_allowed";
 
 /// The delay before a drill crashes, freezes or restarts this master. The delay lets the response
 /// reach the coordinator first.
-const ANSWER_FIRST: Duration = Duration::from_millis(50);
+const PROCESS_FAULT_DELAY: Duration = Duration::from_millis(50);
 
 /// Handles `GET /v1/drill`: returns this master's drill lease, active faults and health checks.
 ///
 /// Fails with `Conflict` if this master cannot take part in drills.
-pub async fn show(State(api): State<Arc<Api>>, _: Fresh) -> Answered<DrillView> {
-    let drill = of(&api)?.clone();
-    api.read(move |api, _| Ok(view(api, &drill, None))).await
+pub async fn show(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<DrillView> {
+    let drill = require_drill_support(&api)?.clone();
+    api.read(move |api, _| Ok(drill_view(api, &drill, None))).await
 }
 
 /// Handles `POST /v1/drill`: performs one step of a drill on this master and returns the new drill
@@ -42,19 +42,21 @@ pub async fn show(State(api): State<Arc<Api>>, _: Fresh) -> Answered<DrillView> 
 /// Fails with `Conflict` if this master cannot take part in drills, and with `Denied` if the step
 /// needs `drills_allowed` and that is off. Also fails if the step does not fit the current drill
 /// lease, names an unknown master, or cannot be committed.
-pub async fn ask(
+pub async fn perform_step(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    request_id: RequestName,
+    request_id: ClientRequestId,
     JsonBody(request): JsonBody<DrillRequest>,
-) -> Answered<DrillView> {
-    let drill = of(&api)?.clone();
+) -> ApiResult<DrillView> {
+    let drill = require_drill_support(&api)?.clone();
     let mut committed = None;
 
     match request {
         DrillRequest::Begin { drill: id, title, lease_ms } => {
             require_allowed(&api)?;
-            drill.with(|active_faults, now| active_faults.begin(&id, &title, lease_ms, now))?;
+            drill.with_faults(|active_faults, now| {
+                active_faults.begin(&id, &title, lease_ms, now)
+            })?;
 
             tracing::warn!(
                 drill = id,
@@ -64,8 +66,8 @@ pub async fn ask(
             );
 
             // Every master derives the same request id, so the audit log gets only one entry.
-            let request_id = shared_name(&["begin", &id]);
-            api.note_under(
+            let request_id = shared_request_id(&["begin", &id]);
+            api.record_audit_with_id(
                 Some(request_id),
                 &operator,
                 "drill.begin",
@@ -76,15 +78,15 @@ pub async fn ask(
         }
         DrillRequest::Renew { drill: id, title, lease_ms, undo_list } => {
             require_allowed(&api)?;
-            drill.with(|active_faults, now| {
+            drill.with_faults(|active_faults, now| {
                 active_faults.renew(&id, &title, lease_ms, undo_list, now)
             })?;
         }
         DrillRequest::Inject { drill: id, fault, duration_ms } => {
             require_allowed(&api)?;
-            let peers = peers(&api, &fault)?;
-            drill.with(|active_faults, now| {
-                active_faults.strike(&id, fault.clone(), peers, duration_ms, now)
+            let peers = resolve_peers(&api, &fault)?;
+            drill.with_faults(|active_faults, now| {
+                active_faults.inject(&id, fault.clone(), peers, duration_ms, now)
             })?;
 
             tracing::warn!(
@@ -94,10 +96,10 @@ pub async fn ask(
                 operator = operator.name,
                 "a drill strikes this master"
             );
-            perform(&api, &drill, &fault);
+            apply_process_fault(&api, &drill, &fault);
         }
         DrillRequest::Revert { drill: id } => {
-            drill.with(|active_faults, now| active_faults.revert(&id, now))?;
+            drill.with_faults(|active_faults, now| active_faults.revert(&id, now))?;
             tracing::warn!(
                 drill = id,
                 operator = operator.name,
@@ -105,12 +107,12 @@ pub async fn ask(
             );
         }
         DrillRequest::End { drill: id } => {
-            drill.with(|active_faults, now| active_faults.end(&id, now));
+            drill.with_faults(|active_faults, now| active_faults.end(&id, now));
             tracing::warn!(drill = id, operator = operator.name, "a drill is over here");
         }
         DrillRequest::Canary { drill: id, value } => {
             // A canary is a test write that shows whether the cluster can still commit.
-            drill.with(|active_faults, now| active_faults.require(&id, now))?;
+            drill.with_faults(|active_faults, now| active_faults.require_lease(&id, now))?;
             let request_id = request_id.bind(&api, &operator, "drill.canary", &(&id, value))?;
             let command = Command::Settings(SettingsCommand::Set {
                 name: "drill_canary".into(),
@@ -119,19 +121,20 @@ pub async fn ask(
 
             // The proposal has no actor, which keeps it out of the audit log. An hour of canary
             // writes would push out the entries about what people did.
-            let proposal = ProposeRequest::control(command).with_id(request_id).within(api.left());
+            let proposal =
+                ProposeRequest::control(command).with_id(request_id).within(api.time_left());
             let entry = api.consensus.propose(proposal).await?;
             entry.applied?;
             committed = Some(entry.revision);
         }
     }
 
-    Ok(api.answer(view(&api, &drill, committed)))
+    Ok(api.answer(drill_view(&api, &drill, committed)))
 }
 
 /// Returns this master's drill state, or fails with `Conflict` if the master is embedded in another
 /// program.
-fn of(api: &Api) -> Result<&Drill, HttpError> {
+fn require_drill_support(api: &Api) -> Result<&Drill, HttpError> {
     let message =
         "this master is not one that drills can be made with: it runs inside another program";
     api.drill.as_ref().ok_or_else(|| HttpError::new(ApiErrorCode::Conflict, message))
@@ -144,7 +147,7 @@ fn require_allowed(api: &Api) -> Result<(), HttpError> {
     }
 
     let message = format!(
-        "this cluster allows no drills: `saltern config set {ALLOWS} true`, \
+        "this cluster allows no drills: `saltern config set {DRILLS_ALLOWED_SETTING} true`, \
          and false when you are done"
     );
     Err(HttpError::new(ApiErrorCode::Denied, message))
@@ -154,7 +157,7 @@ fn require_allowed(api: &Api) -> Result<(), HttpError> {
 ///
 /// Fails with `NotFound` if a name is unknown or is this master's own, and with `NoQuorum` if this
 /// master has no master list yet.
-fn peers(api: &Api, fault: &Fault) -> Result<Vec<MasterId>, HttpError> {
+fn resolve_peers(api: &Api, fault: &Fault) -> Result<Vec<MasterId>, HttpError> {
     let names = match fault {
         Fault::Cut { peers, .. } | Fault::Slow { peers, .. } => peers,
         Fault::Crash { .. }
@@ -192,7 +195,7 @@ fn peers(api: &Api, fault: &Fault) -> Result<Vec<MasterId>, HttpError> {
 ///
 /// Other faults need no action here. The links between masters, for example, read the list of
 /// active faults themselves.
-fn perform(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
+fn apply_process_fault(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
     let fault = match fault {
         Fault::Crash { .. } | Fault::Freeze { .. } | Fault::Restart {} => fault.clone(),
         Fault::Cut { .. } | Fault::Slow { .. } | Fault::Disk { .. } | Fault::Clock { .. } => return,
@@ -202,7 +205,7 @@ fn perform(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
     let drill = drill.clone();
     let tasks = api.tasks.clone();
     tasks.spawn(async move {
-        tokio::time::sleep(ANSWER_FIRST).await;
+        tokio::time::sleep(PROCESS_FAULT_DELAY).await;
         match fault {
             Fault::Crash { down_ms } => {
                 let error = down::exec_again(Some(Duration::from_millis(down_ms)));
@@ -217,7 +220,7 @@ fn perform(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
                 Err(error) => tracing::error!(%error, "a drill failed to freeze this master"),
             },
             Fault::Restart {} => {
-                drill.start_anew();
+                drill.request_restart();
                 api.leave.cancel();
             }
             Fault::Cut { .. } | Fault::Slow { .. } | Fault::Disk { .. } | Fault::Clock { .. } => {}
@@ -227,51 +230,51 @@ fn perform(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
 
 /// Builds this master's drill status. `committed` is the log index of the canary write that the
 /// current request made, if any.
-fn view(api: &Api, drill: &Drill, committed: Option<LogIndex>) -> DrillView {
+fn drill_view(api: &Api, drill: &Drill, committed: Option<LogIndex>) -> DrillView {
     let settings = api.consensus.tables().settings();
-    let space = api.consensus.space().room();
+    let space = api.consensus.space().disk_space();
 
     let remaining_ms = |until: Duration, now: Duration| cast::millis(until.saturating_sub(now));
-    let (lease, faults, pending_undos, auto_reverts) = drill.with(|active_faults, now| {
+    let (lease, faults, pending_undos, auto_reverts) = drill.with_faults(|active_faults, now| {
         // Expire the lease and faults that have run out, so that they are not reported.
-        active_faults.handle_time(now);
+        active_faults.expire(now);
         let lease = active_faults.lease().map(|lease| LeaseView {
             drill: lease.drill.clone(),
             title: lease.title.clone(),
             remaining_ms: remaining_ms(lease.until, now),
         });
-        let fault_view = |active: &Suffered| FaultView {
+        let fault_view = |active: &InjectedFault| FaultView {
             fault: active.fault.clone(),
             remaining_ms: remaining_ms(active.until, now),
         };
 
         (
             lease,
-            active_faults.suffered().iter().map(fault_view).collect(),
-            active_faults.owes(),
-            active_faults.reverted_alone(),
+            active_faults.injected().iter().map(fault_view).collect(),
+            active_faults.pending_undos(),
+            active_faults.automatic_reverts(),
         )
     });
 
     DrillView {
         allowed: settings.drills_allowed,
-        started_us: drill.life(),
+        started_us: drill.started_at_micros(),
         lease,
         faults,
         pending_undos,
-        unaccepted_minions: strays(api),
+        unaccepted_minions: unaccepted_minions(api),
         auto_reverts,
-        checks: api.consensus.own_checks(),
+        checks: api.consensus.own_state_hashes(),
         canary: settings.drill_canary,
         committed,
         free_space_percent: percent(space.free_bytes, space.reserve_bytes),
-        digest: digest(api),
+        digest: settings_digest(api),
     }
 }
 
 /// Returns the minions that are admitted at this master although its own tables do not list their
 /// keys as accepted.
-fn strays(api: &Api) -> Vec<MinionId> {
+fn unaccepted_minions(api: &Api) -> Vec<MinionId> {
     let unaccepted = api.sessions.roster().ordinals() - api.consensus.tables().accepted_ordinals();
     unaccepted
         .iter()
@@ -287,7 +290,7 @@ fn percent(free: u64, reserve: u64) -> u64 {
 
 /// Returns a short hash of the replicated settings and the master list's generation and version,
 /// for comparing masters. The canary setting is left out.
-fn digest(api: &Api) -> String {
+fn settings_digest(api: &Api) -> String {
     let mut settings = serde_json::to_value(api.consensus.tables().settings()).unwrap_or_default();
     if let Some(settings) = settings.as_object_mut() {
         settings.remove("drill_canary");

@@ -1,12 +1,12 @@
 //! Routes for drill reports. Each master stores the reports that are sent to it, and any viewer may
 //! read them. The verdict of each report is recorded once in the audit log.
 
-use super::{Answered, Api};
+use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator, PathPart};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State;
-use saltern_members::drill::shared_name;
+use saltern_members::drill::shared_request_id;
 use saltern_wire::Value;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::drills::{ReportName, ReportSummary};
@@ -20,13 +20,13 @@ const LISTED_MAX: usize = 50;
 ///
 /// Fails with `Invalid` if the name is malformed or the report is not a JSON object, and with
 /// `Internal` if the file cannot be written.
-pub async fn keep(
+pub async fn store(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(name): PathPart,
     JsonBody(report): JsonBody<Value>,
-) -> Answered<ReportSummary> {
-    let name = named(&name)?;
+) -> ApiResult<ReportSummary> {
+    let name = parse_report_name(&name)?;
     if !report.is_object() {
         return Err(HttpError::new(
             ApiErrorCode::Invalid,
@@ -39,12 +39,12 @@ pub async fn keep(
     // Every master that gets the report derives the same request id, so the audit log gets only one
     // entry.
     let verdict = report["verdict"].as_str().unwrap_or("no verdict");
-    let request_id = shared_name(&["report", name.as_str(), verdict]);
+    let request_id = shared_request_id(&["report", name.as_str(), verdict]);
     let target = format!("{name}: {verdict}");
-    api.note_under(Some(request_id), &operator, "drill.end", &target, None).await;
+    api.record_audit_with_id(Some(request_id), &operator, "drill.end", &target, None).await;
 
     // Write the file on a blocking thread.
-    api.read_in_steps(move |api, _| {
+    api.read_unpinned(move |api, _| {
         let storage_error = |error: std::io::Error| {
             HttpError::new(
                 ApiErrorCode::Internal,
@@ -52,7 +52,7 @@ pub async fn keep(
             )
         };
 
-        api.reports.keep(&name, &report).map_err(storage_error)?;
+        api.reports.save(&name, &report).map_err(storage_error)?;
         let string_field = |key: &str| report[key].as_str().map(str::to_owned);
         let scenario = string_field("scenario");
         let verdict = string_field("verdict");
@@ -65,8 +65,8 @@ pub async fn keep(
 /// Handles `GET /v1/drills`: returns summaries of the drill reports stored on this master.
 ///
 /// Fails with `Internal` if the reports cannot be read from disk.
-pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<ReportSummary>> {
-    api.read_in_steps(|api, _| {
+pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<Vec<ReportSummary>> {
+    api.read_unpinned(|api, _| {
         let failed = |error: std::io::Error| {
             HttpError::new(
                 ApiErrorCode::Internal,
@@ -86,9 +86,9 @@ pub async fn show(
     State(api): State<Arc<Api>>,
     PathPart(name): PathPart,
     _: Fresh,
-) -> Answered<Value> {
-    let name = named(&name)?;
-    api.read_in_steps(move |api, _| match api.reports.read(&name) {
+) -> ApiResult<Value> {
+    let name = parse_report_name(&name)?;
+    api.read_unpinned(move |api, _| match api.reports.read(&name) {
         Ok(Some(report)) => Ok(report),
         Ok(None) => {
             let message = format!(
@@ -105,7 +105,7 @@ pub async fn show(
     .await
 }
 
-fn named(text: &str) -> Result<ReportName, HttpError> {
+fn parse_report_name(text: &str) -> Result<ReportName, HttpError> {
     text.parse().map_err(|error: saltern_wire::api::drills::ReportNameError| {
         HttpError::new(ApiErrorCode::Invalid, error.to_string())
     })

@@ -1,21 +1,21 @@
 //! Routes for enrolment tokens and `autosign_grains`, which get minion keys accepted automatically.
 //! The client generates or reads the secrets. Masters only see the public keys derived from them.
 
-use super::extract::{Fresh, RequestName};
-use super::{Answered, Api};
+use super::extract::{ClientRequestId, Fresh};
+use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator, PathPart};
 use axum::Extension;
 use axum::extract::State;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::access::TokenId;
 use saltern_wire::api::ApiErrorCode;
-use saltern_wire::enrolment::{Enrolment, EnrolmentCommand, EnrolmentRequest, id_of};
+use saltern_wire::enrolment::{Enrolment, EnrolmentCommand, EnrolmentRequest, secret_id_of};
 use std::sync::Arc;
 
 /// Handles `GET /v1/enrolments`: returns all enrolments.
 ///
 /// Fails if the tables cannot be read.
-pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<Enrolment>> {
+pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<Vec<Enrolment>> {
     api.read(|_, tables| Ok(tables.enrolments()?)).await
 }
 
@@ -26,11 +26,11 @@ pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<Enrolme
 pub async fn allow(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    request_id: RequestName,
+    request_id: ClientRequestId,
     JsonBody(request): JsonBody<EnrolmentRequest>,
-) -> Answered<Vec<TokenId>> {
+) -> ApiResult<Vec<TokenId>> {
     let request_id = request_id.bind(&api, &operator, "enrolment.allow", &request)?;
-    let ids = request.keys.iter().map(id_of).collect();
+    let ids = request.keys.iter().map(secret_id_of).collect();
     let command = Command::Key(KeyCommand::Enrolment(EnrolmentCommand::Allow(request)));
     api.propose(&operator, command, request_id).await?.applied?;
     Ok(api.answer(ids))
@@ -43,8 +43,8 @@ pub async fn revoke(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(id): PathPart,
-    request_id: RequestName,
-) -> Answered<TokenId> {
+    request_id: ClientRequestId,
+) -> ApiResult<TokenId> {
     let id = id
         .parse::<TokenId>()
         .map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt};
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::budget::Reservation;
-use saltern_delivery::watch::{Cursor, id_of};
+use saltern_delivery::watch::{Cursor, event_id};
 use saltern_wire::LogIndex;
 use saltern_wire::api::{ApiErrorCode, EVENTS_KEEPALIVE_MS};
 use schemars::JsonSchema;
@@ -25,7 +25,7 @@ const LAST_EVENT_HEADER: &str = "last-event-id";
 
 /// The longest time that a new stream waits for this master to apply the log entries that the
 /// client has already seen on another master.
-const CATCH_UP_WITHIN: Duration = Duration::from_secs(5);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The id of the event after which the stream resumes, for clients that cannot send the
 /// `Last-Event-ID` header.
@@ -50,12 +50,12 @@ pub async fn events(
     headers: HeaderMap,
     _: Fresh,
 ) -> Result<Response, HttpError> {
-    let from = begin(&headers, from)?;
-    let slot = api.stream_place(&client)?;
+    let from = resume_cursor(&headers, from)?;
+    let slot = api.reserve_stream_slot(&client)?;
 
     // The client may come from a master that is further ahead in the log.
     if let Some(Cursor { revision, .. }) = from
-        && api.consensus.reach(LogIndex(revision), CATCH_UP_WITHIN).await.is_err()
+        && api.consensus.wait_until_applied(LogIndex(revision), CATCH_UP_TIMEOUT).await.is_err()
     {
         let message = format!(
             "this master has applied entry {}, and the stream is to go on behind {revision}: \
@@ -70,23 +70,23 @@ pub async fn events(
     let visible = api
         .watch
         .events(from)
-        .filter_map(move |event| std::future::ready(watcher.part_of_event(event)));
+        .filter_map(move |event| std::future::ready(watcher.filter_event(event)));
 
     let sse = visible.map(|event| {
         let sse = SentEvent::default().event("event");
-        let sse = match id_of(&event) {
+        let sse = match event_id(&event) {
             Some(id) => sse.id(id.to_string()),
             None => sse,
         };
         sse.json_data(&event)
     });
 
-    Ok(stream(&api, slot, operator, sse).into_response())
+    Ok(sse_response(&api, slot, operator, sse).into_response())
 }
 
 /// Returns the position of the client's last event, or `None` for a new stream. The header takes
 /// precedence over `from`, because a client that reconnects automatically sends the header.
-fn begin(headers: &HeaderMap, from: Option<String>) -> Result<Option<Cursor>, HttpError> {
+fn resume_cursor(headers: &HeaderMap, from: Option<String>) -> Result<Option<Cursor>, HttpError> {
     let text = match headers.get(LAST_EVENT_HEADER) {
         Some(value) => Some(String::from_utf8_lossy(value.as_bytes()).into_owned()),
         None => from,
@@ -98,7 +98,7 @@ fn begin(headers: &HeaderMap, from: Option<String>) -> Result<Option<Cursor>, Ht
 
 /// Turns `events` into an SSE response with keep-alive messages. The response ends when `events`
 /// ends, the client disconnects, the operator's token expires or is revoked, or the master stops.
-pub(super) fn stream<S>(
+pub(super) fn sse_response<S>(
     api: &Api,
     slot: Reservation<Client>,
     operator: Operator,
@@ -112,7 +112,7 @@ where
     let should_end = async move {
         tokio::select! {
             () = stop.cancelled() => {}
-            () = authenticator.until_ended(operator) => {}
+            () = authenticator.until_access_ends(operator) => {}
         }
     };
 

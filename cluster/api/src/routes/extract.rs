@@ -1,7 +1,7 @@
 //! Axum extractors that need the master's state: the request id of a write, and the freshness that
 //! a read requires.
 
-use crate::http::asking::asking;
+use crate::http::asking::current_request;
 use crate::http::error::HttpError;
 use crate::http::{Operator, Query};
 use crate::routes::Api;
@@ -31,9 +31,9 @@ const CUT_OFF_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// Clients choose these ids freely, so a handler can only obtain the id by binding it to the caller
 /// and the request.
-pub struct RequestName(RequestId);
+pub struct ClientRequestId(RequestId);
 
-impl RequestName {
+impl ClientRequestId {
     /// Wraps the id that a form of the web UI sent.
     pub fn new(sent: RequestId) -> Self {
         Self(sent)
@@ -90,7 +90,7 @@ impl RequestName {
         let bound = self.0.bind(caller, &content);
 
         if let Some((_, Err(reused @ CommandError::RequestIdReused))) =
-            api.consensus.tables().answer_to(bound)?
+            api.consensus.tables().stored_reply(bound)?
         {
             return Err(reused.into());
         }
@@ -98,7 +98,7 @@ impl RequestName {
     }
 }
 
-impl FromRequestParts<Arc<Api>> for RequestName {
+impl FromRequestParts<Arc<Api>> for ClientRequestId {
     type Rejection = HttpError;
 
     async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, HttpError> {
@@ -117,7 +117,7 @@ pub struct Fresh(());
 impl Fresh {
     /// Returns a proof without checking anything. Use this only for further reads in a request
     /// whose first read has already passed the freshness check.
-    pub(crate) fn whatever() -> Self {
+    pub(crate) fn already_checked() -> Self {
         Self(())
     }
 }
@@ -142,24 +142,28 @@ impl FromRequestParts<Arc<Api>> for Fresh {
         if query.consistent {
             let has_contact = api.consensus.quorum().contact;
             let longest = if has_contact { FRESH_TIMEOUT } else { CUT_OFF_TIMEOUT };
-            let timeout = longest.min(api.left());
-            api.consensus.confirm(timeout).await.map_err(unconfirmed)?;
-            if let Some(asking) = asking() {
+            let timeout = longest.min(api.time_left());
+            api.consensus.confirm(timeout).await.map_err(unconfirmed_error)?;
+            if let Some(asking) = current_request() {
                 asking.confirm();
             }
         }
 
         // Wait until this master has applied the revision that the client requires.
         if let Some(revision) = query.revision {
-            match api.consensus.reach(LogIndex(revision), FRESH_TIMEOUT.min(api.left())).await {
+            match api
+                .consensus
+                .wait_until_applied(LogIndex(revision), FRESH_TIMEOUT.min(api.time_left()))
+                .await
+            {
                 Ok(()) => {}
                 Err(
                     ProposeError::Unknown
                     | ProposeError::NoQuorum
                     | ProposeError::Busy
-                    | ProposeError::NoRoom(_),
+                    | ProposeError::NoDiskSpace(_),
                 ) => {
-                    return Err(behind(api, revision));
+                    return Err(lagging_error(api, revision));
                 }
                 Err(stopped @ ProposeError::Stopped) => return Err(stopped.into()),
             }
@@ -170,13 +174,13 @@ impl FromRequestParts<Arc<Api>> for Fresh {
 }
 
 /// Builds the HTTP error for a consistent read that no majority confirmed.
-fn unconfirmed(error: ProposeError) -> HttpError {
+fn unconfirmed_error(error: ProposeError) -> HttpError {
     match error {
         ProposeError::Stopped => error.into(),
         ProposeError::NoQuorum
         | ProposeError::Unknown
         | ProposeError::Busy
-        | ProposeError::NoRoom(_) => HttpError::new(
+        | ProposeError::NoDiskSpace(_) => HttpError::new(
             ApiErrorCode::NoQuorum,
             "no quorum: no majority confirms that this master is current; \
              ask without `consistent`, or another master",
@@ -185,7 +189,7 @@ fn unconfirmed(error: ProposeError) -> HttpError {
 }
 
 /// Builds the HTTP error for a read whose required `revision` this master did not apply in time.
-fn behind(api: &Api, revision: u64) -> HttpError {
+fn lagging_error(api: &Api, revision: u64) -> HttpError {
     let code =
         if api.consensus.quorum().fresh { ApiErrorCode::Busy } else { ApiErrorCode::NoQuorum };
 

@@ -1,7 +1,7 @@
 //! Routes for the file and pillar trees: listing environments, browsing their revisions, and
 //! pushing directories.
 
-use super::{Answered, Api};
+use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator, Query};
 use crate::routes::extract::Fresh;
 use axum::Extension;
@@ -17,7 +17,7 @@ use saltern_sources::{Pusher, Sources};
 use saltern_wire::access::{Grant, Role};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::files::{
-    EnvironmentView, FileChange, FileView, PushNeeds, PushOffer, Pushed, RemoveSources,
+    EnvironmentView, FileChange, FileView, PushNeeds, PushOffer, PushResult, RemoveSources,
 };
 use saltern_wire::environment::{EnvironmentRecord, FileRevision};
 use saltern_wire::files::{Environment, ObjectId, Root, TreeKind};
@@ -30,7 +30,7 @@ use tokio_util::io::{ReaderStream, StreamReader};
 /// Selects an environment of the file tree or the pillar tree.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct Which {
+pub struct EnvironmentQuery {
     /// The tree that the environment belongs to: files or pillar.
     tree: TreeKind,
     /// The name of the environment.
@@ -86,7 +86,10 @@ pub struct PushQuery {
 /// masters that have that revision.
 ///
 /// The handler itself never fails.
-pub async fn environments(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<EnvironmentView>> {
+pub async fn environments(
+    State(api): State<Arc<Api>>,
+    _: Fresh,
+) -> ApiResult<Vec<EnvironmentView>> {
     let records = api.consensus.tables().environments();
     let survey = api.files.survey().await;
     let masters = api.master_list().map(|master_list| master_list.masters).unwrap_or_default();
@@ -111,9 +114,9 @@ pub async fn environments(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec
 pub async fn log(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(environment_query): Query<Which>,
+    Query(environment_query): Query<EnvironmentQuery>,
     _: Fresh,
-) -> Answered<Vec<FileRevision>> {
+) -> ApiResult<Vec<FileRevision>> {
     Ok(api.answer(api.browser(&operator, environment_query).log()?))
 }
 
@@ -123,11 +126,11 @@ pub async fn log(
 pub async fn list(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(environment_query): Query<Which>,
+    Query(environment_query): Query<EnvironmentQuery>,
     Query(query): Query<PathQuery>,
     Query(page): Query<PageQuery>,
     _: Fresh,
-) -> Answered<Vec<FileView>> {
+) -> ApiResult<Vec<FileView>> {
     Ok(api.answer(
         api.browser(&operator, environment_query)
             .list(query.at.as_deref(), &query.path, page.after)
@@ -141,7 +144,7 @@ pub async fn list(
 pub async fn content(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(environment_query): Query<Which>,
+    Query(environment_query): Query<EnvironmentQuery>,
     Query(query): Query<PathQuery>,
     _: Fresh,
 ) -> Result<Response, HttpError> {
@@ -161,11 +164,11 @@ pub async fn content(
 pub async fn diff(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(environment_query): Query<Which>,
+    Query(environment_query): Query<EnvironmentQuery>,
     Query(query): Query<DiffQuery>,
     Query(page): Query<PageQuery>,
     _: Fresh,
-) -> Answered<Vec<FileChange>> {
+) -> ApiResult<Vec<FileChange>> {
     Ok(api.answer(
         api.browser(&operator, environment_query)
             .diff(query.from.as_deref(), query.to.as_deref(), page.after)
@@ -182,8 +185,9 @@ impl FromRequestParts<Arc<Api>> for MayPush {
 
     async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, HttpError> {
         let pusher = parts.extensions.get::<Operator>().map(|operator| api.pusher(operator));
-        let pusher = pusher
-            .filter(|pusher| TreeKind::ALL.into_iter().any(|tree| pusher.grant.pushes_to(tree)));
+        let pusher = pusher.filter(|pusher| {
+            TreeKind::ALL.into_iter().any(|tree| pusher.grant.can_push_to_tree(tree))
+        });
         let message =
             "this token may not push to any environment: use one that was made with --push";
         pusher.map(Self).ok_or_else(|| HttpError::new(ApiErrorCode::Forbidden, message))
@@ -197,8 +201,8 @@ pub async fn offer(
     State(api): State<Arc<Api>>,
     MayPush(pusher): MayPush,
     JsonBody(offer): JsonBody<PushOffer>,
-) -> Answered<PushNeeds> {
-    Ok(api.answer(upload::needs(api.sources(), &pusher, offer).await?))
+) -> ApiResult<PushNeeds> {
+    Ok(api.answer(upload::missing_objects(api.sources(), &pusher, offer).await?))
 }
 
 /// Handles `POST /v1/files/push`: receives the git objects of a directory and publishes the
@@ -209,15 +213,16 @@ pub async fn offer(
 pub async fn push(
     State(api): State<Arc<Api>>,
     MayPush(pusher): MayPush,
-    Query(Which { tree, environment }): Query<Which>,
+    Query(EnvironmentQuery { tree, environment }): Query<EnvironmentQuery>,
     Query(PushQuery { files, modes, count, replaces, subject }): Query<PushQuery>,
     body: Body,
-) -> Answered<Pushed> {
+) -> ApiResult<PushResult> {
     let upload =
         Upload { tree, environment, root: Root { files, modes }, count, replaces, subject };
     let sources = Arc::clone(api.sources());
-    let pushed = api
-        .detached(async move { upload::receive(&sources, &pusher, upload, reader_of(body)).await });
+    let pushed = api.run_detached(async move {
+        upload::receive(&sources, &pusher, upload, reader_of(body)).await
+    });
     Ok(api.answer(pushed.await??))
 }
 
@@ -229,7 +234,7 @@ pub async fn remove(
     State(api): State<Arc<Api>>,
     MayPush(pusher): MayPush,
     JsonBody(request): JsonBody<RemoveSources>,
-) -> Answered<Pushed> {
+) -> ApiResult<PushResult> {
     Ok(api.answer(api.sources().remove(&pusher, request).await?))
 }
 
@@ -237,7 +242,7 @@ pub async fn remove(
 /// problems that occurred.
 ///
 /// Only callers that may push get here. The handler itself never fails.
-pub async fn update(State(api): State<Arc<Api>>, _: MayPush) -> Answered<Vec<String>> {
+pub async fn update(State(api): State<Arc<Api>>, _: MayPush) -> ApiResult<Vec<String>> {
     Ok(api.answer(api.followers.update().await))
 }
 
@@ -257,8 +262,8 @@ impl Api {
                 .consensus
                 .tables()
                 .token(id)
-                .map_or(Grant::of(Role::Operator), |token| token.record.grant),
-            None => Grant::of(operator.role),
+                .map_or(Grant::from_role(Role::Operator), |token| token.record.grant),
+            None => Grant::from_role(operator.role),
         };
         Pusher { actor: operator.actor(), grant }
     }
@@ -267,7 +272,7 @@ impl Api {
     /// Otherwise a cancelled push would release its permit while its git process is still running.
     ///
     /// Fails with `Unknown` if the master stops first or the task panics.
-    pub(super) async fn detached<T: Send + 'static>(
+    pub(super) async fn run_detached<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, HttpError> {
@@ -279,7 +284,11 @@ impl Api {
     }
 
     /// Returns a read-only view of an environment, with the permissions of `operator`.
-    fn browser(&self, operator: &Operator, Which { tree, environment }: Which) -> Browser<'_> {
+    fn browser(
+        &self,
+        operator: &Operator,
+        EnvironmentQuery { tree, environment }: EnvironmentQuery,
+    ) -> Browser<'_> {
         Browser { sources: self.sources(), reader: self.pusher(operator), tree, environment }
     }
 }

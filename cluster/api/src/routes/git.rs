@@ -35,7 +35,7 @@ pub(super) fn router(api: &Api) -> Router<Arc<Api>> {
         .route("/git/{tree}/{service}", post(serve))
         .route("/git/update", post(webhook))
         .route_layer(from_fn_with_state(api.authenticator().clone(), authorise::authorise))
-        .route_layer(from_fn(translate))
+        .route_layer(from_fn(adapt_for_git))
 }
 
 /// Handles `GET /git/{tree}/info/refs`: advertises the branches of a tree, which is the first step
@@ -46,9 +46,9 @@ async fn refs(
     Path(tree): Path<String>,
     Query(RefsQuery { service }): Query<RefsQuery>,
 ) -> Result<Response, HttpError> {
-    let refs =
-        smart::advertise(api.sources(), &api.pusher(&operator), tree_of(&tree)?, service).await?;
-    Ok(answer(media_type(service, "advertisement"), refs.into()))
+    let refs = smart::advertise(api.sources(), &api.pusher(&operator), parse_tree(&tree)?, service)
+        .await?;
+    Ok(git_response(media_type(service, "advertisement"), refs.into()))
 }
 
 /// Handles the second step of a git fetch (`git-upload-pack`) or push (`git-receive-pack`).
@@ -70,17 +70,17 @@ async fn serve(
 
     let sources = Arc::clone(api.sources());
     let pusher = api.pusher(&operator);
-    let tree = tree_of(&tree)?;
+    let tree = parse_tree(&tree)?;
     let body = reader_of(body);
     let result = match service {
         Service::UploadPack => body_of(smart::upload_pack(&sources, &pusher, tree, body).await?),
         Service::ReceivePack => api
-            .detached(async move { smart::receive_pack(&sources, &pusher, tree, body).await })
+            .run_detached(async move { smart::receive_pack(&sources, &pusher, tree, body).await })
             .await??
             .into(),
     };
 
-    Ok(answer(media_type(service, "result"), result))
+    Ok(git_response(media_type(service, "result"), result))
 }
 
 /// Handles `POST /git/update`: fetches the git remotes ahead of schedule.
@@ -99,7 +99,7 @@ async fn webhook(State(api): State<Arc<Api>>) -> Result<StatusCode, HttpError> {
 
 /// Parses the repository name in a URL, with or without `.git`, as the file tree or the pillar
 /// tree.
-fn tree_of(name: &str) -> Result<TreeKind, HttpError> {
+fn parse_tree(name: &str) -> Result<TreeKind, HttpError> {
     let tree = name.strip_suffix(".git").unwrap_or(name).parse::<TreeKind>();
     tree.map_err(|error| HttpError::new(ApiErrorCode::NotFound, error.to_string()))
 }
@@ -109,17 +109,17 @@ fn media_type(service: Service, part: &str) -> String {
 }
 
 /// Builds an uncacheable response with the given content type.
-fn answer(media_type: String, body: Body) -> Response {
+fn git_response(media_type: String, body: Body) -> Response {
     ([(CONTENT_TYPE, media_type), (CACHE_CONTROL, "no-store".into())], body).into_response()
 }
 
 /// Adapts the API's conventions to git clients, as a middleware. Turns a Basic password into a
 /// bearer token, and a JSON error response into plain text.
-async fn translate(mut request: Request, next: Next) -> Response {
+async fn adapt_for_git(mut request: Request, next: Next) -> Response {
     let Some(authorization) = request.headers().get(AUTHORIZATION) else {
         // Git always sends its first request without credentials, so this is neither logged nor
         // counted as a failed login.
-        return refusal(
+        return plain_text_error(
             StatusCode::UNAUTHORIZED,
             "give any user name, and an API token as the password",
         );
@@ -138,8 +138,8 @@ async fn translate(mut request: Request, next: Next) -> Response {
     let body =
         axum::body::to_bytes(response.into_body(), API_BODY_BYTES_MAX).await.unwrap_or_default();
     match serde_json::from_slice::<ApiErrorBody>(&body) {
-        Ok(body) => refusal(status, &body.error.message),
-        Err(_) => refusal(status, &String::from_utf8_lossy(&body)),
+        Ok(body) => plain_text_error(status, &body.error.message),
+        Err(_) => plain_text_error(status, &String::from_utf8_lossy(&body)),
     }
 }
 
@@ -154,7 +154,7 @@ fn as_bearer(basic: &HeaderValue) -> Option<HeaderValue> {
 
 /// Builds a plain-text error response. A 401 also gets the challenge that makes git prompt for
 /// credentials.
-fn refusal(status: StatusCode, message: &str) -> Response {
+fn plain_text_error(status: StatusCode, message: &str) -> Response {
     let challenge = (status == StatusCode::UNAUTHORIZED)
         .then_some([(WWW_AUTHENTICATE, "Basic realm=\"saltern\"")]);
     (status, challenge, format!("{message}\n")).into_response()

@@ -11,7 +11,7 @@ use axum::http::{StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use saltern_consensus::handle::RaftStatus;
-use saltern_consensus::space::{DiskSpace, Level};
+use saltern_consensus::space::{DiskSpace, SpaceLevel};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::master::MasterState;
 use std::fmt::Write;
@@ -23,11 +23,11 @@ const LAG_READY_MAX: u64 = 1000;
 
 /// The result of one readiness check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Check {
+pub struct ReadinessCheck {
     /// The name of the check, as shown by `/readyz`.
     pub name: &'static str,
     /// The reason why the check failed, or `None` if it passed.
-    pub fault: Option<String>,
+    pub failure: Option<String>,
 }
 
 /// Handles `GET /livez`: always responds with `ok`.
@@ -41,10 +41,11 @@ pub async fn readyz(State(api): State<Arc<Api>>, uri: Uri) -> Response {
     let own_state = api
         .master_list()
         .and_then(|master_list| master_list.master(api.consensus.id()).map(|master| master.state));
-    let checks = checks(&api.consensus.status(), own_state, &api.consensus.space().room());
+    let checks =
+        readiness_checks(&api.consensus.status(), own_state, &api.consensus.space().disk_space());
     let failures: Vec<String> = checks
         .iter()
-        .filter_map(|check| Some(format!("{}: {}", check.name, check.fault.as_ref()?)))
+        .filter_map(|check| Some(format!("{}: {}", check.name, check.failure.as_ref()?)))
         .collect();
 
     let verbose = uri.query().is_some_and(|query| {
@@ -53,7 +54,7 @@ pub async fn readyz(State(api): State<Arc<Api>>, uri: Uri) -> Response {
     match (verbose, failures.is_empty()) {
         (true, ready) => {
             let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-            (status, report(&checks)).into_response()
+            (status, format_checks(&checks)).into_response()
         }
         (false, true) => "ok\n".into_response(),
         (false, false) => {
@@ -67,7 +68,11 @@ pub async fn readyz(State(api): State<Arc<Api>>, uri: Uri) -> Response {
 /// not draining, and has enough disk space.
 ///
 /// `own_state` is this master's state in the master list, or `None` if it is not listed.
-pub fn checks(raft: &RaftStatus, own_state: Option<MasterState>, disk: &DiskSpace) -> Vec<Check> {
+pub fn readiness_checks(
+    raft: &RaftStatus,
+    own_state: Option<MasterState>,
+    disk: &DiskSpace,
+) -> Vec<ReadinessCheck> {
     let quorum_failure = (!raft.quorum.fresh).then(|| match raft.quorum.stale_ms {
         Some(ms) => format!("no contact to a majority of the masters for {ms} ms"),
         None => "no contact to a majority of the masters".into(),
@@ -90,7 +95,7 @@ pub fn checks(raft: &RaftStatus, own_state: Option<MasterState>, disk: &DiskSpac
 
     // With a critically full disk the master accepts no jobs, so operators should not be sent to
     // it. Job returns wait on the minions meanwhile.
-    let disk_failure = (disk.level() >= Level::Critical).then(|| {
+    let disk_failure = (disk.level() >= SpaceLevel::Critical).then(|| {
         let mib = |bytes: u64| bytes / (1024 * 1024);
         format!(
             "{} MiB are free, {} MiB are to be kept free: make room on the disk",
@@ -100,19 +105,19 @@ pub fn checks(raft: &RaftStatus, own_state: Option<MasterState>, disk: &DiskSpac
     });
 
     vec![
-        Check { name: "quorum", fault: quorum_failure },
-        Check { name: "caught_up", fault: lag_failure },
-        Check { name: "not_draining", fault: draining_failure },
-        Check { name: "disk_space", fault: disk_failure },
+        ReadinessCheck { name: "quorum", failure: quorum_failure },
+        ReadinessCheck { name: "caught_up", failure: lag_failure },
+        ReadinessCheck { name: "not_draining", failure: draining_failure },
+        ReadinessCheck { name: "disk_space", failure: disk_failure },
     ]
 }
 
 /// Formats the checks for `/readyz?verbose`, one on each line.
-fn report(checks: &[Check]) -> String {
+fn format_checks(checks: &[ReadinessCheck]) -> String {
     let mut text = String::new();
     for check in checks {
         // Writing to a String does not fail.
-        let _ = match &check.fault {
+        let _ = match &check.failure {
             None => writeln!(text, "[+] {} ok", check.name),
             Some(fault) => writeln!(text, "[-] {} failed: {fault}", check.name),
         };
@@ -136,9 +141,9 @@ pub async fn metrics(State(api): State<Arc<Api>>) -> Response {
 }
 
 /// Records the status and the duration of every request in the metrics, as a middleware.
-pub async fn count(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
+pub async fn record_request(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
     let begun = api.io.clock.monotonic();
     let response = next.run(request).await;
-    api.metrics.handle_answered(response.status(), api.io.clock.monotonic().saturating_sub(begun));
+    api.metrics.record_response(response.status(), api.io.clock.monotonic().saturating_sub(begun));
     response
 }

@@ -1,12 +1,12 @@
 //! The route that shows the history of a job on one minion.
 
 use super::job::no_such_job;
-use super::{Answered, Api};
+use super::{Api, ApiResult};
 use crate::http::{HttpError, Operator, PathPart, Query};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State;
-use saltern_delivery::watch::history::{history, known};
+use saltern_delivery::watch::history::{gather_facts, history};
 use saltern_delivery::watch::view::master_list_of;
 use saltern_wire::api::{ApiErrorCode, JobHistory};
 use saltern_wire::{JobId, MinionId};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Selects the minion whose history of the job is returned.
 #[derive(Debug, Deserialize, JsonSchema)]
-pub struct Part {
+pub struct HistoryQuery {
     pub(crate) minion: MinionId,
 }
 
@@ -25,21 +25,21 @@ pub struct Part {
 ///
 /// Fails if the jid is malformed or the operator may not read the minion. Fails with `NotFound` if
 /// there is no such job, and with `NoMatch` if the job did not target the minion.
-pub async fn tell(
+pub async fn show(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
-    Query(query): Query<Part>,
+    Query(query): Query<HistoryQuery>,
     _: Fresh,
-) -> Answered<JobHistory> {
+) -> ApiResult<JobHistory> {
     let jid: JobId = jid.parse()?;
     let minion = query.minion;
-    operator.look_at(&minion)?;
+    operator.require_read(&minion)?;
 
     api.read(move |api, tables| {
         let master_list = master_list_of(tables);
         let whereabouts = api.presence.where_is(&minion);
-        match known(tables, whereabouts, master_list.as_ref(), jid, &minion)? {
+        match gather_facts(tables, whereabouts, master_list.as_ref(), jid, &minion)? {
             Some(known) => Ok(history(&known)),
             None if tables.job(&jid)?.is_none() => Err(no_such_job(jid)),
             None => {

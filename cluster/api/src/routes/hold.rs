@@ -6,15 +6,15 @@
 //! returns show the outcome.
 
 use super::job::{no_such_job, submitted_before};
-use super::{Answered, Api, step_name};
+use super::{Api, ApiResult, step_request_id};
 use crate::http::{HttpError, Operator, PathPart};
-use crate::routes::extract::RequestName;
+use crate::routes::extract::ClientRequestId;
 use axum::Extension;
 use axum::extract::State;
 use roaring::RoaringBitmap;
 use saltern_store::command::{Command, JobCommand};
 use saltern_wire::JobId;
-use saltern_wire::api::{ApiErrorCode, Killed};
+use saltern_wire::api::{ApiErrorCode, KillResult};
 use saltern_wire::batch::BatchView;
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 /// The request step of a kill that pauses a batch, so that no further minion starts the job while
 /// the kill determines which minions have it.
-const STEP_HOLD: u32 = 2;
+const STEP_PAUSE: u32 = 2;
 
 /// The request step of a kill that ends the job for minions that have not accepted it. Every kill
 /// has this step, so it is step 0, which uses the request's own id.
@@ -39,9 +39,9 @@ pub async fn pause(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
-    request_id: RequestName,
-) -> Answered<BatchView> {
-    hold(&api, jid.parse()?, true, &operator, request_id).await
+    request_id: ClientRequestId,
+) -> ApiResult<BatchView> {
+    set_paused(&api, jid.parse()?, true, &operator, request_id).await
 }
 
 /// Handles `POST /v1/jobs/{jid}/resume`: continues a paused batch job.
@@ -52,19 +52,19 @@ pub async fn resume(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
-    request_id: RequestName,
-) -> Answered<BatchView> {
-    hold(&api, jid.parse()?, false, &operator, request_id).await
+    request_id: ClientRequestId,
+) -> ApiResult<BatchView> {
+    set_paused(&api, jid.parse()?, false, &operator, request_id).await
 }
 
 /// Pauses or resumes the batch job `jid` and returns the new status of its batch.
-async fn hold(
+async fn set_paused(
     api: &Arc<Api>,
     jid: JobId,
     paused: bool,
     operator: &Operator,
-    request_id: RequestName,
-) -> Answered<BatchView> {
+    request_id: ClientRequestId,
+) -> ApiResult<BatchView> {
     let request_id =
         request_id.bind(api, operator, if paused { "job.pause" } else { "job.resume" }, &jid)?;
     let by = operator.name.clone();
@@ -93,15 +93,15 @@ pub async fn kill(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
-    request_id: RequestName,
-) -> Answered<Killed> {
+    request_id: ClientRequestId,
+) -> ApiResult<KillResult> {
     let jid: JobId = jid.parse()?;
     let request_id = request_id.bind(&api, &operator, "job.kill", &jid)?;
 
     // If this is a retry of a kill that completed, return the earlier result.
-    if let Some(submitted) = submitted_before(&api, step_name(request_id, STEP_STOP))? {
-        let not_started = spared(&api, jid)?;
-        return Ok(api.answer(Killed {
+    if let Some(submitted) = submitted_before(&api, step_request_id(request_id, STEP_STOP))? {
+        let not_started = count_not_started(&api, jid)?;
+        return Ok(api.answer(KillResult {
             killed: jid,
             not_started,
             jid: Some(submitted.jid),
@@ -110,7 +110,7 @@ pub async fn kill(
     }
 
     // An earlier attempt may have ended the job without getting as far as the stop job.
-    let ended = api.consensus.tables().answer_to(step_name(request_id, STEP_END))?;
+    let ended = api.consensus.tables().stored_reply(step_request_id(request_id, STEP_END))?;
     let ended_before = ended.map(|(_, applied)| applied).transpose()?.is_some();
     if api.consensus.tables().batch_of(&jid).is_some_and(|batch| batch.status.end_reason.is_none())
         && !ended_before
@@ -120,20 +120,21 @@ pub async fn kill(
         // has already ended and gives out no more slots.
         let pause_command =
             Command::Job(JobCommand::Pause { jid, paused: true, by: operator.name.clone() });
-        let _ = api.propose(&operator, pause_command, step_name(request_id, STEP_HOLD)).await?;
+        let _ =
+            api.propose(&operator, pause_command, step_request_id(request_id, STEP_PAUSE)).await?;
     }
 
     let progress_by_minion = api.consensus.tables().progress(&jid)?;
     if progress_by_minion.is_empty() {
         return Err(no_such_job(jid));
     }
-    if !progress_by_minion.iter().any(|(_, minion, _)| operator.sees(minion)) {
-        operator.look_at_all(&format!("the job {jid}, which is for others"))?;
+    if !progress_by_minion.iter().any(|(_, minion, _)| operator.can_read(minion)) {
+        operator.require_read_all(&format!("the job {jid}, which is for others"))?;
     }
 
     // Find the minions that may be running the job, and those still queued for a batch slot.
     let running =
-        progress_by_minion.iter().filter(|(.., progress)| may_run(*progress, ended_before));
+        progress_by_minion.iter().filter(|(.., progress)| may_be_running(*progress, ended_before));
     let running: RoaringBitmap = running.map(|(ordinal, ..)| ordinal.0).collect();
     let queued =
         progress_by_minion.iter().filter(|(.., progress)| *progress == Progress::Held).count();
@@ -147,12 +148,12 @@ pub async fn kill(
     // End the job for the minions that have not accepted it.
     if !ended_before {
         let command = Command::Job(JobCommand::End { jid, by: operator.name.clone() });
-        api.propose(&operator, command, step_name(request_id, STEP_END)).await?.applied?;
+        api.propose(&operator, command, step_request_id(request_id, STEP_END)).await?.applied?;
     }
 
-    let not_started = spared(&api, jid)?;
+    let not_started = count_not_started(&api, jid)?;
     if running.is_empty() {
-        return Ok(api.answer(Killed {
+        return Ok(api.answer(KillResult {
             killed: jid,
             not_started,
             jid: None,
@@ -163,10 +164,16 @@ pub async fn kill(
     // Tell the remaining minions to stop the job.
     let (submitted, _) = api
         .jobs
-        .kill(jid, running, operator.actor(), step_name(request_id, STEP_STOP), api.left())
+        .kill(
+            jid,
+            running,
+            operator.actor(),
+            step_request_id(request_id, STEP_STOP),
+            api.time_left(),
+        )
         .await?;
 
-    Ok(api.answer(Killed {
+    Ok(api.answer(KillResult {
         killed: jid,
         not_started,
         jid: Some(submitted.jid),
@@ -182,14 +189,14 @@ pub async fn kill(
 ///
 /// `ended_before` means that an earlier attempt of the same kill ended the job and got no further.
 /// The minions that were waiting then are now marked `Killed`, but have not been told to stop.
-fn may_run(progress: Progress, ended_before: bool) -> bool {
+fn may_be_running(progress: Progress, ended_before: bool) -> bool {
     matches!(progress, Progress::Waiting | Progress::Accepted)
         || (ended_before && progress == Progress::Killed)
 }
 
 /// Counts the minions that are no longer offered the killed job. These are the minions already
 /// marked as killed, plus the queued ones that the next ticks will mark.
-fn spared(api: &Api, jid: JobId) -> Result<u32, HttpError> {
+fn count_not_started(api: &Api, jid: JobId) -> Result<u32, HttpError> {
     let progress_by_minion = api.consensus.tables().progress(&jid)?;
     let not_started = progress_by_minion
         .iter()
@@ -202,12 +209,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kill_that_is_asked_again_reaches_those_who_were_waiting_the_first_time() {
+    fn retried_kill_stops_minions_that_were_waiting_at_the_first_attempt() {
         for progress in [Progress::Waiting, Progress::Accepted] {
-            assert!(may_run(progress, false) && may_run(progress, true), "{progress:?}");
+            assert!(
+                may_be_running(progress, false) && may_be_running(progress, true),
+                "{progress:?}"
+            );
         }
-        assert!(!may_run(Progress::Killed, false), "another kill has asked them");
-        assert!(may_run(Progress::Killed, true), "it ended the job, and then its master died");
-        assert!(!may_run(Progress::Held, true) && !may_run(Progress::Returned, true));
+        assert!(!may_be_running(Progress::Killed, false), "another kill has asked them");
+        assert!(
+            may_be_running(Progress::Killed, true),
+            "it ended the job, and then its master died"
+        );
+        assert!(!may_be_running(Progress::Held, true) && !may_be_running(Progress::Returned, true));
     }
 }

@@ -1,10 +1,10 @@
 //! Routes for submitting, listing, showing and watching jobs.
 
-use super::event::stream;
+use super::event::sse_response;
 use super::filter::GlobFilter;
-use super::{Answered, Api};
+use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator, PathPart, Query};
-use crate::routes::extract::{Fresh, RequestName};
+use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -19,7 +19,7 @@ use saltern_store::Tables;
 use saltern_store::command::Reply;
 use saltern_store::view::JobSummary as Held;
 use saltern_wire::api::{
-    ApiErrorCode, JobEvent, JobPage, JobState, JobSummary, JobView, Submit, Submitted,
+    ApiErrorCode, JobEvent, JobPage, JobState, JobSummary, JobView, SubmitJobRequest, SubmittedJob,
 };
 use saltern_wire::trace::{TRACE_HEADER, TraceParent};
 use saltern_wire::{JobId, LogicalTime, Ordinal, RequestId};
@@ -43,19 +43,19 @@ const PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The number of jobs that are read from the tables at once while a page is built. This many jobs
 /// still fit in memory if all have the longest allowed arguments.
-const PAGE_STEP: usize = 64;
+const SCAN_CHUNK: usize = 64;
 
 /// The maximum number of jobs that are scanned for one page. If few of them match or are readable,
 /// the operator gets a short page with a cursor for continuing.
-const LOOKED_AT_MAX: usize = 4 * PAGE_MAX;
+const SCANNED_MAX: usize = 4 * PAGE_MAX;
 
 /// An upper bound on the time between generating a jid and opening its job. It is far longer than
 /// the lifetime of a proposal.
-const MINTED_BEFORE_MAX: std::time::Duration = std::time::Duration::from_secs(600);
+const JID_TO_OPEN_MAX: std::time::Duration = std::time::Duration::from_secs(600);
 
 /// Filters and paging for the list of jobs.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
-pub struct Page {
+pub struct JobListQuery {
     pub(crate) limit: Option<usize>,
     pub(crate) before: Option<JobId>,
     #[serde(default)]
@@ -71,7 +71,7 @@ pub struct Page {
 
 /// Selects a page of a job's returns.
 #[derive(Debug, Deserialize, JsonSchema)]
-pub struct ReturnPage {
+pub struct ReturnsQuery {
     after: Option<Ordinal>,
 }
 
@@ -83,10 +83,10 @@ pub struct ReturnPage {
 pub async fn submit(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    request_id: RequestName,
+    request_id: ClientRequestId,
     headers: HeaderMap,
-    JsonBody(submit): JsonBody<Submit>,
-) -> Answered<Submitted> {
+    JsonBody(submit): JsonBody<SubmitJobRequest>,
+) -> ApiResult<SubmittedJob> {
     // A malformed `traceparent` header is ignored, as W3C Trace Context recommends.
     let trace =
         headers.get(TRACE_HEADER).and_then(|text| text.to_str().ok()?.parse::<TraceParent>().ok());
@@ -97,11 +97,13 @@ pub async fn submit(
     }
 
     let function = submit.function.clone();
-    let (submitted, _) =
-        api.jobs.submit_as(operator.actor(), trace.clone(), submit, request_id, api.left()).await?;
+    let (submitted, _) = api
+        .jobs
+        .submit_as(operator.actor(), trace.clone(), submit, request_id, api.time_left())
+        .await?;
     let jid = submitted.jid;
     let minions = submitted.targeted.len();
-    let trace = trace.as_ref().map(TraceParent::trace);
+    let trace = trace.as_ref().map(TraceParent::trace_id);
     tracing::info!(%jid, function, minions, trace, operator = operator.name, "took a job");
     Ok(api.answer(submitted))
 }
@@ -112,8 +114,8 @@ pub async fn submit(
 pub(super) fn submitted_before(
     api: &Api,
     request_id: RequestId,
-) -> Result<Option<Submitted>, HttpError> {
-    Ok(match api.consensus.tables().answer_to(request_id)? {
+) -> Result<Option<SubmittedJob>, HttpError> {
+    Ok(match api.consensus.tables().stored_reply(request_id)? {
         Some((_, Ok(Reply::Opened { jid, minions }))) => {
             Some(submitted(api.consensus.tables(), jid, minions))
         }
@@ -129,9 +131,9 @@ pub(super) fn submitted_before(
 pub async fn list(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(query): Query<Page>,
+    Query(query): Query<JobListQuery>,
     _: Fresh,
-) -> Answered<JobPage> {
+) -> ApiResult<JobPage> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT);
     if !(1..=PAGE_MAX).contains(&limit) {
         let message = format!(
@@ -144,22 +146,27 @@ pub async fn list(
         let matching = query
             .minion
             .as_deref()
-            .map(|glob| named_minions(tables, glob, &operator))
+            .map(|glob| matching_minions(tables, glob, &operator))
             .transpose()?;
-        job_page(tables, matching.or_else(|| operator.seen(tables)).as_ref(), &query, limit)
+        job_page(
+            tables,
+            matching.or_else(|| operator.readable_ordinals(tables)).as_ref(),
+            &query,
+            limit,
+        )
     })
     .await
 }
 
 /// Returns the ordinals of the current and former minions that match `glob` and that `operator` may
 /// read.
-fn named_minions(
+fn matching_minions(
     tables: &Tables,
     glob: &str,
     operator: &Operator,
 ) -> Result<RoaringBitmap, HttpError> {
     let mut filter = GlobFilter::new(glob)?;
-    tables.ordinals_ever(|id| Ok(operator.sees(id) && filter.matches(id.as_str())?))
+    tables.ordinals_ever(|id| Ok(operator.can_read(id) && filter.matches(id.as_str())?))
 }
 
 /// Returns up to `limit` jobs that match `query`, newest first, with the cursor for the next page.
@@ -169,7 +176,7 @@ fn named_minions(
 fn job_page(
     tables: &Tables,
     minions: Option<&RoaringBitmap>,
-    query: &Page,
+    query: &JobListQuery,
     limit: usize,
 ) -> Result<JobPage, HttpError> {
     let mut jobs = Vec::new();
@@ -180,7 +187,7 @@ fn job_page(
 
     loop {
         // Read one extra job to learn whether more follow this chunk.
-        let chunk_size = (limit - jobs.len()).min(PAGE_STEP);
+        let chunk_size = (limit - jobs.len()).min(SCAN_CHUNK);
         let chunk = tables.jobs(before, chunk_size + 1, query.active)?;
         let has_more = chunk.len() > chunk_size;
         scanned += chunk_size;
@@ -190,7 +197,7 @@ fn job_page(
 
             // Jobs are sorted by jid, and a jid is generated shortly before its job is opened. Once
             // a job is well before `since`, no later one in the scan can match.
-            if query.since.is_some_and(|since| since.since(job.opened) > MINTED_BEFORE_MAX) {
+            if query.since.is_some_and(|since| since.since(job.opened) > JID_TO_OPEN_MAX) {
                 return Ok(JobPage { jobs, next: None });
             }
 
@@ -207,21 +214,21 @@ fn job_page(
             }
 
             let job = summary(job);
-            bytes += weight(&job);
+            bytes += estimated_bytes(&job);
             jobs.push(job);
             if bytes >= PAGE_BYTES_MAX {
                 return Ok(JobPage { jobs, next: before });
             }
         }
 
-        if !has_more || jobs.len() == limit || scanned >= LOOKED_AT_MAX {
+        if !has_more || jobs.len() == limit || scanned >= SCANNED_MAX {
             return Ok(JobPage { jobs, next: before.filter(|_| has_more) });
         }
     }
 }
 
 /// Estimates the size of a job in a JSON page, in bytes.
-fn weight(job: &JobSummary) -> usize {
+fn estimated_bytes(job: &JobSummary) -> usize {
     let positional: usize = job.arguments.iter().map(|argument| argument.to_string().len()).sum();
     let keywords: usize =
         job.keywords.iter().map(|(key, value)| key.len() + value.to_string().len()).sum();
@@ -237,9 +244,9 @@ pub async fn show(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
-    Query(page): Query<ReturnPage>,
+    Query(page): Query<ReturnsQuery>,
     fresh: Fresh,
-) -> Answered<JobView> {
+) -> ApiResult<JobView> {
     view(
         &api,
         operator,
@@ -260,10 +267,10 @@ pub(crate) async fn view(
     jid: &str,
     returns: Returns,
     _: Fresh,
-) -> Answered<JobView> {
+) -> ApiResult<JobView> {
     let jid: JobId = jid.parse()?;
-    api.read_in_steps(move |api, tables| match job_view(tables, &api.presence, jid, &returns) {
-        Ok(view) => operator.part_of(view.ok_or_else(|| no_such_job(jid))?),
+    api.read_unpinned(move |api, tables| match job_view(tables, &api.presence, jid, &returns) {
+        Ok(view) => operator.filter_job(view.ok_or_else(|| no_such_job(jid))?),
         Err(ViewError::Store(error)) => Err(error.into()),
         Err(large @ ViewError::Large { .. }) => {
             Err(HttpError::new(ApiErrorCode::Invalid, large.to_string()))
@@ -284,19 +291,19 @@ pub async fn events(
     _: Fresh,
 ) -> Result<Response, HttpError> {
     let jid: JobId = jid.parse()?;
-    let slot = api.stream_place(&client)?;
+    let slot = api.reserve_stream_slot(&client)?;
     let events = api.watch.job(jid)?.ok_or_else(|| no_such_job(jid))?;
 
     // Hide the existence of a job if the operator may read none of its minions.
     if let (Some(readable), Some(job)) =
-        (operator.seen(api.consensus.tables()), api.consensus.tables().job(&jid)?)
+        (operator.readable_ordinals(api.consensus.tables()), api.consensus.tables().job(&jid)?)
         && readable.is_disjoint(&job.expected)
     {
         return Err(no_such_job(jid));
     }
 
     let watcher = operator.clone();
-    let events = events.filter(move |event| std::future::ready(watcher.sees_step(event)));
+    let events = events.filter(move |event| std::future::ready(watcher.can_read_job_event(event)));
     let sse_events = events.map(|event| {
         let request_id = match &event {
             JobEvent::Return { .. } => "return",
@@ -307,7 +314,7 @@ pub async fn events(
         SentEvent::default().event(request_id).json_data(&event)
     });
 
-    Ok(stream(&api, slot, operator, sse_events).into_response())
+    Ok(sse_response(&api, slot, operator, sse_events).into_response())
 }
 
 /// Builds the `NotFound` error for a job that was never opened or has been purged.

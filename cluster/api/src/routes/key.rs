@@ -5,9 +5,9 @@
 //! the command is applied, the state machine skips it.
 
 use super::filter::GlobFilter;
-use super::{Answered, Api, step_name};
+use super::{Api, ApiResult, step_request_id};
 use crate::http::{HttpError, JsonBody, Operator};
-use crate::routes::extract::{Fresh, RequestName};
+use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
 use saltern_store::Tables;
@@ -42,7 +42,7 @@ impl Decision {
     /// `include_decided` extends the decision to keys that are no longer pending. `is_exact` means
     /// that the key was selected by fingerprint. A denied key, which is a second key for the same
     /// minion id, can only be accepted that way.
-    fn applies(self, state: KeyState, include_decided: bool, is_exact: bool) -> bool {
+    fn applies_to(self, state: KeyState, include_decided: bool, is_exact: bool) -> bool {
         match (self, state) {
             (Self::Delete, _) | (Self::Accept | Self::Reject, KeyState::Pending) => true,
             (Self::Accept, KeyState::Rejected) | (Self::Reject, KeyState::Accepted) => {
@@ -65,7 +65,7 @@ impl Decision {
     }
 
     /// Describes the keys that this decision applies to, such as "pending key", for error messages.
-    fn subject(self, include_decided: bool) -> &'static str {
+    fn eligible_keys_label(self, include_decided: bool) -> &'static str {
         match self {
             Self::Delete => "key",
             Self::Accept if include_decided => "pending, rejected or denied key",
@@ -82,10 +82,10 @@ pub async fn list(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     _: Fresh,
-) -> Answered<Vec<KeyView>> {
+) -> ApiResult<Vec<KeyView>> {
     api.read(move |_, tables| {
         let keys = all_keys(tables)?;
-        Ok(keys.iter().filter(|key| operator.sees(&key.minion)).map(view).collect())
+        Ok(keys.iter().filter(|key| operator.can_read(&key.minion)).map(view).collect())
     })
     .await
 }
@@ -97,9 +97,9 @@ pub async fn list(
 pub async fn accept(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    request_id: RequestName,
+    request_id: ClientRequestId,
     JsonBody(decision): JsonBody<KeyDecision>,
-) -> Answered<KeyChanges> {
+) -> ApiResult<KeyChanges> {
     decide(&api, Decision::Accept, &decision, operator, request_id).await
 }
 
@@ -110,9 +110,9 @@ pub async fn accept(
 pub async fn reject(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    request_id: RequestName,
+    request_id: ClientRequestId,
     JsonBody(decision): JsonBody<KeyDecision>,
-) -> Answered<KeyChanges> {
+) -> ApiResult<KeyChanges> {
     decide(&api, Decision::Reject, &decision, operator, request_id).await
 }
 
@@ -122,9 +122,9 @@ pub async fn reject(
 pub async fn delete(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    request_id: RequestName,
+    request_id: ClientRequestId,
     JsonBody(decision): JsonBody<KeyDecision>,
-) -> Answered<KeyChanges> {
+) -> ApiResult<KeyChanges> {
     decide(&api, Decision::Delete, &decision, operator, request_id).await
 }
 
@@ -137,8 +137,8 @@ async fn decide(
     decision: Decision,
     request: &KeyDecision,
     operator: Operator,
-    request_id: RequestName,
-) -> Answered<KeyChanges> {
+    request_id: ClientRequestId,
+) -> ApiResult<KeyChanges> {
     let action = match decision {
         Decision::Accept => "key.accept",
         Decision::Reject => "key.reject",
@@ -151,7 +151,9 @@ async fn decide(
     // On a retry, first collect the results of the steps that the earlier attempt committed.
     // Resolving the selection again would give different keys by now.
     let mut step = 0;
-    while let Some((_, applied)) = api.consensus.tables().answer_to(step_name(request_id, step))? {
+    while let Some((_, applied)) =
+        api.consensus.tables().stored_reply(step_request_id(request_id, step))?
+    {
         let keys = changed_keys(applied?)?;
         let is_last_step = keys.len() < KEYS_PER_ENTRY_MAX;
         changed.extend(keys);
@@ -173,8 +175,8 @@ async fn decide(
     }
 
     // Resolve the selection to exact keys.
-    let Selected { keys: selected, contested } =
-        match choose(&all_keys(api.consensus.tables())?, decision, request) {
+    let ResolvedSelection { keys: selected, contested } =
+        match resolve_selection(&all_keys(api.consensus.tables())?, decision, request) {
             Ok(selected) => selected,
             Err(error) if error.0.code == ApiErrorCode::Invalid => return Err(error),
             Err(error) => {
@@ -184,7 +186,7 @@ async fn decide(
                 // determines the result.
                 let command = decision.command(Vec::new(), operator.name.clone());
                 let committed =
-                    api.propose(&operator, command, step_name(request_id, step)).await?;
+                    api.propose(&operator, command, step_request_id(request_id, step)).await?;
                 changed.extend(changed_keys(committed.applied?)?);
                 if changed.is_empty() {
                     return Err(error);
@@ -200,7 +202,7 @@ async fn decide(
     // Commit the decision, one chunk of keys in each log entry.
     for keys in selected.chunks(KEYS_PER_ENTRY_MAX) {
         let command = decision.command(keys.to_vec(), operator.name.clone());
-        let committed = api.propose(&operator, command, step_name(request_id, step)).await?;
+        let committed = api.propose(&operator, command, step_request_id(request_id, step)).await?;
         changed.extend(changed_keys(committed.applied?)?);
         step += 1;
     }
@@ -240,7 +242,7 @@ fn all_keys(tables: &Tables) -> Result<Vec<KeyRecord>, HttpError> {
 }
 
 /// The result of resolving an operator's key selection.
-struct Selected {
+struct ResolvedSelection {
     /// The selected keys, as pairs of minion id and fingerprint.
     keys: Vec<(MinionId, Fingerprint)>,
     /// The minions that were skipped because they have several keys, so that one must be accepted
@@ -259,17 +261,17 @@ pub fn select(
     decision: Decision,
     request: &KeyDecision,
 ) -> Result<Vec<(MinionId, Fingerprint)>, HttpError> {
-    choose(keys, decision, request).map(|selected| selected.keys)
+    resolve_selection(keys, decision, request).map(|selected| selected.keys)
 }
 
 /// Resolves the selection in `request` to the exact keys to which `decision` applies. When
 /// accepting without a fingerprint, minions with several keys are skipped and reported as
 /// contested. See [`select`] for the errors.
-fn choose(
+fn resolve_selection(
     keys: &[KeyRecord],
     decision: Decision,
     request: &KeyDecision,
-) -> Result<Selected, HttpError> {
+) -> Result<ResolvedSelection, HttpError> {
     let is_exact =
         matches!(request.select, KeySelection::Fingerprint(_) | KeySelection::Key { .. });
 
@@ -278,7 +280,7 @@ fn choose(
     let clears_clone_mark =
         |key: &KeyRecord| decision == Decision::Accept && is_exact && key.cloned.is_some();
     let applies = |key: &&KeyRecord| {
-        decision.applies(key.state, request.include_decided, is_exact) || clears_clone_mark(key)
+        decision.applies_to(key.state, request.include_decided, is_exact) || clears_clone_mark(key)
     };
 
     // Find the keys that match the selection and are eligible for the decision.
@@ -289,21 +291,32 @@ fn choose(
             let selected: Vec<&KeyRecord> =
                 matching.iter().copied().filter(|key| applies(key)).collect();
             if selected.is_empty() {
-                return Err(nothing(decision, request, &format!("{glob:?}"), &matching));
+                return Err(no_eligible_key_error(
+                    decision,
+                    request,
+                    &format!("{glob:?}"),
+                    &matching,
+                ));
             }
             selected
         }
         KeySelection::Fingerprint(text) => {
-            let key = by_fingerprint(keys.iter(), text)?;
+            let key = find_by_fingerprint(keys.iter(), text)?;
             if !applies(&key) {
-                return Err(nothing(decision, request, &format!("the fingerprint {text}"), &[key]));
+                return Err(no_eligible_key_error(
+                    decision,
+                    request,
+                    &format!("the fingerprint {text}"),
+                    &[key],
+                ));
             }
             vec![key]
         }
         KeySelection::Key { minion, fingerprint } => {
-            let key = by_fingerprint(keys.iter().filter(|key| key.minion == *minion), fingerprint)?;
+            let key =
+                find_by_fingerprint(keys.iter().filter(|key| key.minion == *minion), fingerprint)?;
             if !applies(&key) {
-                return Err(nothing(
+                return Err(no_eligible_key_error(
                     decision,
                     request,
                     &format!("the key {fingerprint} of {minion}"),
@@ -338,7 +351,7 @@ fn choose(
 
     let mut contested: Vec<MinionId> = contested.iter().map(|key| key.minion.clone()).collect();
     contested.dedup();
-    Ok(Selected {
+    Ok(ResolvedSelection {
         keys: uncontested.iter().map(|key| (key.minion.clone(), key.fingerprint())).collect(),
         contested,
     })
@@ -348,7 +361,7 @@ fn choose(
 ///
 /// Fails with `NotFound` if no key matches, and with `Invalid` if several match or `text` is too
 /// short or not hexadecimal.
-fn by_fingerprint<'a>(
+fn find_by_fingerprint<'a>(
     keys: impl Iterator<Item = &'a KeyRecord>,
     text: &str,
 ) -> Result<&'a KeyRecord, HttpError> {
@@ -391,13 +404,13 @@ fn by_fingerprint<'a>(
 ///
 /// `selection` describes what the operator selected. `matching` holds the keys that match it but
 /// are in a state to which `decision` does not apply.
-fn nothing(
+fn no_eligible_key_error(
     decision: Decision,
     request: &KeyDecision,
     selection: &str,
     matching: &[&KeyRecord],
 ) -> HttpError {
-    let subject = decision.subject(request.include_decided);
+    let subject = decision.eligible_keys_label(request.include_decided);
     let Some(key) = matching.first() else {
         return HttpError::new(ApiErrorCode::NotFound, format!("{selection} matches no {subject}"));
     };
@@ -413,7 +426,7 @@ fn nothing(
     if decision == Decision::Accept && key.cloned.is_some() {
         message.push_str(&format!(" and cloned; {}", remedy_for_clone(&key.minion)));
     }
-    if decision.applies(key.state, true, false) {
+    if decision.applies_to(key.state, true, false) {
         message.push_str("; include decided keys to change that");
     }
 
@@ -454,7 +467,7 @@ mod tests {
         }
     }
 
-    fn keys() -> Vec<KeyRecord> {
+    fn sample_keys() -> Vec<KeyRecord> {
         vec![
             key("db-1", 1, KeyState::Accepted),
             key("db-1", 2, KeyState::Denied),
@@ -465,25 +478,25 @@ mod tests {
     }
 
     /// Returns the minion ids of the sample keys that the selection resolves to.
-    fn chosen(
+    fn selected_ids(
         decision: Decision,
         select: KeySelection,
         include_decided: bool,
     ) -> Result<Vec<String>, HttpError> {
         let request = KeyDecision { select, include_decided };
-        let selected = select_all(decision, &request)?;
+        let selected = select_from_samples(decision, &request)?;
         Ok(selected.into_iter().map(|(minion, _)| minion.to_string()).collect())
     }
 
-    fn select_all(
+    fn select_from_samples(
         decision: Decision,
         request: &KeyDecision,
     ) -> Result<Vec<(MinionId, Fingerprint)>, HttpError> {
-        select(&keys(), decision, request)
+        select(&sample_keys(), decision, request)
     }
 
     #[test]
-    fn a_decision_takes_the_keys_to_which_it_applies() {
+    fn decision_selects_only_eligible_keys() {
         use KeySelection::{All, Glob};
 
         for (decision, select, include_decided, expect) in [
@@ -496,7 +509,7 @@ mod tests {
         ] {
             let context = format!("{decision:?} {select:?} {include_decided}");
             assert_eq!(
-                chosen(decision, select, include_decided).expect(&context),
+                selected_ids(decision, select, include_decided).expect(&context),
                 expect,
                 "{context}"
             );
@@ -504,15 +517,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_selected_is_the_key_not_the_name() {
+    fn selection_by_name_resolves_to_a_fingerprint() {
         let request =
             KeyDecision { select: KeySelection::Glob("web-1".into()), include_decided: false };
-        let selected = select_all(Decision::Accept, &request).expect("one");
+        let selected = select_from_samples(Decision::Accept, &request).expect("one");
         assert_eq!(selected[0].1, PublicKey([3; 32]).fingerprint());
     }
 
     #[test]
-    fn an_empty_selection_says_why() {
+    fn empty_selection_fails_with_the_reason() {
         use KeySelection::{Fingerprint as Print, Glob};
 
         let by_prefix = |byte: u8, digits: usize| {
@@ -549,21 +562,22 @@ mod tests {
                 "names no key",
             ),
         ] {
-            let HttpError(failure) = chosen(decision, select, false).expect_err(expected_message);
+            let HttpError(failure) =
+                selected_ids(decision, select, false).expect_err(expected_message);
             assert!(failure.message.contains(expected_message), "{failure:?}");
             assert_eq!(failure.code, code, "{failure:?}");
         }
 
         assert_eq!(
-            chosen(Decision::Accept, KeySelection::All, false).map(|keys| keys.len()),
+            selected_ids(Decision::Accept, KeySelection::All, false).map(|keys| keys.len()),
             Ok(2)
         );
     }
 
     #[test]
-    fn machines_that_share_a_key_are_told_apart_by_their_ids() {
+    fn minions_that_share_a_key_are_selected_by_id_and_fingerprint() {
         // web-4 has the same key as web-1, so the fingerprint alone is ambiguous.
-        let mut keys = keys();
+        let mut keys = sample_keys();
         keys.push(key("web-4", 3, KeyState::Pending));
         let shared_fingerprint = PublicKey([3; 32]).fingerprint().to_string();
         let request = |select| KeyDecision { select, include_decided: false };
@@ -606,8 +620,8 @@ mod tests {
     }
 
     #[test]
-    fn two_keys_of_one_name_are_never_accepted_together() {
-        let mut keys = keys();
+    fn minion_with_two_keys_is_only_accepted_by_fingerprint() {
+        let mut keys = sample_keys();
         keys.push(key("web-3", 6, KeyState::Denied));
 
         // For web-1 an impostor came first, so its key is pending and the real minion's is denied.
@@ -622,7 +636,7 @@ mod tests {
         }
 
         // Accepting all keys skips the contested minion and still accepts the others.
-        let all = choose(
+        let all = resolve_selection(
             &keys,
             Decision::Accept,
             &KeyDecision { select: KeySelection::All, include_decided: false },

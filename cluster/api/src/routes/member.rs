@@ -1,9 +1,9 @@
 //! Routes that manage the masters: promoting, demoting, removing, draining and stopping them,
 //! transferring leadership, and rotating the state secret that all masters share.
 
-use super::{Answered, Api};
+use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator};
-use crate::routes::extract::{Fresh, RequestName};
+use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
 use saltern_consensus::ca::sharing;
@@ -11,7 +11,7 @@ use saltern_members::membership::change::MemberAdmin;
 use saltern_store::command::{Command, SecretCommand};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::member::{
-    MemberAnswer, MemberRequest, SecretsView, TransferAnswer, TransferRequest, WrongDealer,
+    MemberRequest, MemberResponse, SecretsView, TransferRequest, TransferResponse, WrongDealer,
 };
 use saltern_wire::master::master_name;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use std::time::Duration;
 
 /// The longest time that a request waits for a rotation of the state secret to finish. The client
 /// may repeat the request afterwards.
-const ROTATE_WITHIN: Duration = Duration::from_secs(7);
+const ROTATE_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The interval at which a request checks whether the rotation of the state secret has finished.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const ROTATE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns the handle that changes the cluster's membership on behalf of `operator`.
 fn admin<'a>(api: &'a Api, operator: &Operator) -> MemberAdmin<'a> {
@@ -37,9 +37,9 @@ fn admin<'a>(api: &'a Api, operator: &Operator) -> MemberAdmin<'a> {
 pub async fn change(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    request_id: RequestName,
+    request_id: ClientRequestId,
     JsonBody(request): JsonBody<MemberRequest>,
-) -> Answered<MemberAnswer> {
+) -> ApiResult<MemberResponse> {
     // A client that repeats the command makes a new plan, so the master list's version is left out
     // when the request id is bound.
     let request_id =
@@ -66,10 +66,10 @@ pub async fn transfer(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     JsonBody(request): JsonBody<TransferRequest>,
-) -> Answered<TransferAnswer> {
+) -> ApiResult<TransferResponse> {
     let answer = admin(&api, &operator).transfer(&request).await?;
     if answer.changed {
-        api.note(
+        api.record_audit(
             &operator,
             "cluster.transfer-leader",
             &format!("{} to {}", answer.from, answer.to),
@@ -92,7 +92,7 @@ pub async fn transfer(
 /// it.
 ///
 /// Fails with `NoQuorum` if this master has no master list yet, or if the tables cannot be read.
-pub async fn secrets(State(api): State<Arc<Api>>, _: Fresh) -> Answered<SecretsView> {
+pub async fn secrets(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<SecretsView> {
     api.read(|api, _| secrets_view(api)).await
 }
 
@@ -104,10 +104,10 @@ pub async fn secrets(State(api): State<Arc<Api>>, _: Fresh) -> Answered<SecretsV
 pub async fn rotate(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    request_id: RequestName,
-) -> Answered<SecretsView> {
+    request_id: ClientRequestId,
+) -> ApiResult<SecretsView> {
     let request_id = request_id.bind(&api, &operator, "secret.rotate", &())?;
-    let before = api.consensus.tables().secrets()?;
+    let before = api.consensus.tables().secret_epochs()?;
     let committed = api
         .propose(
             &operator,
@@ -123,13 +123,13 @@ pub async fn rotate(
     );
 
     // The rotation runs in the background. Poll until it has finished or time is up.
-    let deadline = api.io.clock.monotonic() + ROTATE_WITHIN.min(api.left());
+    let deadline = api.io.clock.monotonic() + ROTATE_TIMEOUT.min(api.time_left());
     loop {
-        let current = api.consensus.tables().secrets()?;
-        if current.epoch >= current.wanted || api.io.clock.monotonic() >= deadline {
+        let current = api.consensus.tables().secret_epochs()?;
+        if current.epoch >= current.desired_epoch || api.io.clock.monotonic() >= deadline {
             return Ok(api.answer(secrets_view(&api)?));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(ROTATE_POLL_INTERVAL).await;
     }
 }
 
@@ -139,8 +139,8 @@ pub async fn rotate(
 pub async fn stop(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-) -> Answered<()> {
-    api.note(&operator, "master.stop", &api.credentials.name, None).await;
+) -> ApiResult<()> {
+    api.record_audit(&operator, "master.stop", &api.credentials.name, None).await;
     tracing::info!(operator = operator.name, "this master is asked to end");
     api.leave.cancel();
     Ok(api.answer(()))
@@ -153,12 +153,13 @@ fn secrets_view(api: &Api) -> Result<SecretsView, HttpError> {
         "this master has not caught up with its cluster yet: try again, or ask another one";
     let master_list =
         api.master_list().ok_or_else(|| HttpError::new(ApiErrorCode::NoQuorum, message))?;
-    let secrets = api.consensus.tables().secrets()?;
+    let secrets = api.consensus.tables().secret_epochs()?;
 
     // Split the masters by whether they have the secret of the current epoch.
-    let own_epoch = api.consensus.own_secret();
+    let own_epoch = api.consensus.own_secret_epoch();
     let has_current_secret = |id| {
-        let epoch = if id == api.consensus.id() { own_epoch } else { api.consensus.secret_of(id) };
+        let epoch =
+            if id == api.consensus.id() { own_epoch } else { api.consensus.secret_epoch_of(id) };
         epoch == Some(secrets.epoch)
     };
     let (holders, missing): (Vec<_>, Vec<_>) =
@@ -182,7 +183,7 @@ fn secrets_view(api: &Api) -> Result<SecretsView, HttpError> {
 
     Ok(SecretsView {
         epoch: secrets.epoch,
-        wanted: secrets.wanted,
+        wanted: secrets.desired_epoch,
         holders: names(holders),
         missing: names(missing),
         wrong_dealers,

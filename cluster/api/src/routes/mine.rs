@@ -1,11 +1,11 @@
 //! The route through which operators read mine data, which minions publish for each other.
 
-use super::{Answered, Api};
+use super::{Api, ApiResult};
 use crate::http::{HttpError, Operator, Query};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State;
-use saltern_delivery::target::failure_of_selection;
+use saltern_delivery::target::selection_api_error;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::limits::FUNCTION_NAME_BYTES_MAX;
 use saltern_wire::mine::MineEntry;
@@ -44,7 +44,7 @@ pub async fn list(
     Extension(operator): Extension<Operator>,
     Query(query): Query<MineQuery>,
     _: Fresh,
-) -> Answered<Vec<MineEntry>> {
+) -> ApiResult<Vec<MineEntry>> {
     if query.function.is_empty() || query.function.len() > FUNCTION_NAME_BYTES_MAX {
         let message = format!(
             "the function's name has {} bytes, it must have 1 to {FUNCTION_NAME_BYTES_MAX}",
@@ -55,7 +55,7 @@ pub async fn list(
 
     let target = query.target();
     let tables = Arc::clone(api.consensus.tables());
-    let scope = operator.sight.clone();
+    let scope = operator.scope.clone();
     let select = move || {
         let mut budget = Budget::full();
         tables.select(&target.matcher(&mut budget)?, &scope, &mut budget)
@@ -64,12 +64,12 @@ pub async fn list(
     // Match the target before the read below, because that read may block the applying of log
     // entries.
     let owners = api.jobs.matching().run(&operator.name, select).await.map_err(ApiError::from)?;
-    let owners = owners.map_err(failure_of_selection)?;
+    let owners = owners.map_err(selection_api_error)?;
 
     api.read(move |_, tables| {
         Ok(tables
             .gather_mine(&owners, &query.function, None, MINE_BYTES_MAX)
-            .map_err(failure_of_selection)?)
+            .map_err(selection_api_error)?)
     })
     .await
 }

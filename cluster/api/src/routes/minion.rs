@@ -1,6 +1,6 @@
 //! Routes that show the accepted minions and the master that each is connected to.
 
-use super::{Answered, Api};
+use super::{Api, ApiResult};
 use crate::http::{HttpError, Operator, PathPart};
 use crate::routes::extract::Fresh;
 use axum::Extension;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// The maximum number of jobs that are scanned, newest first, to find each minion's last job. A
 /// full scan takes about ten milliseconds of CPU time, and happens if some minion is targeted by
 /// none of the jobs.
-const JOBS_LOOKED_AT_MAX: usize = 1_000;
+const JOBS_SCANNED_MAX: usize = 1_000;
 
 /// Handles `GET /v1/minions`: returns the accepted minions that the operator may read, sorted by
 /// id.
@@ -24,21 +24,21 @@ pub async fn list(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     _: Fresh,
-) -> Answered<MinionList> {
+) -> ApiResult<MinionList> {
     api.read(move |api, tables| {
         let master_list = api.master_list();
-        let last_jobs = tables.newest_jobs_of(&tables.accepted_ordinals(), JOBS_LOOKED_AT_MAX)?;
+        let last_jobs = tables.newest_jobs_of(&tables.accepted_ordinals(), JOBS_SCANNED_MAX)?;
         let view = |(ordinal, id)| MinionView {
             last_job: last_jobs.get(&ordinal).copied(),
-            ..view(api, master_list.as_ref(), ordinal, id)
+            ..minion_view(api, master_list.as_ref(), ordinal, id)
         };
 
-        let readable = tables.accepted().into_iter().filter(|(_, id)| operator.sees(id));
+        let readable = tables.accepted().into_iter().filter(|(_, id)| operator.can_read(id));
         let mut minions: Vec<MinionView> = readable.map(view).collect();
         minions.sort_by(|one, other| one.id.cmp(&other.id));
 
         let coverage = api.presence.coverage();
-        Ok(MinionList { minions, masters_heard: coverage.heard, masters_all: coverage.all })
+        Ok(MinionList { minions, masters_heard: coverage.responsive, masters_all: coverage.all })
     })
     .await
 }
@@ -52,9 +52,9 @@ pub async fn show(
     Extension(operator): Extension<Operator>,
     PathPart(id): PathPart,
     _: Fresh,
-) -> Answered<MinionView> {
+) -> ApiResult<MinionView> {
     let id = MinionId::new(id)?;
-    operator.look_at(&id)?;
+    operator.require_read(&id)?;
 
     api.read(move |api, tables| {
         let Some(ordinal) = tables.ordinal_of(&id) else {
@@ -70,11 +70,11 @@ pub async fn show(
             return Err(HttpError::new(ApiErrorCode::NotFound, message));
         };
 
-        let mut view = view(api, api.master_list().as_ref(), ordinal, id.clone());
+        let mut view = minion_view(api, api.master_list().as_ref(), ordinal, id.clone());
         let only_this_minion = std::iter::once(ordinal.0).collect();
         view.coverage = Some(api.presence.coverage().into());
         view.last_job =
-            tables.newest_jobs_of(&only_this_minion, JOBS_LOOKED_AT_MAX)?.remove(&ordinal);
+            tables.newest_jobs_of(&only_this_minion, JOBS_SCANNED_MAX)?.remove(&ordinal);
         if let Some(facts) = tables.facts(&id)? {
             view.version.get_or_insert(facts.version);
             view.grains = Some(facts.facts);
@@ -87,7 +87,12 @@ pub async fn show(
 
 /// Builds a minion's API representation from its presence. The caller fills in the last job, the
 /// grains and the coverage.
-fn view(api: &Api, master_list: Option<&MasterList>, ordinal: Ordinal, id: MinionId) -> MinionView {
+fn minion_view(
+    api: &Api,
+    master_list: Option<&MasterList>,
+    ordinal: Ordinal,
+    id: MinionId,
+) -> MinionView {
     let whereabouts = api.presence.where_is(&id);
     MinionView {
         cloned: api.consensus.tables().cloned_since(&id),

@@ -53,10 +53,10 @@ mod table;
 pub mod token;
 mod warnings;
 
-use crate::http::asking::{self, Asking, Patience, asking, deadline};
+use crate::http::asking::{self, DeadlineState, RequestContext, current_request, enforce_deadline};
 use crate::http::serve::{REQUEST_TIMEOUT, no_such_method, no_such_path};
 use crate::http::{Authenticator, HttpError, Operator, authorise};
-use crate::reports::Reports;
+use crate::reports::DrillReports;
 use axum::middleware::from_fn_with_state;
 use axum::routing::{MethodRouter, get};
 use axum::{Json, Router};
@@ -152,7 +152,7 @@ pub struct Api {
     /// This master's state in fault-injection drills, or `None` if it cannot take part in drills.
     pub(crate) drill: Option<Drill>,
     /// The drill reports stored on this master.
-    pub(crate) reports: Reports,
+    pub(crate) reports: DrillReports,
     /// The recent history of where minions were connected, for the web UI.
     pub(crate) history: History,
     /// The authenticator that identifies callers.
@@ -174,7 +174,7 @@ pub struct Api {
 }
 
 /// The result of a handler: a JSON response with its revision, or an HTTP error.
-pub type Answered<T> = Result<Json<Answer<T>>, HttpError>;
+pub type ApiResult<T> = Result<Json<Answer<T>>, HttpError>;
 
 impl Api {
     /// Creates the API of a running master.
@@ -205,12 +205,12 @@ impl Api {
             metrics: Metrics::new(),
             stop: node.stopping().clone(),
             tasks: node.tasks().clone(),
-            leave: node.asked_to_leave().clone(),
+            leave: node.shutdown_requested().clone(),
             drill: node.drill.clone(),
             authenticator: Authenticator::new(token, own_uid)
-                .over(Arc::new(node.consensus.clone()))
-                .paced(Arc::clone(&node.io.clock)),
-            reports: Reports::in_dir(Arc::clone(&node.io.disk), node.data_dir()),
+                .with_replica(Arc::new(node.consensus.clone()))
+                .with_rate_limits(Arc::clone(&node.io.clock)),
+            reports: DrillReports::in_dir(Arc::clone(&node.io.disk), node.data_dir()),
             history: History::default(),
             streams: FairBudget::new(STREAMS_MAX),
             reads: FairSemaphore::new(READS_MAX, READS_WAITING_MAX),
@@ -233,8 +233,8 @@ impl Api {
 
     /// Returns the time left until the deadline of the request that the current task is serving.
     /// Outside of a request, returns the default request timeout.
-    pub(crate) fn left(&self) -> Duration {
-        let deadline = asking().map(|asking| asking.deadline);
+    pub(crate) fn time_left(&self) -> Duration {
+        let deadline = current_request().map(|asking| asking.deadline);
         deadline
             .map_or(REQUEST_TIMEOUT, |deadline| deadline.saturating_sub(self.io.clock.monotonic()))
     }
@@ -250,19 +250,19 @@ impl Api {
         let proposal = ProposeRequest::control(command)
             .with_id(request_id)
             .on_behalf_of(operator.actor())
-            .within(self.left());
+            .within(self.time_left());
         Ok(self.consensus.propose(proposal).await?)
     }
 
     /// Wraps the result of a write in a response that carries this master's current revision. The
     /// write must already have been applied on this master.
     pub fn answer<T>(&self, value: T) -> Json<Answer<T>> {
-        self.answer_to(asking().as_ref(), value)
+        self.answer_to(current_request().as_ref(), value)
     }
 
     /// Wraps `value` in a response that carries this master's current revision and staleness. The
     /// request's context is passed explicitly, so this also works outside of the request's task.
-    fn answer_to<T>(&self, asking: Option<&Asking>, value: T) -> Json<Answer<T>> {
+    fn answer_to<T>(&self, asking: Option<&RequestContext>, value: T) -> Json<Answer<T>> {
         let tables = self.consensus.tables();
 
         // Read the time before the revision, so that the time is never later than the revision.
@@ -271,7 +271,7 @@ impl Api {
 
         // A read that a majority confirmed for this very request is not stale, even if the leader
         // has been lost since.
-        let confirmed = asking.is_some_and(Asking::is_confirmed);
+        let confirmed = asking.is_some_and(RequestContext::is_confirmed);
         let stale_ms = if confirmed { None } else { self.consensus.quorum().stale_ms };
         Json(Answer { revision, as_of, stale_ms, master: self.credentials.name.clone(), value })
     }
@@ -281,12 +281,12 @@ impl Api {
     ///
     /// Fails if `read` fails or panics, if the client has too many reads waiting, or if no read
     /// permit becomes free before the request's deadline.
-    pub async fn read<T, F>(self: &Arc<Self>, read: F) -> Answered<T>
+    pub async fn read<T, F>(self: &Arc<Self>, read: F) -> ApiResult<T>
     where
         T: Send + 'static,
         F: Fn(&Api, &Tables) -> Result<T, HttpError> + Send + 'static,
     {
-        let exact = self.read_in_steps(move |api, tables| {
+        let exact = self.read_unpinned(move |api, tables| {
             let (revision, (as_of, value)) =
                 tables.at_one_revision(|| (tables.time(), read(api, tables)));
             Ok((revision, as_of, value?))
@@ -300,14 +300,14 @@ impl Api {
     ///
     /// Use this for slow reads and for data that is not in the tables. Do not use it for a list
     /// that a client keeps current by following events.
-    pub(crate) async fn read_in_steps<T, F>(self: &Arc<Self>, read: F) -> Answered<T>
+    pub(crate) async fn read_unpinned<T, F>(self: &Arc<Self>, read: F) -> ApiResult<T>
     where
         T: Send + 'static,
         F: FnOnce(&Api, &Tables) -> Result<T, HttpError> + Send + 'static,
     {
         let api = Arc::clone(self);
-        let asking = asking();
-        let permit = self.turn_to_read().await?;
+        let asking = current_request();
+        let permit = self.acquire_read_permit().await?;
         let reading = tokio::task::spawn_blocking(move || {
             // The read continues after its request has timed out, so it holds the permit until it
             // finishes.
@@ -330,7 +330,7 @@ impl Api {
     pub fn master_list(&self) -> Option<MasterList> {
         let signed = self.consensus.tables().master_list()?;
         signed
-            .peek()
+            .decode_unverified()
             .inspect_err(|error| tracing::error!(%error, "the master list cannot be read"))
             .ok()
     }
@@ -338,20 +338,20 @@ impl Api {
     /// Waits for a permit to read the tables, at most until the current request's deadline.
     ///
     /// Fails at once with `Busy` if the client already has too many reads waiting.
-    async fn turn_to_read(
+    async fn acquire_read_permit(
         &self,
     ) -> Result<saltern_consensus::admission::semaphore::Permit<Client>, HttpError> {
-        let client = asking().map_or(Client::Unknown, |asking| asking.client);
-        let timeout = self.left();
-        match tokio::time::timeout(timeout, self.reads.enter(client.clone())).await {
+        let client = current_request().map_or(Client::Unknown, |asking| asking.client);
+        let timeout = self.time_left();
+        match tokio::time::timeout(timeout, self.reads.acquire(client.clone())).await {
             Ok(Ok(permit)) => Ok(permit),
             Ok(Err(full)) => {
-                self.rejections().refuse_of(Reason::ApiClient, &client.to_string());
+                self.rejections().count_and_report(Reason::ApiClient, &client.to_string());
                 Err(HttpError::new(ApiErrorCode::Busy, format!("{full}: ask for less at once")))
             }
             Err(_) => {
-                self.rejections().expire(Queue::Api);
-                Err(asking::late(timeout, true))
+                self.rejections().count_expired(Queue::Api);
+                Err(asking::timeout_error(timeout, true))
             }
         }
     }
@@ -360,9 +360,12 @@ impl Api {
     /// slot.
     ///
     /// Fails with `Busy` if the client or this master has reached its limit of streams.
-    pub(crate) fn stream_place(&self, client: &Client) -> Result<Reservation<Client>, HttpError> {
+    pub(crate) fn reserve_stream_slot(
+        &self,
+        client: &Client,
+    ) -> Result<Reservation<Client>, HttpError> {
         self.streams.take(client.clone(), 1).ok_or_else(|| {
-            self.rejections().refuse_of(Reason::ApiClient, &client.to_string());
+            self.rejections().count_and_report(Reason::ApiClient, &client.to_string());
             let message = "this client watches as many streams as it may, \
                            or this master serves as many as it can: end some, \
                            or ask another master";
@@ -383,18 +386,22 @@ pub struct ZmtpProxy {
 
 /// Builds the router for the entire API, with authentication, a role check and a deadline on each
 /// route that needs them. `pages` builds the routes of the web UI.
-pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, Patience) -> Router<Arc<Api>>) -> Router {
-    let patience =
-        Patience { clock: Arc::clone(&api.io.clock), rejections: Arc::clone(api.rejections()) };
+pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, DeadlineState) -> Router<Arc<Api>>) -> Router {
+    let patience = DeadlineState {
+        clock: Arc::clone(&api.io.clock),
+        rejections: Arc::clone(api.rejections()),
+    };
     let guard = |mut handler: MethodRouter<Arc<Api>>, role: Option<Role>, has_deadline: bool| {
         // Layers added later run earlier. A request is first authenticated, then its deadline
         // starts, and then its role is checked.
         if let Some(role) = role {
-            handler = handler
-                .route_layer(from_fn_with_state((role, api.consensus.clone()), authorise::require));
+            handler = handler.route_layer(from_fn_with_state(
+                (role, api.consensus.clone()),
+                authorise::require_role,
+            ));
         }
         if has_deadline {
-            handler = handler.route_layer(from_fn_with_state(patience.clone(), deadline));
+            handler = handler.route_layer(from_fn_with_state(patience.clone(), enforce_deadline));
         }
         if role.is_some() {
             handler = handler
@@ -421,7 +428,7 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, Patience) -> Router<Arc<Api>>)
             api.credentials.ca_fingerprint(),
             crate::http::cluster::require_own_ca,
         ))
-        .layer(from_fn_with_state(Arc::clone(&api), health::count))
+        .layer(from_fn_with_state(Arc::clone(&api), health::record_request))
         .with_state(api)
 }
 
@@ -429,7 +436,7 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, Patience) -> Router<Arc<Api>>)
 ///
 /// Step 0 uses `request` itself. Later steps use ids derived from it, which are the same on every
 /// retry.
-pub(crate) fn step_name(request: RequestId, step: u32) -> RequestId {
+pub(crate) fn step_request_id(request: RequestId, step: u32) -> RequestId {
     if step == 0 {
         return request;
     }

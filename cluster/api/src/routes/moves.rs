@@ -12,13 +12,13 @@
 //! A move changes no replicated state. A minion that is no longer at the master named in the
 //! request counts as moved, and is not told again.
 
-use super::{Answered, Api};
+use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator};
 use axum::Extension;
 use axum::extract::State;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
-use saltern_consensus::mesh::presence::Dispatch;
-use saltern_wire::api::moves::{MOVES_MAX, MoveAnswer, MoveRequest, Stayed};
+use saltern_consensus::mesh::presence::DispatchOutcome;
+use saltern_wire::api::moves::{MOVES_MAX, MoveRequest, MoveResponse, UnmovedMinion};
 use saltern_wire::api::{ApiErrorCode, Presence};
 use saltern_wire::master::{MasterList, MasterState, master_name};
 use saltern_wire::{MasterId, MinionId, Ordinal};
@@ -29,7 +29,7 @@ use std::time::Duration;
 /// The longest time that another master may take to pass a move request to its minions. This covers
 /// two of the longest supported round trips, and is less than a client waits before it tries
 /// another master.
-const ASK_WITHIN: Duration = Duration::from_millis(1_500);
+const DISPATCH_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// A reason for rejecting an entire request to move minions.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -74,7 +74,7 @@ impl From<MoveError> for HttpError {
 /// Resolves `wanted`, a master's name or numeric id, to the master that minions should move to.
 ///
 /// Fails if there is no such master, or if it is joining, draining or not responsive.
-fn destination(
+fn resolve_destination(
     master_list: &MasterList,
     wanted: &str,
     is_responsive: impl Fn(MasterId) -> bool,
@@ -103,11 +103,11 @@ fn destination(
 ///
 /// Fails if there are too many minions, if this master has no master list yet, or if the
 /// destination is unknown or cannot take minions.
-pub async fn ask(
+pub async fn move_minions(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     JsonBody(request): JsonBody<MoveRequest>,
-) -> Answered<MoveAnswer> {
+) -> ApiResult<MoveResponse> {
     if request.minions.len() > MOVES_MAX {
         return Err(MoveError::TooMany(request.minions.len()).into());
     }
@@ -120,38 +120,43 @@ pub async fn ask(
     // Before sending minions to a specific master, probe the masters for an up-to-date status.
     let own_id = api.consensus.id();
     let unresponsive = if request.ask && request.to.is_some() {
-        super::cluster::probe_members(&api).await.silent
+        super::cluster::probe_members(&api).await.unresponsive
     } else {
         Vec::new()
     };
-    let answering = api.consensus.answering();
+    let answering = api.consensus.responding_peers();
     let is_responsive =
         |id| id == own_id || (answering.contains(&id) && !unresponsive.contains(&id));
 
     // A client that only polls wants the result even if the destination has died meanwhile.
     let to = match &request.to {
-        Some(wanted) if request.ask => Some(destination(&master_list, wanted, is_responsive)?),
-        Some(wanted) => Some(destination(&master_list, wanted, |_| true)?),
+        Some(wanted) if request.ask => {
+            Some(resolve_destination(&master_list, wanted, is_responsive)?)
+        }
+        Some(wanted) => Some(resolve_destination(&master_list, wanted, |_| true)?),
         None => None,
     };
 
     // Locate each minion, and group those that still have to move by their current master.
-    let mut answer = MoveAnswer::default();
+    let mut answer = MoveResponse::default();
     let mut asked: BTreeMap<MasterId, Vec<(Ordinal, MinionId)>> = BTreeMap::new();
     for (minion, from) in &request.minions {
-        match look(&api, &master_list, minion, from, to) {
-            Found::Moved(master) => drop(answer.moved.insert(minion.clone(), master)),
-            Found::Stays(reason) => answer.stayed.push(Stayed { minion: minion.clone(), reason }),
-            Found::Here(..) if !request.ask => answer.asked.push(minion.clone()),
-            Found::Here(master, ordinal) => {
+        match move_status(&api, &master_list, minion, from, to) {
+            MoveStatus::Moved(master) => drop(answer.moved.insert(minion.clone(), master)),
+            MoveStatus::Unreachable(reason) => {
+                answer.stayed.push(UnmovedMinion { minion: minion.clone(), reason })
+            }
+            MoveStatus::Pending(..) if !request.ask => answer.asked.push(minion.clone()),
+            MoveStatus::Pending(master, ordinal) => {
                 asked.entry(master).or_default().push((ordinal, minion.clone()))
             }
         }
     }
 
     // Send the requests through all of those masters concurrently.
-    let dispatches =
-        asked.into_iter().map(|(master, minions)| ask_at(&api, &master_list, master, minions, to));
+    let dispatches = asked
+        .into_iter()
+        .map(|(master, minions)| dispatch_via(&api, &master_list, master, minions, to));
     for part in futures::future::join_all(dispatches).await {
         answer.asked.extend(part.asked);
         answer.stayed.extend(part.stayed);
@@ -165,7 +170,7 @@ pub async fn ask(
         let stayed = answer.stayed.len();
         let target =
             format!("{asked} minions to {}", request.to.as_deref().unwrap_or("another master"));
-        api.note(&operator, "minion.move", &target, None).await;
+        api.record_audit(&operator, "minion.move", &target, None).await;
 
         tracing::info!(
             asked,
@@ -180,27 +185,27 @@ pub async fn ask(
 }
 
 /// The progress of one minion that an operator wants to move.
-enum Found {
+enum MoveStatus {
     /// The minion is at the destination or, if none was given, has left its original master. Holds
     /// the name of its current master.
     Moved(String),
     /// The minion cannot be told to move, for the given reason.
-    Stays(String),
+    Unreachable(String),
     /// The minion is connected to the given master and still has to move.
-    Here(MasterId, Ordinal),
+    Pending(MasterId, Ordinal),
 }
 
 /// Determines from presence whether `minion` has moved. `from` names its original master, and `to`
 /// is the destination, or `None` if any other master will do.
-fn look(
+fn move_status(
     api: &Api,
     master_list: &MasterList,
     minion: &MinionId,
     from: &str,
     to: Option<MasterId>,
-) -> Found {
+) -> MoveStatus {
     let Some(ordinal) = api.consensus.tables().ordinal_of(minion) else {
-        return Found::Stays("no minion of this name is accepted".into());
+        return MoveStatus::Unreachable("no minion of this name is accepted".into());
     };
 
     let whereabouts = api.presence.where_is(minion);
@@ -211,38 +216,44 @@ fn look(
                 Some(to) => master == to,
                 None => name(master) != from,
             };
-            if arrived { Found::Moved(name(master)) } else { Found::Here(master, ordinal) }
+            if arrived {
+                MoveStatus::Moved(name(master))
+            } else {
+                MoveStatus::Pending(master, ordinal)
+            }
         }
         (Presence::Unknown, Some(master)) => {
-            Found::Stays(format!("its master, {}, does not answer", name(master)))
+            MoveStatus::Unreachable(format!("its master, {}, does not answer", name(master)))
         }
-        (Presence::Unknown, None) => Found::Stays(
+        (Presence::Unknown, None) => MoveStatus::Unreachable(
             "its location is unknown: a master does not answer, or this one has just started; \
              ask again in a moment"
                 .into(),
         ),
         (Presence::Connected | Presence::Disconnected, _) => match whereabouts.since {
-            Some(since) => Found::Stays(format!("it is disconnected since {since}")),
-            None => Found::Stays("it is not connected".into()),
+            Some(since) => MoveStatus::Unreachable(format!("it is disconnected since {since}")),
+            None => MoveStatus::Unreachable("it is not connected".into()),
         },
     }
 }
 
 /// Has `master` tell `minions`, which are connected to it, to move to `to`. Returns which minions
 /// were told, and why the others were not.
-async fn ask_at(
+async fn dispatch_via(
     api: &Api,
     master_list: &MasterList,
     master: MasterId,
     minions: Vec<(Ordinal, MinionId)>,
     to: Option<MasterId>,
-) -> MoveAnswer {
+) -> MoveResponse {
     let ordinals: Vec<Ordinal> = minions.iter().map(|(ordinal, _)| *ordinal).collect();
-    let verdicts: Result<BTreeMap<Ordinal, Dispatch>, String> = if master == api.consensus.id() {
+    let verdicts: Result<BTreeMap<Ordinal, DispatchOutcome>, String> = if master
+        == api.consensus.id()
+    {
         Ok(api.sessions.dispatch(&ordinals, to).into_iter().collect())
     } else {
         let request = Request::Dispatch { minions: ordinals, to };
-        match api.consensus.mesh().ask(master, Channel::Work, &request, ASK_WITHIN).await {
+        match api.consensus.mesh().call(master, Channel::Work, &request, DISPATCH_TIMEOUT).await {
             Ok(Response::Dispatched(verdicts)) => Ok(verdicts.into_iter().collect()),
             Ok(Response::Failed(cause)) => Err(cause),
             Ok(_) => Err("it answered something else".into()),
@@ -252,19 +263,19 @@ async fn ask_at(
 
     // Sort the minions into those that were told to move and those that stay.
     let name = master_name(Some(master_list), master);
-    let mut answer = MoveAnswer::default();
+    let mut answer = MoveResponse::default();
     for (ordinal, minion) in minions {
         let reason = match verdicts.as_ref().map(|verdicts| verdicts.get(&ordinal)) {
-            Ok(Some(Dispatch::Asked)) => {
+            Ok(Some(DispatchOutcome::Asked)) => {
                 answer.asked.push(minion);
                 continue;
             }
-            Ok(Some(Dispatch::Absent) | None) => {
+            Ok(Some(DispatchOutcome::Absent) | None) => {
                 format!("it has just left {name}: look where it is, and ask again")
             }
             Err(cause) => format!("its master, {name}, did not take the request: {cause}"),
         };
-        answer.stayed.push(Stayed { minion, reason });
+        answer.stayed.push(UnmovedMinion { minion, reason });
     }
 
     answer
@@ -276,17 +287,18 @@ mod tests {
     use saltern_consensus::replica::memory::MemoryReplica;
 
     #[test]
-    fn a_destination_that_takes_no_minions_is_refused_with_its_name_and_a_way_out() {
+    fn unusable_destination_is_rejected_with_its_name_and_a_remedy() {
         // Of three masters, the first is healthy, the second draining and the third unresponsive.
         let tables = Arc::clone(MemoryReplica::bootstrap(3)[0].replica().tables());
         let signed = tables.master_list().expect("a directory");
-        let mut master_list = signed.peek().expect("a directory");
+        let mut master_list = signed.decode_unverified().expect("a directory");
         master_list.masters[1].state = MasterState::Draining;
         let names: Vec<String> =
             master_list.masters.iter().map(|master| master.name.clone()).collect();
         let ids: Vec<MasterId> = master_list.masters.iter().map(|master| master.id).collect();
         let unresponsive = ids[2];
-        let resolve = |wanted: &str| destination(&master_list, wanted, |id| id != unresponsive);
+        let resolve =
+            |wanted: &str| resolve_destination(&master_list, wanted, |id| id != unresponsive);
 
         assert_eq!(resolve(&names[0]), Ok(ids[0]));
         assert_eq!(resolve(&ids[0].to_string()), Ok(ids[0]), "by its number");

@@ -3,7 +3,7 @@
 //! types.
 
 use super::Api;
-use super::extract::{Fresh, FreshnessQuery, RequestName};
+use super::extract::{ClientRequestId, Fresh, FreshnessQuery};
 use super::files::MayPush;
 use crate::http::{HttpError, JsonBody, PathPart, Query};
 use axum::extract::State;
@@ -83,7 +83,7 @@ impl Route {
     }
 
     /// Allows calling the route without a token.
-    pub(super) fn open(self) -> Self {
+    pub(super) fn unauthenticated(self) -> Self {
         Self { role: None, ..self }
     }
 
@@ -106,7 +106,7 @@ impl Route {
             .replace(['{', '}'], "")
             .replace(['/', '-', '.'], "_");
         let error_response =
-            json!({ "description": "Refused", "content": json_of::<ApiErrorBody>(schemas) });
+            json!({ "description": "Refused", "content": json_content::<ApiErrorBody>(schemas) });
         let fields = json!({
             "operationId": format!("{}{path_id}", self.method),
             "summary": self.summary,
@@ -200,7 +200,7 @@ impl Operation<'_> {
 }
 
 /// Returns the OpenAPI `content` object for a JSON body of type `T`.
-fn json_of<T: JsonSchema>(schemas: &mut SchemaGenerator) -> Value {
+fn json_content<T: JsonSchema>(schemas: &mut SchemaGenerator) -> Value {
     json!({ "application/json": { "schema": schemas.subschema_for::<T>() } })
 }
 
@@ -227,7 +227,7 @@ impl Describe for axum::body::Body {
 
 impl Describe for MayPush {}
 
-impl Describe for RequestName {
+impl Describe for ClientRequestId {
     fn describe(operation: &mut Operation<'_>) {
         operation.header::<RequestId>(
             REQUEST_HEADER,
@@ -260,13 +260,13 @@ impl<T: JsonSchema> Describe for Query<T> {
 impl<T: JsonSchema> Describe for JsonBody<T> {
     fn describe(operation: &mut Operation<'_>) {
         operation.fields["requestBody"] =
-            json!({ "required": true, "content": json_of::<T>(operation.schemas) });
+            json!({ "required": true, "content": json_content::<T>(operation.schemas) });
     }
 }
 
 impl<T: JsonSchema> Describe for Json<T> {
     fn describe(operation: &mut Operation<'_>) {
-        operation.fields["responses"]["200"]["content"] = json_of::<T>(operation.schemas);
+        operation.fields["responses"]["200"]["content"] = json_content::<T>(operation.schemas);
     }
 }
 

@@ -1,9 +1,9 @@
 //! Routes for pillar data, minion labels and pillar secrets. All of them require the admin role,
 //! and none returns the value of a secret.
 
-use super::{Answered, Api};
+use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator, PathPart, Query};
-use crate::routes::extract::{FRESH_TIMEOUT, Fresh, RequestName};
+use crate::routes::extract::{ClientRequestId, FRESH_TIMEOUT, Fresh};
 use axum::Extension;
 use axum::extract::State;
 use saltern_consensus::pki::secrets::DataKeys;
@@ -13,8 +13,8 @@ use saltern_wire::MinionId;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::files::Environment;
 use saltern_wire::pillar::{
-    LabelChange, Labels, PillarReport, PillarView, Readers, SecretName, SecretRecord, SetSecret,
-    check_labels, check_secret, check_word,
+    LabelChange, Labels, PillarReport, PillarView, SecretName, SecretReaders, SecretRecord,
+    SetSecret, check_labels, check_secret, check_word,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -37,14 +37,14 @@ pub async fn show(
     PathPart(id): PathPart,
     Query(query): Query<PillarQuery>,
     _: Fresh,
-) -> Answered<PillarView> {
+) -> ApiResult<PillarView> {
     Ok(api.answer(api.pillar.view(&MinionId::new(id)?, query.pillarenv, query.key).await?))
 }
 
 /// Handles `GET /v1/pillar`: returns the problems found in the pillar tree and the secrets.
 ///
 /// Fails if this master does not have the current pillar files or cannot read the secrets.
-pub async fn report(State(api): State<Arc<Api>>, _: Fresh) -> Answered<PillarReport> {
+pub async fn report(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<PillarReport> {
     Ok(api.answer(api.pillar.report().await?))
 }
 
@@ -57,9 +57,9 @@ pub async fn label(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(id): PathPart,
-    request_id: RequestName,
+    request_id: ClientRequestId,
     JsonBody(change): JsonBody<LabelChange>,
-) -> Answered<Labels> {
+) -> ApiResult<Labels> {
     let request_id = request_id.bind(&api, &operator, "minion.label", &(&id, &change))?;
     let minion = MinionId::new(id)?;
 
@@ -77,7 +77,7 @@ pub async fn label(
 /// Handles `GET /v1/secrets`: returns the metadata of all secrets, without their values.
 ///
 /// Fails if the tables cannot be read.
-pub async fn secrets(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<SecretRecord>> {
+pub async fn secrets(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<Vec<SecretRecord>> {
     api.read(|_, tables| {
         Ok(tables.sealed_secrets()?.into_iter().map(|secret| secret.record).collect())
     })
@@ -93,11 +93,11 @@ pub async fn secrets(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<Secr
 pub async fn set_secret(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    request_id: RequestName,
+    request_id: ClientRequestId,
     JsonBody(SetSecret { name, value, readers }): JsonBody<SetSecret>,
-) -> Answered<SecretRecord> {
+) -> ApiResult<SecretRecord> {
     check_word("name of a secret", &name).map_err(invalid)?;
-    readers.iter().try_for_each(Readers::check).map_err(invalid)?;
+    readers.iter().try_for_each(SecretReaders::check).map_err(invalid)?;
 
     // Leave the value out when binding the request id, because a digest in the log would let a
     // reader test guesses. A retry's value is compared below instead.
@@ -125,7 +125,7 @@ pub async fn set_secret(
     if let Some(value) = &value
         && stored.record.set != committed.time
     {
-        let decrypted = DataKeys::of(api.consensus.tables(), &api.credentials.ring)
+        let decrypted = DataKeys::load(api.consensus.tables(), &api.credentials.ring)
             .and_then(|keys| keys.open(&stored));
         if *decrypted.map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))?
             != *value
@@ -149,9 +149,9 @@ pub async fn set_secret(
 pub async fn delete_secret(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    request_id: RequestName,
+    request_id: ClientRequestId,
     JsonBody(secret): JsonBody<SecretName>,
-) -> Answered<SecretName> {
+) -> ApiResult<SecretName> {
     check_word("name of a secret", &secret.name).map_err(invalid)?;
     let request_id = request_id.bind(&api, &operator, "secret.delete", &secret.name)?;
     let command = PillarCommand::DeleteSecret { name: secret.name.clone() };
@@ -163,19 +163,19 @@ pub async fn delete_secret(
 /// keys are current.
 async fn seal(api: &Api, value: &str) -> Result<SealedValue, HttpError> {
     check_secret(value).map_err(invalid)?;
-    api.consensus.confirm(FRESH_TIMEOUT.min(api.left())).await?;
+    api.consensus.confirm(FRESH_TIMEOUT.min(api.time_left())).await?;
 
     // Do not encrypt during a rotation, because a master that was just removed still has the
     // current state secret.
-    let state_secret = api.consensus.tables().secrets()?;
-    if state_secret.wanted > state_secret.epoch {
+    let state_secret = api.consensus.tables().secret_epochs()?;
+    if state_secret.desired_epoch > state_secret.epoch {
         return Err(HttpError::new(
             ApiErrorCode::Busy,
             "the state secret is being changed: try again",
         ));
     }
 
-    let keys = DataKeys::of(api.consensus.tables(), &api.credentials.ring)
+    let keys = DataKeys::load(api.consensus.tables(), &api.credentials.ring)
         .map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))?;
     Ok(keys.seal(value, &*api.io.entropy))
 }

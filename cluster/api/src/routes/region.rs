@@ -1,11 +1,11 @@
 //! The route that predicts the effect of losing a region, a zone or particular masters.
 
-use super::{Answered, Api};
+use super::{Api, ApiResult};
 use crate::http::{HttpError, Query};
 use crate::routes::extract::Fresh;
 use axum::extract::State;
 use saltern_members::regions::duty;
-use saltern_members::regions::forecast::{Cluster, Loss, forecast, note_on_files};
+use saltern_members::regions::forecast::{ForecastInput, Loss, forecast, note_on_files};
 use saltern_wire::api::{ApiErrorCode, Forecast};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// Selects the masters whose loss is simulated.
 #[derive(Debug, Deserialize, JsonSchema)]
-pub struct Asked {
+pub struct ForecastQuery {
     /// A comma-separated list of `region:NAME`, `zone:NAME` or names of masters.
     #[serde(default)]
     pub(crate) lose: String,
@@ -24,11 +24,11 @@ pub struct Asked {
 ///
 /// Fails with `Invalid` if `lose` is malformed, with `NotFound` if it names something that the
 /// cluster does not have, and with `NoQuorum` if this master has no master list yet.
-pub async fn foretell(
+pub async fn predict(
     State(api): State<Arc<Api>>,
     _: Fresh,
-    Query(query): Query<Asked>,
-) -> Answered<Forecast> {
+    Query(query): Query<ForecastQuery>,
+) -> ApiResult<Forecast> {
     let losses = Loss::parse_all(&query.lose)
         .map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
     let survey = api.files.survey().await;
@@ -44,7 +44,7 @@ pub async fn foretell(
         let members = duty::members(&api.consensus, &master_list, |id| {
             api.presence.sessions_of(id).unwrap_or(0)
         });
-        let cluster = Cluster {
+        let cluster = ForecastInput {
             members: &members,
             leader: api.consensus.quorum().leader,
             latencies: &duty::pairs(&api.consensus),

@@ -36,7 +36,7 @@ pub async fn save(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
 ) -> Result<Response, HttpError> {
-    let permit = place(&api)?;
+    let permit = acquire_backup_permit(&api)?;
     api.consensus.confirm(CONFIRM_TIMEOUT).await?;
 
     // Refuse if this master fails to fetch revisions that other masters still have.
@@ -50,7 +50,7 @@ pub async fn save(
         return Err(HttpError::new(ApiErrorCode::Busy, message));
     }
 
-    api.note(&operator, "snapshot.save", &api.credentials.name, None).await;
+    api.record_audit(&operator, "snapshot.save", &api.credentials.name, None).await;
     tracing::info!(
         operator = operator.name,
         revision = %api.consensus.revision(),
@@ -65,7 +65,7 @@ pub async fn save(
     // master stops.
     api.tasks.spawn(async move {
         // If the writer fails to run, the client notices that the archive has no end marker.
-        let _ = disk_work.run(move || send(&writer_api, &sender, permit)).await;
+        let _ = disk_work.run(move || write_archive(&writer_api, &sender, permit)).await;
     });
 
     let sections = futures::stream::unfold(receiver, |mut receiver| async {
@@ -80,7 +80,11 @@ pub async fn save(
 
 /// Writes the backup archive into `sender`, section by section, while holding the backup permit.
 /// Blocks until the archive is complete, the client disconnects or the master stops.
-fn send(api: &Api, sender: &mpsc::Sender<io::Result<Bytes>>, _permit: OwnedSemaphorePermit) {
+fn write_archive(
+    api: &Api,
+    sender: &mpsc::Sender<io::Result<Bytes>>,
+    _permit: OwnedSemaphorePermit,
+) {
     let mut sink = |section: Vec<u8>| {
         let stopping = api.stop.is_cancelled();
         let sent = !stopping && sender.blocking_send(Ok(Bytes::from(section))).is_ok();
@@ -91,7 +95,7 @@ fn send(api: &Api, sender: &mpsc::Sender<io::Result<Bytes>>, _permit: OwnedSemap
         Ok(written) => {
             tracing::info!(revision = %written.revision, bytes = written.bytes, "wrote an archive")
         }
-        Err(ArchiveWriteError::Unwanted) => {
+        Err(ArchiveWriteError::ReceiverGone) => {
             tracing::info!("the client stopped reading the archive")
         }
         Err(
@@ -107,7 +111,7 @@ fn send(api: &Api, sender: &mpsc::Sender<io::Result<Bytes>>, _permit: OwnedSemap
 }
 
 /// Takes the permit for writing a backup, or fails with `Busy` if another backup is running.
-fn place(api: &Api) -> Result<OwnedSemaphorePermit, HttpError> {
+fn acquire_backup_permit(api: &Api) -> Result<OwnedSemaphorePermit, HttpError> {
     Arc::clone(&api.backups).try_acquire_owned().map_err(|_| {
         let message =
             "this master is writing another backup: wait for its end, or ask another master";

@@ -17,7 +17,7 @@ use std::sync::LazyLock;
 /// start a particular job is decided separately by the state machine.
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::get("/v1/openapi.json", openapi, "This document").open(),
+        Route::get("/v1/openapi.json", openapi, "This document").unauthenticated(),
         Route::get("/v1/whoami", token::whoami, "The caller and its rights").role(Viewer),
         Route::get("/v1/audit", audit::list, "Who did what").role(Viewer),
         Route::get("/v1/keys", key::list, "Every key").role(Viewer),
@@ -49,7 +49,7 @@ pub(super) fn routes() -> Vec<Route> {
             .streams("text/event-stream"),
         Route::get(
             "/v1/jobs/{jid}/history",
-            history::tell,
+            history::show,
             "One minion's part of a job, step by step",
         )
         .role(Viewer),
@@ -114,12 +114,12 @@ pub(super) fn routes() -> Vec<Route> {
         )
         .role(Operator)
         .streams("application/json"),
-        Route::post("/v1/moves", moves::ask, "Have minions work through another master"),
+        Route::post("/v1/moves", moves::move_minions, "Have minions work through another master"),
         Route::get("/v1/cluster/status", cluster::status, "The cluster as this master sees it")
             .role(Viewer),
         Route::get(
             "/v1/cluster/forecast",
-            region::foretell,
+            region::predict,
             "What the loss of some masters would mean",
         )
         .role(Viewer),
@@ -139,7 +139,7 @@ pub(super) fn routes() -> Vec<Route> {
             cluster::join,
             "Become a master: the join token in the body proves the right to",
         )
-        .open(),
+        .unauthenticated(),
         Route::post("/v1/cluster/members", member::change, "Change what a master is"),
         Route::post("/v1/cluster/transfer-leader", member::transfer, "Have another master lead"),
         Route::post(
@@ -151,11 +151,11 @@ pub(super) fn routes() -> Vec<Route> {
         Route::get("/v1/config", config::list, "Every replicated setting").role(Viewer),
         Route::put("/v1/config/{name}", config::set, "Change a setting on every master"),
         Route::get("/v1/drill", drill::show, "What this master says of drills").role(Viewer),
-        Route::post("/v1/drill", drill::ask, "Take part in a drill"),
+        Route::post("/v1/drill", drill::perform_step, "Take part in a drill"),
         Route::get("/v1/drills", drills::list, "Reports of drills that this master holds")
             .role(Viewer),
         Route::get("/v1/drills/{name}", drills::show, "One report of a drill").role(Viewer),
-        Route::post("/v1/drills/{name}", drills::keep, "Leave the report of a drill here"),
+        Route::post("/v1/drills/{name}", drills::store, "Leave the report of a drill here"),
         Route::get("/v1/tokens", token::list, "Tokens, without their secrets"),
         Route::post("/v1/tokens", token::create, "Make a token"),
         Route::delete("/v1/tokens/{id}", token::revoke, "End a token at once, by its id or name"),
@@ -185,7 +185,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[tokio::test]
-    async fn an_operation_is_described_as_its_handler_is_written() {
+    async fn openapi_operations_match_their_handler_signatures() {
         let Json(document) = openapi().await;
         let parameter_names = |operation: &Value| {
             Value::from_iter(
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_reference_leads_somewhere() {
+    async fn every_schema_reference_resolves() {
         let Json(document) = openapi().await;
         for rest in document.to_string().split("\"$ref\":\"#").skip(1) {
             let pointer = rest.split('"').next().expect("it ends");
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_description_and_joining_need_no_token() {
+    fn only_the_openapi_and_join_routes_need_no_token() {
         let open: BTreeSet<_> =
             routes().iter().filter(|route| route.role.is_none()).map(|route| route.path).collect();
         assert_eq!(open, ["/v1/cluster/join", "/v1/openapi.json"].into());

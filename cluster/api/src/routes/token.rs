@@ -1,8 +1,8 @@
 //! Routes for identifying the caller, and for creating, listing and revoking API tokens.
 
-use super::{Answered, Api};
+use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator, PathPart};
-use crate::routes::extract::{Fresh, RequestName};
+use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
 use saltern_store::Tables;
@@ -20,10 +20,10 @@ pub async fn whoami(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     _: Fresh,
-) -> Answered<WhoAmI> {
+) -> ApiResult<WhoAmI> {
     let held = operator.token.and_then(|id| api.consensus.tables().token(id));
     let grant = held.as_ref().map(|held| held.record.grant.clone());
-    let grant = grant.unwrap_or(Grant::of(operator.role));
+    let grant = grant.unwrap_or(Grant::from_role(operator.role));
     let expires = held.map(|held| held.record.expires);
     Ok(api.answer(WhoAmI { name: operator.name, grant, token: operator.token, expires }))
 }
@@ -31,7 +31,7 @@ pub async fn whoami(
 /// Handles `GET /v1/tokens`: returns all API tokens, without their secrets.
 ///
 /// Fails if this master is too busy to read its tables.
-pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<TokenRecord>> {
+pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<Vec<TokenRecord>> {
     api.read(|_, tables| Ok(tables.tokens())).await
 }
 
@@ -43,9 +43,9 @@ pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<TokenRe
 pub async fn create(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    name: RequestName,
+    name: ClientRequestId,
     JsonBody(request): JsonBody<TokenRequest>,
-) -> Answered<NewToken> {
+) -> ApiResult<NewToken> {
     // A client that repeats the command generates a new token, so the token is left out when the
     // request id is bound. Such a retry gets the `Conflict` error below.
     let name = name.bind(
@@ -112,8 +112,8 @@ pub async fn revoke(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(id_or_name): PathPart,
-    name: RequestName,
-) -> Answered<TokenRecord> {
+    name: ClientRequestId,
+) -> ApiResult<TokenRecord> {
     let name = name.bind(&api, &operator, "token.revoke", &id_or_name)?;
     let record = find(api.consensus.tables(), &id_or_name)?;
     api.propose(&operator, Command::Access(AccessCommand::Revoke { id: record.id }), name)

@@ -65,7 +65,7 @@ pub(crate) fn config(keys: MasterKeys, hostname: &str) -> Result<Config, ConfigE
         log_level: keys.log_level.unwrap_or_default(),
         log_format: keys.log_format.unwrap_or_default(),
         timing,
-        is_own_timing,
+        has_explicit_timing: is_own_timing,
         snapshot_entries: keys.snapshot_entries.unwrap_or(100_000).max(1),
         log_keep_entries: keys.log_keep_entries.unwrap_or(2_000),
         log_compact_mib: keys.log_compact_mib.unwrap_or(256).max(1),
@@ -193,7 +193,7 @@ fn timing(keys: &MasterKeys) -> Result<Timing, ConfigError> {
     // silently ignore these keys.
     let timing = Timing { heartbeat_ms, election_ms_min, election_ms_max };
     if overrides_timing(keys)
-        && let Some(same) = Profile::of(timing)
+        && let Some(same) = Profile::from_timing(timing)
     {
         return contradiction(format!(
             "heartbeat_ms, election_ms_min and election_ms_max amount to the profile {same}: \

@@ -5,7 +5,7 @@ mod remote;
 
 pub use remote::{Location, RefType, Remote, RemoteEntry, RemoteOptions};
 
-use saltern_repository::boundary::Links;
+use saltern_repository::boundary::LinkPolicy;
 use saltern_wire::environment::{SOURCES_MAX, SourceKind};
 use saltern_wire::files::{Environment, TreeKind};
 use serde::Deserialize;
@@ -88,7 +88,7 @@ impl SourcesConfig {
 
         // Link targets must be absolute, and need a watched directory to have any effect.
         for tree in TreeKind::ALL {
-            let Links { roots, targets, option } = self.links(tree);
+            let LinkPolicy { roots, targets, option } = self.links(tree);
             if let Some(target) = targets.iter().find(|target| target.is_relative()) {
                 return Err(format!(
                     "{option} has the relative path {}: make it absolute",
@@ -120,12 +120,12 @@ impl SourcesConfig {
     }
 
     /// Returns the paths that symbolic links in the watched directories of `tree` may point to.
-    pub fn links(&self, tree: TreeKind) -> Links {
+    pub fn links(&self, tree: TreeKind) -> LinkPolicy {
         let (targets, option) = match tree {
             TreeKind::Files => (&self.file_link_targets, "file_link_targets"),
             TreeKind::Pillar => (&self.pillar_link_targets, "pillar_link_targets"),
         };
-        Links {
+        LinkPolicy {
             roots: self.roots(tree).values().flatten().cloned().collect(),
             targets: targets.clone(),
             option,

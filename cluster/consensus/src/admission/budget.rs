@@ -26,7 +26,7 @@ struct Usage<K> {
 /// An amount of a [`FairBudget`] that one sender holds. Dropping the reservation releases it.
 #[derive(Debug)]
 pub struct Reservation<K: Ord> {
-    room: FairBudget<K>,
+    budget: FairBudget<K>,
     sender: K,
     bytes: usize,
 }
@@ -56,7 +56,7 @@ impl<K: Ord + Clone> FairBudget<K> {
 
         usage.free = free;
         usage.by_sender.insert(sender.clone(), sender_total);
-        Some(Reservation { room: self.clone(), sender, bytes })
+        Some(Reservation { budget: self.clone(), sender, bytes })
     }
 
     /// Returns the amount of the budget that is not reserved.
@@ -67,7 +67,7 @@ impl<K: Ord + Clone> FairBudget<K> {
 
 impl<K: Ord> Drop for Reservation<K> {
     fn drop(&mut self) {
-        let mut usage = self.room.0.lock();
+        let mut usage = self.budget.0.lock();
         usage.free += self.bytes;
         let Some(sender_total) = usage.by_sender.get_mut(&self.sender) else { return };
         *sender_total = sender_total.saturating_sub(self.bytes);
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_gets_half_and_many_leave_a_share_for_the_next() {
+    fn greedy_senders_leave_an_equal_share_free_for_a_newcomer() {
         for greedy_senders in 1..=20_u32 {
             let budget = FairBudget::new(64_000);
             let mut reservations = Vec::new();
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused_and_changes_nothing() {
+    fn an_oversized_reservation_is_refused_and_changes_nothing() {
         let budget = FairBudget::new(100);
         assert!(budget.take(1, 101).is_none());
         assert!(budget.take(1, usize::MAX).is_none());

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LimiterConfig {
     /// The maximum number of unauthenticated connections at a time.
-    pub places: usize,
+    pub total: usize,
     /// The maximum number of unauthenticated connections from one IP address.
     pub per_address: usize,
 }
@@ -29,30 +29,35 @@ pub struct LimiterConfig {
 pub struct ConnectionLimiter {
     limits: LimiterConfig,
     /// The current unauthenticated connections, oldest first.
-    inside: Arc<Mutex<VecDeque<Connections>>>,
+    connections: Arc<Mutex<VecDeque<TrackedConnection>>>,
     refused: Arc<AtomicU64>,
-    cut: Arc<AtomicU64>,
+    evicted: Arc<AtomicU64>,
 }
 
 /// An unauthenticated connection that holds a slot.
-struct Connections {
+struct TrackedConnection {
     number: u64,
     address: IpAddr,
-    cut: CancellationToken,
+    eviction: CancellationToken,
 }
 
 impl ConnectionLimiter {
     /// Creates a limiter with no connections.
     pub fn new(limits: LimiterConfig) -> Self {
-        Self { limits, inside: Arc::default(), refused: Arc::default(), cut: Arc::default() }
+        Self {
+            limits,
+            connections: Arc::default(),
+            refused: Arc::default(),
+            evicted: Arc::default(),
+        }
     }
 
     /// Gives a slot to a new unauthenticated connection from `address`. If all slots are taken, the
     /// oldest connection is evicted.
     ///
     /// Returns `None` if `address` already has its maximum number of connections.
-    pub fn enter(&self, address: IpAddr) -> Option<Unproven> {
-        let mut connections = self.inside.lock();
+    pub fn admit(&self, address: IpAddr) -> Option<PreAuthSlot> {
+        let mut connections = self.connections.lock();
         if connections.iter().filter(|held| held.address == address).count()
             >= self.limits.per_address
         {
@@ -60,45 +65,45 @@ impl ConnectionLimiter {
             return None;
         }
 
-        if connections.len() >= self.limits.places
+        if connections.len() >= self.limits.total
             && let Some(oldest) = connections.pop_front()
         {
-            oldest.cut.cancel();
-            self.cut.fetch_add(1, Relaxed);
+            oldest.eviction.cancel();
+            self.evicted.fetch_add(1, Relaxed);
         }
 
         let number = connections.back().map_or(0, |newest| newest.number + 1);
         let cut = CancellationToken::new();
-        connections.push_back(Connections { number, address, cut: cut.clone() });
-        Some(Unproven { limiter: self.clone(), number, cut })
+        connections.push_back(TrackedConnection { number, address, eviction: cut.clone() });
+        Some(PreAuthSlot { limiter: self.clone(), number, eviction: cut })
     }
 
     /// Returns the counts `(refused, evicted)` since the limiter was created. A connection is
     /// refused if its address is at its limit, and evicted to make space for a newer one.
-    pub fn turned_away(&self) -> (u64, u64) {
-        (self.refused.load(Relaxed), self.cut.load(Relaxed))
+    pub fn refused_and_evicted(&self) -> (u64, u64) {
+        (self.refused.load(Relaxed), self.evicted.load(Relaxed))
     }
 }
 
 /// The slot of a connection that has not authenticated yet. Drop it once the peer has
 /// authenticated.
-pub struct Unproven {
+pub struct PreAuthSlot {
     limiter: ConnectionLimiter,
     number: u64,
-    cut: CancellationToken,
+    eviction: CancellationToken,
 }
 
-impl Unproven {
+impl PreAuthSlot {
     /// Waits until this slot is taken over by a newer connection. The caller must then close its
     /// connection.
-    pub async fn cut(&self) {
-        self.cut.cancelled().await;
+    pub async fn evicted(&self) {
+        self.eviction.cancelled().await;
     }
 }
 
-impl Drop for Unproven {
+impl Drop for PreAuthSlot {
     fn drop(&mut self) {
-        self.limiter.inside.lock().retain(|held| held.number != self.number);
+        self.limiter.connections.lock().retain(|held| held.number != self.number);
     }
 }
 
@@ -111,32 +116,34 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_connection_makes_room_for_a_newcomer() {
-        let limiter = ConnectionLimiter::new(LimiterConfig { places: 2, per_address: 2 });
-        let first = limiter.enter(address(1)).expect("room");
-        let second = limiter.enter(address(2)).expect("room");
-        let third = limiter.enter(address(3)).expect("room, at the cost of the first");
+    fn the_oldest_connection_is_evicted_for_a_newcomer() {
+        let limiter = ConnectionLimiter::new(LimiterConfig { total: 2, per_address: 2 });
+        let first = limiter.admit(address(1)).expect("room");
+        let second = limiter.admit(address(2)).expect("room");
+        let third = limiter.admit(address(3)).expect("room, at the cost of the first");
         assert!(
-            first.cut.is_cancelled() && !second.cut.is_cancelled() && !third.cut.is_cancelled()
+            first.eviction.is_cancelled()
+                && !second.eviction.is_cancelled()
+                && !third.eviction.is_cancelled()
         );
 
         drop(first);
         drop(second);
-        let fourth = limiter.enter(address(4)).expect("room");
-        assert!(!third.cut.is_cancelled() && !fourth.cut.is_cancelled());
-        assert_eq!(limiter.turned_away(), (0, 1));
+        let fourth = limiter.admit(address(4)).expect("room");
+        assert!(!third.eviction.is_cancelled() && !fourth.eviction.is_cancelled());
+        assert_eq!(limiter.refused_and_evicted(), (0, 1));
     }
 
     #[test]
-    fn one_address_takes_its_share_and_costs_no_other_address_a_place() {
-        let limiter = ConnectionLimiter::new(LimiterConfig { places: 3, per_address: 1 });
-        let honest = limiter.enter(address(1)).expect("room");
-        let stranger = limiter.enter(address(2)).expect("room");
-        assert!((0..100).all(|_| limiter.enter(address(2)).is_none()));
-        assert!(!honest.cut.is_cancelled());
+    fn an_address_at_its_limit_is_refused_without_evicting_others() {
+        let limiter = ConnectionLimiter::new(LimiterConfig { total: 3, per_address: 1 });
+        let honest = limiter.admit(address(1)).expect("room");
+        let stranger = limiter.admit(address(2)).expect("room");
+        assert!((0..100).all(|_| limiter.admit(address(2)).is_none()));
+        assert!(!honest.eviction.is_cancelled());
 
         drop(stranger);
-        assert!(limiter.enter(address(2)).is_some());
-        assert_eq!(limiter.turned_away(), (100, 0));
+        assert!(limiter.admit(address(2)).is_some());
+        assert_eq!(limiter.refused_and_evicted(), (100, 0));
     }
 }

@@ -11,13 +11,18 @@ pub struct Bucket {
     /// The available tokens. Negative while the bucket is in debt after [`Self::spend`].
     tokens: f64,
     /// The monotonic time of the last refill.
-    last: Duration,
+    refilled_at: Duration,
 }
 
 impl Bucket {
     /// Creates a full bucket that holds `burst` tokens and gains `per_second` tokens each second.
     pub fn new(per_second: u32, burst: u32, now: Duration) -> Self {
-        Self { per_second: f64::from(per_second), burst, tokens: f64::from(burst), last: now }
+        Self {
+            per_second: f64::from(per_second),
+            burst,
+            tokens: f64::from(burst),
+            refilled_at: now,
+        }
     }
 
     /// Creates a full bucket that holds `burst` tokens and gains one token every `period`.
@@ -33,7 +38,7 @@ impl Bucket {
     /// Takes `count` tokens if that many are available, and otherwise none. Returns whether they
     /// were taken.
     pub fn take_many(&mut self, count: u32, now: Duration) -> bool {
-        self.fill(now);
+        self.refill(now);
         let available = self.tokens >= f64::from(count);
         if available {
             self.tokens -= f64::from(count);
@@ -44,7 +49,7 @@ impl Bucket {
     /// Takes `count` tokens, going into debt if there are too few. Returns the time until the
     /// bucket has refilled enough to pay off the debt, or zero if there is no debt.
     pub fn spend(&mut self, count: u32, now: Duration) -> Duration {
-        self.fill(now);
+        self.refill(now);
         self.tokens -= f64::from(count);
         if self.tokens >= 0.0 {
             return Duration::ZERO;
@@ -56,14 +61,14 @@ impl Bucket {
     }
 
     /// Adds the tokens that have accrued since the last refill.
-    fn fill(&mut self, now: Duration) {
-        let elapsed_secs = now.saturating_sub(self.last).as_secs_f64();
-        self.last = self.last.max(now);
+    fn refill(&mut self, now: Duration) {
+        let elapsed_secs = now.saturating_sub(self.refilled_at).as_secs_f64();
+        self.refilled_at = self.refilled_at.max(now);
         self.tokens = (self.tokens + elapsed_secs * self.per_second).min(f64::from(self.burst));
     }
 
     fn is_full(&mut self, now: Duration) -> bool {
-        self.fill(now);
+        self.refill(now);
         self.tokens >= f64::from(self.burst)
     }
 }
@@ -73,9 +78,9 @@ impl Bucket {
 #[derive(Debug)]
 pub struct Buckets<K> {
     /// The full bucket that is copied for each new key.
-    full: Bucket,
-    held_max: usize,
-    held: BTreeMap<K, Bucket>,
+    template: Bucket,
+    keys_max: usize,
+    by_key: BTreeMap<K, Bucket>,
 }
 
 impl<K: Ord> Buckets<K> {
@@ -83,13 +88,13 @@ impl<K: Ord> Buckets<K> {
     ///
     /// At most `keys_max` keys are tracked. While all of them are active, a new key gets no token.
     pub fn new(per_second: u32, burst: u32, keys_max: usize) -> Self {
-        Self::of(Bucket::new(per_second, burst, Duration::ZERO), keys_max)
+        Self::from_template(Bucket::new(per_second, burst, Duration::ZERO), keys_max)
     }
 
     /// Creates a rate limiter in which each key starts with a copy of the bucket `template`. At
     /// most `keys_max` keys are tracked.
-    pub fn of(template: Bucket, keys_max: usize) -> Self {
-        Self { full: template, held_max: keys_max, held: BTreeMap::new() }
+    pub fn from_template(template: Bucket, keys_max: usize) -> Self {
+        Self { template, keys_max, by_key: BTreeMap::new() }
     }
 
     /// Takes one token from the bucket of `key`.
@@ -97,21 +102,21 @@ impl<K: Ord> Buckets<K> {
     /// Returns `false` if that bucket is empty, or if the key is new and too many other keys are
     /// active.
     pub fn take(&mut self, key: K, now: Duration) -> bool {
-        if let Some(bucket) = self.held.get_mut(&key) {
+        if let Some(bucket) = self.by_key.get_mut(&key) {
             return bucket.take(now);
         }
 
         // Make space for the new key by discarding the buckets of idle keys.
-        if self.held.len() >= self.held_max {
-            self.held.retain(|_, bucket| !bucket.is_full(now));
-            if self.held.len() >= self.held_max {
+        if self.by_key.len() >= self.keys_max {
+            self.by_key.retain(|_, bucket| !bucket.is_full(now));
+            if self.by_key.len() >= self.keys_max {
                 return false;
             }
         }
 
-        let mut bucket = Bucket { last: now, ..self.full.clone() };
+        let mut bucket = Bucket { refilled_at: now, ..self.template.clone() };
         let taken = bucket.take(now);
-        self.held.insert(key, bucket);
+        self.by_key.insert(key, bucket);
         taken
     }
 }
@@ -133,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_owed_takes_its_time() {
+    fn spending_into_debt_returns_the_time_to_repay_it() {
         let mut bucket = Bucket::new(10, 5, Duration::ZERO);
         assert_eq!(bucket.spend(5, Duration::ZERO), Duration::ZERO);
         assert_eq!(bucket.spend(10, Duration::ZERO), SECOND);
@@ -144,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_asks_too_often_takes_nothing_from_another() {
+    fn an_exhausted_key_does_not_affect_other_keys() {
         let mut buckets = Buckets::new(1, 2, 100);
         assert_eq!((0..10).filter(|_| buckets.take("a", Duration::ZERO)).count(), 2);
         assert!(buckets.take("b", Duration::ZERO));
@@ -152,12 +157,12 @@ mod tests {
     }
 
     #[test]
-    fn strangers_without_number_cost_bounded_memory() {
+    fn the_number_of_tracked_keys_is_bounded() {
         let mut buckets = Buckets::new(1, 2, 100);
         for number in 0..10_000 {
             buckets.take(number, Duration::ZERO);
         }
-        assert_eq!(buckets.held.len(), 100);
+        assert_eq!(buckets.by_key.len(), 100);
         assert!(!buckets.take(99_999, Duration::ZERO));
         assert!(buckets.take(99_999, SECOND * 2), "those who were silent are forgotten");
     }

@@ -27,13 +27,13 @@ use std::time::Duration;
 use tokio::sync::broadcast;
 
 /// The minimum time between two reports of the same kind of violation by the same offender.
-const TELL_AGAIN_AFTER: Duration = Duration::from_secs(60);
+const REPEAT_REPORT_AFTER: Duration = Duration::from_secs(60);
 
 /// The maximum number of violations reported per second, across all offenders.
-const TOLD_PER_SECOND: u32 = 5;
+const REPORTS_PER_SECOND: u32 = 5;
 
 /// The maximum number of violations reported in one burst, across all offenders.
-const TOLD_BURST: u32 = 50;
+const REPORTS_BURST: u32 = 50;
 
 /// The maximum number of offenders that are tracked to suppress repeated reports. Further offenders
 /// are subject only to the overall rate limit.
@@ -48,7 +48,7 @@ const NOTICES_WAITING_MAX: usize = 256;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
     /// The inbox, which queues minions' messages for the log, is full.
-    InboxRoom,
+    InboxFull,
     /// A minion's session has too many calls in progress.
     SessionCalls,
     /// A minion's session exceeded its message rate, so the master reads from it more slowly.
@@ -62,9 +62,9 @@ pub enum Reason {
     /// A minion attaches too often.
     AttachRate,
     /// There are too many sessions of minions whose keys are not accepted.
-    StrangerSessions,
+    UnacceptedSessions,
     /// New minion keys are being submitted too fast.
-    StrangerRate,
+    UnacceptedRate,
     /// The cluster already stores the maximum number of pending keys, or of denied keys for one
     /// minion id.
     PendingKeys,
@@ -83,7 +83,7 @@ pub enum Reason {
     /// A proposal arrived while no majority of the masters was reachable.
     NoQuorum,
     /// A peer is neither in the signed master list nor in the Raft group.
-    MeshStranger,
+    MeshUnknownPeer,
     /// A message from another master could not be decoded.
     MeshMalformed,
     /// An API client lacks the permission for its request.
@@ -99,15 +99,15 @@ pub enum Reason {
 impl Reason {
     /// All rejection reasons, in the order of their declaration.
     pub const ALL: [Self; 23] = [
-        Self::InboxRoom,
+        Self::InboxFull,
         Self::SessionCalls,
         Self::SessionRate,
         Self::SessionUnread,
         Self::SessionSilent,
         Self::MineRate,
         Self::AttachRate,
-        Self::StrangerSessions,
-        Self::StrangerRate,
+        Self::UnacceptedSessions,
+        Self::UnacceptedRate,
         Self::PendingKeys,
         Self::NotAccepted,
         Self::Handshakes,
@@ -116,7 +116,7 @@ impl Reason {
         Self::BulkLane,
         Self::WriteStall,
         Self::NoQuorum,
-        Self::MeshStranger,
+        Self::MeshUnknownPeer,
         Self::MeshMalformed,
         Self::ApiDenied,
         Self::ApiClient,
@@ -127,15 +127,15 @@ impl Reason {
     /// Returns the reason's name, as used in metric labels and event tags.
     pub fn name(self) -> &'static str {
         match self {
-            Self::InboxRoom => "inbox_full",
+            Self::InboxFull => "inbox_full",
             Self::SessionCalls => "session_calls",
             Self::SessionRate => "session_rate",
             Self::SessionUnread => "session_unread",
             Self::SessionSilent => "session_silent",
             Self::MineRate => "mine_rate",
             Self::AttachRate => "attach_rate",
-            Self::StrangerSessions => "unaccepted_sessions",
-            Self::StrangerRate => "unaccepted_rate",
+            Self::UnacceptedSessions => "unaccepted_sessions",
+            Self::UnacceptedRate => "unaccepted_rate",
             Self::PendingKeys => "pending_keys",
             Self::NotAccepted => "not_accepted",
             Self::Handshakes => "handshakes",
@@ -144,7 +144,7 @@ impl Reason {
             Self::BulkLane => "bulk_lane",
             Self::WriteStall => "write_stall",
             Self::NoQuorum => "no_quorum",
-            Self::MeshStranger => "mesh_unknown_peer",
+            Self::MeshUnknownPeer => "mesh_unknown_peer",
             Self::MeshMalformed => "mesh_malformed",
             Self::ApiDenied => "api_denied",
             Self::ApiClient => "api_client",
@@ -199,12 +199,12 @@ pub struct RejectionLog {
     expired: [AtomicU64; Queue::ALL.len()],
     frames: AtomicU64,
     frames_failed: AtomicU64,
-    told: Mutex<Reported>,
+    report_limiter: Mutex<ReportLimiter>,
     notices: broadcast::Sender<Notice>,
 }
 
 /// The state that limits how often violations are reported as events.
-struct Reported {
+struct ReportLimiter {
     /// The rate limit across all offenders.
     bucket: Bucket,
     /// The time of the last report and the number of reports suppressed since, for each kind of
@@ -215,20 +215,20 @@ struct Reported {
 impl RejectionLog {
     /// Creates a rejection log with all counters at zero.
     pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
-        let bucket = Bucket::new(TOLD_PER_SECOND, TOLD_BURST, clock.monotonic());
+        let bucket = Bucket::new(REPORTS_PER_SECOND, REPORTS_BURST, clock.monotonic());
         Arc::new(Self {
             clock,
             refused: [const { AtomicU64::new(0) }; Reason::ALL.len()],
             expired: [const { AtomicU64::new(0) }; Queue::ALL.len()],
             frames: AtomicU64::new(0),
             frames_failed: AtomicU64::new(0),
-            told: Mutex::new(Reported { bucket, offenders: BTreeMap::new() }),
+            report_limiter: Mutex::new(ReportLimiter { bucket, offenders: BTreeMap::new() }),
             notices: broadcast::Sender::new(NOTICES_WAITING_MAX),
         })
     }
 
     /// Counts one request that was rejected for `reason`.
-    pub fn refuse(&self, reason: Reason) {
+    pub fn count_rejection(&self, reason: Reason) {
         self.refused[reason as usize].fetch_add(1, Ordering::Relaxed);
     }
 
@@ -239,7 +239,7 @@ impl RejectionLog {
 
     /// Counts one item that was dropped from `queue` because its deadline passed before work on it
     /// began.
-    pub fn expire(&self, queue: Queue) {
+    pub fn count_expired(&self, queue: Queue) {
         self.expired[queue as usize].fetch_add(1, Ordering::Relaxed);
     }
 
@@ -251,7 +251,7 @@ impl RejectionLog {
 
     /// Counts one attempt to publish a frame on the fan-out, the master's PUB socket to its
     /// minions. `published` is whether the attempt succeeded.
-    pub fn frame(&self, published: bool) {
+    pub fn count_frame(&self, published: bool) {
         let counter = if published { &self.frames } else { &self.frames_failed };
         counter.fetch_add(1, Ordering::Relaxed);
     }
@@ -264,9 +264,9 @@ impl RejectionLog {
 
     /// Counts one request that was rejected for `reason`, and reports the offender `who` in a
     /// rate-limited event.
-    pub fn refuse_of(&self, reason: Reason, who: &str) {
-        self.refuse(reason);
-        self.tell(reason.name(), who, json!({}));
+    pub fn count_and_report(&self, reason: Reason, who: &str) {
+        self.count_rejection(reason);
+        self.report(reason.name(), who, json!({}));
     }
 
     /// Logs a violation of type `kind` by the offender `who`, and publishes it as an event. The
@@ -275,11 +275,11 @@ impl RejectionLog {
     ///
     /// `data` must be a JSON object. The fields `who` and `kind` are added to it, and `suppressed`
     /// if earlier reports were suppressed.
-    pub fn tell(&self, kind: &'static str, who: &str, data: Value) {
+    pub fn report(&self, kind: &'static str, who: &str, data: Value) {
         let now = self.clock.monotonic();
-        let mut limiter = self.told.lock();
+        let mut limiter = self.report_limiter.lock();
         if let Some((last, suppressed)) = limiter.offenders.get_mut(&(kind, who.to_owned()))
-            && now.saturating_sub(*last) < TELL_AGAIN_AFTER
+            && now.saturating_sub(*last) < REPEAT_REPORT_AFTER
         {
             *suppressed += 1;
             return;
@@ -289,16 +289,16 @@ impl RejectionLog {
             return;
         }
 
-        let suppressed = limiter.remember(kind, who, now);
+        let suppressed = limiter.record_report(kind, who, now);
         drop(limiter);
         tracing::warn!(kind, who, suppressed, "noticed");
-        self.announce(kind, who, suppressed, data);
+        self.publish(kind, who, suppressed, data);
     }
 
     /// Publishes an event about `who` without any rate limit. This is for rare changes in this
     /// master's own condition, such as losing contact with the majority.
-    pub fn proclaim(&self, kind: &'static str, who: &str, data: Value) {
-        self.announce(kind, who, 0, data);
+    pub fn report_unthrottled(&self, kind: &'static str, who: &str, data: Value) {
+        self.publish(kind, who, 0, data);
     }
 
     /// Subscribes to all notices that are published from now on.
@@ -307,7 +307,7 @@ impl RejectionLog {
     }
 
     /// Adds the common fields to `data` and sends the notice to the subscribers.
-    fn announce(&self, kind: &'static str, who: &str, suppressed: u64, mut data: Value) {
+    fn publish(&self, kind: &'static str, who: &str, suppressed: u64, mut data: Value) {
         if let Value::Object(fields) = &mut data {
             fields.insert("kind".into(), json!(kind));
             fields.insert("who".into(), json!(who));
@@ -321,12 +321,12 @@ impl RejectionLog {
     }
 }
 
-impl Reported {
+impl ReportLimiter {
     /// Records that a violation of type `kind` by `who` is reported at `now`. Returns the number of
     /// such reports that were suppressed since the previous one.
-    fn remember(&mut self, kind: &'static str, who: &str, now: Duration) -> u64 {
+    fn record_report(&mut self, kind: &'static str, who: &str, now: Duration) -> u64 {
         if self.offenders.len() >= OFFENDERS_MAX {
-            self.offenders.retain(|_, (last, _)| now.saturating_sub(*last) < TELL_AGAIN_AFTER);
+            self.offenders.retain(|_, (last, _)| now.saturating_sub(*last) < REPEAT_REPORT_AFTER);
         }
 
         let suppressed_before =
@@ -345,9 +345,9 @@ mod tests {
 
     /// A clock that a test sets by hand, in milliseconds.
     #[derive(Default)]
-    struct Turned(Millis);
+    struct ManualClock(Millis);
 
-    impl Clock for Turned {
+    impl Clock for ManualClock {
         fn monotonic(&self) -> Duration {
             Duration::from_millis(self.0.load(Ordering::Relaxed))
         }
@@ -358,37 +358,37 @@ mod tests {
     }
 
     #[test]
-    fn every_reason_counts_for_itself() {
-        let rejections = RejectionLog::new(Arc::new(Turned::default()));
+    fn each_reason_has_its_own_counter() {
+        let rejections = RejectionLog::new(Arc::new(ManualClock::default()));
         for (times, reason) in Reason::ALL.into_iter().enumerate() {
-            (0..times).for_each(|_| rejections.refuse(reason));
+            (0..times).for_each(|_| rejections.count_rejection(reason));
         }
 
         for (times, reason) in Reason::ALL.into_iter().enumerate() {
             assert_eq!(rejections.refused(reason), times as u64, "{}", reason.name());
         }
 
-        rejections.expire(Queue::Mesh);
+        rejections.count_expired(Queue::Mesh);
         assert_eq!(Queue::ALL.map(|queue| rejections.expired(queue)), [0, 0, 1, 0]);
     }
 
     #[test]
-    fn one_offender_is_told_once_a_while_and_another_one_all_the_same() {
-        let clock = Arc::new(Turned::default());
+    fn repeated_reports_are_suppressed_for_each_offender_separately() {
+        let clock = Arc::new(ManualClock::default());
         let rejections = RejectionLog::new(Arc::clone(&clock) as Arc<dyn Clock>);
         let mut notices = rejections.subscribe();
         for _ in 0..100 {
-            rejections.refuse_of(Reason::SessionRate, "web-1");
+            rejections.count_and_report(Reason::SessionRate, "web-1");
         }
 
-        rejections.refuse_of(Reason::SessionRate, "web-2");
+        rejections.count_and_report(Reason::SessionRate, "web-2");
         assert_eq!(notices.try_recv().expect("told").data["who"], "web-1");
         assert_eq!(notices.try_recv().expect("told").data["who"], "web-2");
         assert!(notices.try_recv().is_err());
 
         // After a minute, the offender is reported again with the count of suppressed reports.
         clock.0.store(60_001, Ordering::Relaxed);
-        rejections.refuse_of(Reason::SessionRate, "web-1");
+        rejections.count_and_report(Reason::SessionRate, "web-1");
         let again = notices.try_recv().expect("told again");
         assert_eq!(
             (again.tag.as_str(), &again.data["suppressed"]),
@@ -397,12 +397,12 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_offenders_is_told_slowly_and_costs_bounded_memory() {
-        let clock = Arc::new(Turned::default());
+    fn a_flood_of_offenders_is_rate_limited_and_uses_bounded_memory() {
+        let clock = Arc::new(ManualClock::default());
         let rejections = RejectionLog::new(Arc::clone(&clock) as Arc<dyn Clock>);
         let mut notices = rejections.subscribe();
         for number in 0..3 * OFFENDERS_MAX {
-            rejections.refuse_of(Reason::Handshakes, &format!("192.0.2.{number}"));
+            rejections.count_and_report(Reason::Handshakes, &format!("192.0.2.{number}"));
         }
 
         let mut reported = 0;
@@ -410,16 +410,16 @@ mod tests {
             reported += 1;
         }
 
-        assert_eq!(reported, TOLD_BURST);
+        assert_eq!(reported, REPORTS_BURST);
 
         // A steady stream of new offenders does not grow the table beyond its limit.
         for second in 1..2000 {
             clock.0.store(second * 1000, Ordering::Relaxed);
             for number in 0..10 {
-                rejections.refuse_of(Reason::Handshakes, &format!("{second}.{number}"));
+                rejections.count_and_report(Reason::Handshakes, &format!("{second}.{number}"));
             }
         }
 
-        assert!(rejections.told.lock().offenders.len() <= OFFENDERS_MAX);
+        assert!(rejections.report_limiter.lock().offenders.len() <= OFFENDERS_MAX);
     }
 }

@@ -16,10 +16,10 @@ pub struct FairSemaphore<K: Ord + Clone>(Arc<Mutex<Waiters<K>>>);
 /// The free permits and the wait queues of a [`FairSemaphore`].
 struct Waiters<K: Ord + Clone> {
     free: usize,
-    lines: BTreeMap<K, VecDeque<oneshot::Sender<Permit<K>>>>,
+    queues: BTreeMap<K, VecDeque<oneshot::Sender<Permit<K>>>>,
     /// The clients that have a queue, in the order in which they will be served.
     order: VecDeque<K>,
-    line_max: usize,
+    queue_max: usize,
 }
 
 /// A permit from a [`FairSemaphore`]. Dropping it passes it on to the next waiter.
@@ -40,34 +40,30 @@ impl<K: Ord + Clone> FairSemaphore<K> {
     /// Creates a semaphore with `permits` permits. Each client may have at most `queue_max`
     /// requests waiting.
     pub fn new(permits: usize, queue_max: usize) -> Self {
-        let waiters = Waiters {
-            free: permits,
-            lines: BTreeMap::new(),
-            order: VecDeque::new(),
-            line_max: queue_max,
-        };
+        let waiters =
+            Waiters { free: permits, queues: BTreeMap::new(), order: VecDeque::new(), queue_max };
         Self(Arc::new(Mutex::new(waiters)))
     }
 
     /// Waits for a permit on behalf of `client`. Cancel safe.
     ///
     /// Fails with [`QueueFull`] if the client already has the maximum number of requests waiting.
-    pub async fn enter(&self, client: K) -> Result<Permit<K>, QueueFull> {
+    pub async fn acquire(&self, client: K) -> Result<Permit<K>, QueueFull> {
         let granted = {
             let mut waiters = self.lock();
             if waiters.free > 0 {
                 waiters.free -= 1;
-                return Ok(self.place());
+                return Ok(self.new_permit());
             }
 
             // A client that starts waiting joins the end of the round-robin order.
-            let queue_max = waiters.line_max;
-            if waiters.lines.get(&client).is_none_or(VecDeque::is_empty) {
+            let queue_max = waiters.queue_max;
+            if waiters.queues.get(&client).is_none_or(VecDeque::is_empty) {
                 waiters.order.push_back(client.clone());
             }
 
             // Cancelled waiters do not count against the limit.
-            let queue = waiters.lines.entry(client).or_default();
+            let queue = waiters.queues.entry(client).or_default();
             queue.retain(|waiter| !waiter.is_closed());
             if queue.len() >= queue_max {
                 return Err(QueueFull);
@@ -83,7 +79,7 @@ impl<K: Ord + Clone> FairSemaphore<K> {
         granted.await.map_err(|_| QueueFull)
     }
 
-    fn place(&self) -> Permit<K> {
+    fn new_permit(&self) -> Permit<K> {
         Permit(Some(self.clone()))
     }
 
@@ -92,13 +88,13 @@ impl<K: Ord + Clone> FairSemaphore<K> {
     }
 
     /// Hands a released permit to the next waiter, or marks it as free if nobody is waiting.
-    fn leave(&self) {
+    fn release(&self) {
         let mut waiters = self.lock();
         while let Some(client) = waiters.order.pop_front() {
-            let Some(queue) = waiters.lines.get_mut(&client) else { continue };
+            let Some(queue) = waiters.queues.get_mut(&client) else { continue };
             let next = queue.pop_front();
             if queue.is_empty() {
-                waiters.lines.remove(&client);
+                waiters.queues.remove(&client);
             } else {
                 waiters.order.push_back(client);
             }
@@ -107,7 +103,7 @@ impl<K: Ord + Clone> FairSemaphore<K> {
 
             // If the waiter was cancelled, disarm the returned permit and try the next waiter.
             // Dropping an armed permit would call this function again while the lock is held.
-            match next.send(self.place()) {
+            match next.send(self.new_permit()) {
                 Ok(()) => return,
                 Err(mut unwanted) => _ = unwanted.0.take(),
             }
@@ -120,7 +116,7 @@ impl<K: Ord + Clone> FairSemaphore<K> {
 impl<K: Ord + Clone> Drop for Permit<K> {
     fn drop(&mut self) {
         if let Some(semaphore) = self.0.take() {
-            semaphore.leave();
+            semaphore.release();
         }
     }
 }
@@ -134,7 +130,7 @@ mod tests {
         let semaphore = FairSemaphore::new(2, 1000);
         let served = Arc::new(Mutex::new(Vec::new()));
         let held =
-            (semaphore.enter(0).await.expect("free"), semaphore.enter(0).await.expect("free"));
+            (semaphore.acquire(0).await.expect("free"), semaphore.acquire(0).await.expect("free"));
 
         // With both permits held, client 1 queues 500 requests before clients 2 and 3 queue two
         // each.
@@ -143,7 +139,7 @@ mod tests {
             let semaphore = semaphore.clone();
             let served = Arc::clone(&served);
             tasks.push(tokio::spawn(async move {
-                let _permit = semaphore.enter(client).await.expect("a line");
+                let _permit = semaphore.acquire(client).await.expect("a line");
                 served.lock().push(client);
                 tokio::task::yield_now().await;
             }));
@@ -162,26 +158,26 @@ mod tests {
             served.iter().rposition(|client| *client != 1).expect("they were served");
         assert!(last_of_others < 10, "the last of the others was number {last_of_others}");
         assert_eq!(semaphore.lock().free, 2);
-        assert!(semaphore.lock().lines.is_empty() && semaphore.lock().order.is_empty());
+        assert!(semaphore.lock().queues.is_empty() && semaphore.lock().order.is_empty());
     }
 
     #[tokio::test]
     async fn a_queue_is_bounded_and_a_cancelled_waiter_costs_nothing() {
         let semaphore = FairSemaphore::new(1, 2);
-        let held = semaphore.enter("a").await.expect("free");
-        let mut waiting: Vec<_> = (0..2).map(|_| Box::pin(semaphore.enter("a"))).collect();
+        let held = semaphore.acquire("a").await.expect("free");
+        let mut waiting: Vec<_> = (0..2).map(|_| Box::pin(semaphore.acquire("a"))).collect();
         for waiting in &mut waiting {
             assert!(futures::poll!(waiting).is_pending());
         }
 
         // The client's queue is full until one of its waiters is cancelled.
-        assert_eq!(semaphore.enter("a").await.err(), Some(QueueFull));
+        assert_eq!(semaphore.acquire("a").await.err(), Some(QueueFull));
         waiting.pop();
-        let mut again = Box::pin(semaphore.enter("a"));
+        let mut again = Box::pin(semaphore.acquire("a"));
         assert!(futures::poll!(&mut again).is_pending(), "there is room in the line again");
 
         drop(waiting);
-        let mut other = Box::pin(semaphore.enter("b"));
+        let mut other = Box::pin(semaphore.acquire("b"));
         assert!(futures::poll!(&mut other).is_pending());
 
         // The released permit skips the cancelled waiters of "a" and goes to "b".

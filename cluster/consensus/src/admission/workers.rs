@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 
 /// The maximum number of computations that run at a time. It is small because each may use as much
 /// memory as evaluating one target is allowed to.
-const PLACES: usize = 4;
+const RUNNING_MAX: usize = 4;
 
 /// The maximum number of computations that one caller may have waiting.
 const WAITING_MAX: usize = 256;
@@ -18,13 +18,13 @@ const WAITING_MAX: usize = 256;
 /// are cheap and share the pool.
 #[derive(Clone)]
 pub struct FairWorkers {
-    places: FairSemaphore<String>,
+    permits: FairSemaphore<String>,
     runtime: Option<Handle>,
 }
 
 /// The reason why the worker pool returned no result for a computation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum NotRun {
+pub enum WorkerPoolError {
     /// The caller's queue is full.
     #[error(transparent)]
     Full(#[from] QueueFull),
@@ -33,8 +33,8 @@ pub enum NotRun {
     Stopped,
 }
 
-impl From<NotRun> for ApiError {
-    fn from(error: NotRun) -> Self {
+impl From<WorkerPoolError> for ApiError {
+    fn from(error: WorkerPoolError) -> Self {
         Self::new(ApiErrorCode::Busy, error.to_string())
     }
 }
@@ -43,7 +43,7 @@ impl FairWorkers {
     /// Creates a pool on the blocking threads of `runtime`. Without one, as in the simulation, work
     /// runs in the caller's task.
     pub fn new(runtime: Option<Handle>) -> Self {
-        Self { places: FairSemaphore::new(PLACES, WAITING_MAX), runtime }
+        Self { permits: FairSemaphore::new(RUNNING_MAX, WAITING_MAX), runtime }
     }
 
     /// Waits in the queue of `caller` for a free worker, then runs `work` and returns its result.
@@ -55,15 +55,15 @@ impl FairWorkers {
         &self,
         caller: &str,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, NotRun> {
-        let permit = self.places.enter(caller.to_owned()).await?;
+    ) -> Result<T, WorkerPoolError> {
+        let permit = self.permits.acquire(caller.to_owned()).await?;
         let Some(runtime) = &self.runtime else { return Ok(work()) };
 
         let task = runtime.spawn_blocking(move || {
             let _permit = permit;
             work()
         });
-        task.await.map_err(|_| NotRun::Stopped)
+        task.await.map_err(|_| WorkerPoolError::Stopped)
     }
 }
 
@@ -73,17 +73,17 @@ mod tests {
     use std::sync::mpsc;
 
     #[tokio::test]
-    async fn work_keeps_its_place_after_its_caller_has_left() {
+    async fn work_holds_its_permit_after_its_caller_has_stopped_waiting() {
         let workers = FairWorkers::new(Some(Handle::current()));
         let mut releases = Vec::new();
-        for _ in 0..PLACES {
+        for _ in 0..RUNNING_MAX {
             let (release, released) = mpsc::channel::<()>();
             let abandoned = std::pin::pin!(workers.run("a", move || released.recv()));
             assert!(futures::poll!(abandoned).is_pending());
             releases.push(release);
         }
 
-        assert!(futures::poll!(Box::pin(workers.places.enter("b".into()))).is_pending());
+        assert!(futures::poll!(Box::pin(workers.permits.acquire("b".into()))).is_pending());
 
         releases.pop();
         assert_eq!(workers.run("b", || 7).await, Ok(7));

@@ -28,9 +28,9 @@ use saltern_wire::api::{ApiError, ApiErrorCode};
 /// reason.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a majority of the masters did not sign with the CA's key: {0}")]
-pub struct Unsigned(pub String);
+pub struct CaSigningError(pub String);
 
-impl From<CaError> for Unsigned {
+impl From<CaError> for CaSigningError {
     fn from(error: CaError) -> Self {
         Self(error.to_string())
     }
@@ -42,8 +42,8 @@ impl From<ProposeError> for CaError {
     }
 }
 
-impl From<Unsigned> for ApiError {
-    fn from(error: Unsigned) -> Self {
+impl From<CaSigningError> for ApiError {
+    fn from(error: CaSigningError) -> Self {
         Self::new(
             ApiErrorCode::Busy,
             format!("{error}; try again, the same request is harmless to repeat"),

@@ -74,7 +74,7 @@ pub enum RootKeyError {
     Malformed(String),
     /// Decryption failed, because the passphrase is wrong or the file was modified.
     #[error("the root key does not open: the passphrase is wrong, or the file was changed")]
-    Sealed,
+    Decryption,
     /// The key derivation failed.
     #[error("the passphrase cannot be turned into a key: {0}")]
     Derivation(String),
@@ -95,10 +95,10 @@ struct RootKeyFile {
 
 impl RootKey {
     /// Generates a random CA key and cluster id for a new cluster.
-    pub fn draw(entropy: &dyn Entropy) -> Self {
+    pub fn generate(entropy: &dyn Entropy) -> Self {
         Self {
             cluster: ClusterId::from_bytes(draw(entropy)),
-            key: Share::whole(&Zeroizing::new(draw(entropy))),
+            key: Share::from_seed(&Zeroizing::new(draw(entropy))),
         }
     }
 
@@ -110,7 +110,7 @@ impl RootKey {
     pub fn seal(&self, passphrase: &str, entropy: &dyn Entropy) -> Result<String, RootKeyError> {
         check_passphrase(passphrase)?;
         let salt: [u8; 16] = draw(entropy);
-        let key = derive(passphrase, &salt, MEMORY_KIB, PASSES)?;
+        let key = derive_encryption_key(passphrase, &salt, MEMORY_KIB, PASSES)?;
         let sealed = Sealer::new(*key).seal(CONTEXT, self.key.to_bytes().as_slice(), draw(entropy));
         let file = RootKeyFile {
             saltern_root_key: FORMAT,
@@ -155,10 +155,15 @@ impl RootKey {
         // Derive the encryption key from the passphrase and decrypt the CA key.
         check_passphrase(passphrase)?;
         let from_hex = |text: &str| hex::decode(text).map_err(|error| malformed(error.to_string()));
-        let key = derive(passphrase, &from_hex(&file.salt)?, file.memory_kib, file.passes)?;
+        let key = derive_encryption_key(
+            passphrase,
+            &from_hex(&file.salt)?,
+            file.memory_kib,
+            file.passes,
+        )?;
         let plaintext = Sealer::new(*key)
             .open(CONTEXT, &from_hex(&file.sealed)?)
-            .map_err(|_| RootKeyError::Sealed)?;
+            .map_err(|_| RootKeyError::Decryption)?;
 
         // The decrypted bytes must be the key whose fingerprint the file records.
         let plaintext = Zeroizing::new(
@@ -180,7 +185,7 @@ fn check_passphrase(passphrase: &str) -> Result<(), RootKeyError> {
 }
 
 /// Derives a 32-byte encryption key from `passphrase` with Argon2id.
-fn derive(
+fn derive_encryption_key(
     passphrase: &str,
     salt: &[u8],
     memory_kib: u32,
@@ -204,7 +209,7 @@ mod tests {
     fn root_key() -> RootKey {
         RootKey {
             cluster: ClusterId::from_bytes([3; 16]),
-            key: Share::whole(&Zeroizing::new([1; 32])),
+            key: Share::from_seed(&Zeroizing::new([1; 32])),
         }
     }
 
@@ -216,7 +221,7 @@ mod tests {
     fn a_root_key_opens_with_its_passphrase_and_no_other() {
         let text = sealed();
         assert_eq!(RootKey::open(&text, PASSPHRASE), Ok(root_key()));
-        assert_eq!(RootKey::open(&text, "correct horse batterY"), Err(RootKeyError::Sealed));
+        assert_eq!(RootKey::open(&text, "correct horse batterY"), Err(RootKeyError::Decryption));
         assert!(!text.contains(&hex::encode(root_key().key.to_bytes().as_slice())));
         assert_ne!(sealed(), text, "salt and nonce are drawn");
     }
@@ -227,7 +232,7 @@ mod tests {
         let position = text.find("sealed\":\"").expect("there") + 60;
         let digit = if &text[position..=position] == "0" { "1" } else { "0" };
         let tampered = format!("{}{digit}{}", &text[..position], &text[position + 1..]);
-        assert_eq!(RootKey::open(&tampered, PASSPHRASE).err(), Some(RootKeyError::Sealed));
+        assert_eq!(RootKey::open(&tampered, PASSPHRASE).err(), Some(RootKeyError::Decryption));
 
         let too_costly = text.replace("\"passes\":3", "\"passes\":999");
         assert!(matches!(RootKey::open(&too_costly, PASSPHRASE), Err(RootKeyError::Malformed(_))));

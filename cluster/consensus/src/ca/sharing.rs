@@ -24,11 +24,11 @@
 //! next check. A dealer that fails is skipped if there are enough other dealers. A dealer that
 //! sends a wrong part is also reported to operators (ADR 53).
 
-use super::signing::{custody, told};
+use super::signing::{custody, describe_bad_response};
 use crate::handle::{Consensus, ProposeRequest};
 use crate::mesh::message::{Channel, DealerFault, Request, Response};
-use crate::pki::ring::{Hidden, Keyring};
-use crate::pki::signer::{CaError, in_place};
+use crate::pki::ring::{Keyring, SecretBytes};
+use crate::pki::signer::{CaError, current_master_list};
 use saltern_store::command::{Command, SecretCommand};
 use saltern_wire::MasterId;
 use saltern_wire::crypto::PublicKey;
@@ -45,17 +45,17 @@ use zeroize::Zeroizing;
 
 /// The timeout for a new holder to collect its parts from the dealers and form its share of the CA
 /// key.
-const FORM_WITHIN: Duration = Duration::from_secs(5);
+const FORM_SHARE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for a dealer to return its commitment, or one part of a share of the CA key.
-const DEAL_WITHIN: Duration = Duration::from_secs(3);
+const DEAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout for catching up with the leader's commit index before acting on the log.
-const CONFIRM_WITHIN: Duration = Duration::from_secs(2);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reason why a master could not form its new share of the CA key.
 #[derive(Debug)]
-pub enum FormError {
+pub enum FormShareError {
     /// These dealers (current shareholders) did not supply a valid part of the new share.
     Dealers(Vec<(MasterId, DealerFault)>),
     /// The receiving master itself failed, for the given reason.
@@ -65,14 +65,14 @@ pub enum FormError {
 /// The record of misbehaviour that the leader uses to choose dealers, the masters that hand out
 /// parts of new CA key shares.
 #[derive(Debug, Default)]
-struct Suspects {
+struct SuspectDealers {
     /// The dealers that are reported in the log for sending a wrong part or commitment.
     accused: BTreeSet<MasterId>,
     /// The number of failures of each dealer since the last successful sharing.
     failures: BTreeMap<MasterId, u32>,
 }
 
-impl Suspects {
+impl SuspectDealers {
     /// Collects the accusations from the log and the failure counts from this master's memory.
     fn read(consensus: &Consensus) -> Result<Self, CaError> {
         let accused = accusations(consensus)?.iter().map(|accusation| accusation.dealer).collect();
@@ -110,7 +110,7 @@ impl Suspects {
 ///
 /// Fails if the cluster is not bootstrapped or the tables cannot be read.
 pub fn accusations(consensus: &Consensus) -> Result<Vec<Accusation>, CaError> {
-    let master_list = in_place(consensus.tables())?;
+    let master_list = current_master_list(consensus.tables())?;
     let mut accusations = custody(consensus)?.accusations;
     accusations.retain(|accusation| master_list.master(accusation.witness).is_some());
     Ok(accusations)
@@ -121,7 +121,7 @@ pub fn accusations(consensus: &Consensus) -> Result<Vec<Accusation>, CaError> {
 /// That is the case if a current holder is not desired, if a reachable desired master has no share
 /// or has `lost` it, or if the signing threshold exceeds a majority of the desired masters. Returns
 /// `false` if `desired` is empty.
-fn is_due(
+fn needs_resharing(
     holders: &Holders,
     desired: &BTreeSet<MasterId>,
     reachable: &BTreeSet<MasterId>,
@@ -139,7 +139,7 @@ fn is_due(
 /// `voters` are the current Raft voters, and `listed` are the voters according to the master list.
 /// The two differ during a membership change. The holders must include every master that is in both
 /// sets, and no master that is in neither.
-fn is_called_for(
+fn holders_match_voters(
     holders: &[MasterId],
     voters: &BTreeSet<MasterId>,
     listed: &BTreeSet<MasterId>,
@@ -155,12 +155,12 @@ fn is_called_for(
 /// few masters stored their new share, or if a dealer failed that others can replace. Fails with
 /// `Rejected` if the state machine refuses the sharing. The previous shares then stay in effect,
 /// and the caller may try again.
-pub async fn share_among(
+pub async fn reshare_among(
     consensus: &Consensus,
     voters: &BTreeSet<MasterId>,
 ) -> Result<(), CaError> {
     let reachable = consensus.reachable();
-    let master_list = in_place(consensus.tables())?;
+    let master_list = current_master_list(consensus.tables())?;
     let desired: BTreeSet<MasterId> =
         voters.iter().copied().filter(|id| master_list.master(*id).is_some()).collect();
 
@@ -175,14 +175,14 @@ pub async fn share_among(
 
     // Check the local tables first, which is cheap, and check again after catching up with the log.
     let current = custody(consensus)?.holders;
-    if !is_due(&current, &desired, &reachable, &lost(&current)) {
+    if !needs_resharing(&current, &desired, &reachable, &lost(&current)) {
         return Ok(());
     }
 
-    consensus.confirm(CONFIRM_WITHIN).await?;
+    consensus.confirm(CONFIRM_TIMEOUT).await?;
     let current = custody(consensus)?.holders;
     let lost = lost(&current);
-    if !is_due(&current, &desired, &reachable, &lost) {
+    if !needs_resharing(&current, &desired, &reachable, &lost) {
         return Ok(());
     }
 
@@ -198,16 +198,16 @@ pub async fn share_among(
         )));
     }
 
-    let dealers = Suspects::read(consensus)?.choose_dealers(&candidates, &desired, dealers_needed);
+    let dealers =
+        SuspectDealers::read(consensus)?.choose_dealers(&candidates, &desired, dealers_needed);
     let (sharing, commitments) =
-        begin(consensus, dealers, desired.iter().copied().collect()).await?;
+        begin_sharing(consensus, dealers, desired.iter().copied().collect()).await?;
 
     // Have all new holders form their shares. Accept a share only if its public key follows from
     // the dealers' commitments.
-    let requests = sharing
-        .holders
-        .iter()
-        .map(async |holder| (*holder, form_at(consensus, *holder, sharing.number).await));
+    let requests = sharing.holders.iter().map(async |holder| {
+        (*holder, request_form_share(consensus, *holder, sharing.number).await)
+    });
 
     let mut shares = Vec::new();
     let mut errors = Vec::new();
@@ -219,15 +219,15 @@ pub async fn share_among(
             }
             Ok(_) => errors
                 .push(format!("master {holder}: its share does not fit the dealers' commitments")),
-            Err(FormError::Holder(cause)) => errors.push(format!("master {holder}: {cause}")),
-            Err(FormError::Dealers(faults)) => {
+            Err(FormShareError::Holder(cause)) => errors.push(format!("master {holder}: {cause}")),
+            Err(FormShareError::Dealers(faults)) => {
                 for dealer in &sharing.dealers {
                     let Some((_, fault)) = faults.iter().find(|(named, _)| named == dealer) else {
                         continue;
                     };
 
                     let accusation = Accusation { dealer: *dealer, witness: holder };
-                    errors.push(note_fault(consensus, accusation, fault).await);
+                    errors.push(record_dealer_fault(consensus, accusation, fault).await);
                     has_dealer_failed = true;
                 }
             }
@@ -236,7 +236,7 @@ pub async fn share_among(
 
     // Abandon this attempt if a dealer failed and enough trustworthy dealers remain. Otherwise a
     // faulty dealer could decide which masters get no share.
-    let suspects = Suspects::read(consensus)?;
+    let suspects = SuspectDealers::read(consensus)?;
     if has_dealer_failed
         && candidates.iter().filter(|dealer| !suspects.contains(**dealer)).count() >= dealers_needed
     {
@@ -268,7 +268,7 @@ pub async fn share_among(
 
 /// Commits to the log that `dealers` will hand out new shares of the CA key to `holders`, unless
 /// the same sharing is already in progress. Returns the sharing and the dealers' commitments.
-async fn begin(
+async fn begin_sharing(
     consensus: &Consensus,
     dealers: Vec<MasterId>,
     holders: Vec<MasterId>,
@@ -307,14 +307,14 @@ async fn collect_commitments(
     sharing: &Sharing,
 ) -> Result<Vec<DealerCommitment>, CaError> {
     let requests = sharing.dealers.iter().map(async |dealer| {
-        (*dealer, commit_at(consensus, *dealer, current.number, sharing).await)
+        (*dealer, request_commitment(consensus, *dealer, current.number, sharing).await)
     });
 
     let mut commitments = Vec::new();
     let mut errors = Vec::new();
     for (dealer, result) in futures::future::join_all(requests).await {
         let fault = match result {
-            Ok(commitment) if commitment.fits_share(dealer, current, sharing) => {
+            Ok(commitment) if commitment.matches_share(dealer, current, sharing) => {
                 commitments.push(commitment);
                 continue;
             }
@@ -323,7 +323,8 @@ async fn collect_commitments(
         };
 
         errors.push(
-            note_fault(consensus, Accusation { dealer, witness: consensus.id() }, &fault).await,
+            record_dealer_fault(consensus, Accusation { dealer, witness: consensus.id() }, &fault)
+                .await,
         );
     }
 
@@ -332,7 +333,11 @@ async fn collect_commitments(
 
 /// Counts a failure against a dealer of CA key shares. If the dealer sent wrong data, also commits
 /// an accusation to the log, unless there is one already. Returns a description of the failure.
-async fn note_fault(consensus: &Consensus, accusation: Accusation, fault: &DealerFault) -> String {
+async fn record_dealer_fault(
+    consensus: &Consensus,
+    accusation: Accusation,
+    fault: &DealerFault,
+) -> String {
     let Accusation { dealer, witness } = accusation;
     *consensus.signer().dealer_failures().entry(dealer).or_default() += 1;
 
@@ -341,7 +346,9 @@ async fn note_fault(consensus: &Consensus, accusation: Accusation, fault: &Deale
             format!("master {witness} got nothing from the dealer {dealer}: {cause}")
         }
         DealerFault::Wrong => {
-            if Suspects::read(consensus).is_ok_and(|suspects| !suspects.accused.contains(&dealer)) {
+            if SuspectDealers::read(consensus)
+                .is_ok_and(|suspects| !suspects.accused.contains(&dealer))
+            {
                 tracing::warn!(
                     %dealer,
                     %witness,
@@ -363,20 +370,22 @@ async fn note_fault(consensus: &Consensus, accusation: Accusation, fault: &Deale
 
 /// Requests the commitment of `dealer`, which may be this master, for `sharing`. `from` is the
 /// number of the sharing that is currently in effect.
-async fn commit_at(
+async fn request_commitment(
     consensus: &Consensus,
     dealer: MasterId,
     from: u64,
     sharing: &Sharing,
 ) -> Result<DealerCommitment, String> {
     if dealer == consensus.id() {
-        return commit_here(consensus, from, sharing).await.map_err(|error| error.to_string());
+        return make_dealer_commitment(consensus, from, sharing)
+            .await
+            .map_err(|error| error.to_string());
     }
 
     let request = Request::CommitToSharing { from, sharing: sharing.clone() };
-    match consensus.mesh().ask(dealer, Channel::Work, &request, DEAL_WITHIN).await {
+    match consensus.mesh().call(dealer, Channel::Work, &request, DEAL_TIMEOUT).await {
         Ok(Response::DealerCommitment(commitment)) => Ok(commitment),
-        other => Err(told(other)),
+        other => Err(describe_bad_response(other)),
     }
 }
 
@@ -386,7 +395,7 @@ async fn commit_at(
 ///
 /// Fails if `sharing` involves too many masters, if there is no quorum, if sharing `from` is not in
 /// effect, or if this master's share is lost or damaged.
-pub async fn commit_here(
+pub async fn make_dealer_commitment(
     consensus: &Consensus,
     from: u64,
     sharing: &Sharing,
@@ -399,7 +408,7 @@ pub async fn commit_here(
         )));
     }
 
-    consensus.confirm(CONFIRM_WITHIN).await?;
+    consensus.confirm(CONFIRM_TIMEOUT).await?;
     let current = custody(consensus)?.holders;
     if current.number != from {
         return Err(CaError::Rejected(format!(
@@ -408,7 +417,11 @@ pub async fn commit_here(
         )));
     }
 
-    Ok(DealerCommitment::new(&own_share(consensus, &current)?, consensus.id(), &as_dealt(sharing)))
+    Ok(DealerCommitment::new(
+        &own_share(consensus, &current)?,
+        consensus.id(),
+        &with_planted_bug(sharing),
+    ))
 }
 
 /// Returns this master's share of the CA key, after checking it against its public key in
@@ -429,7 +442,7 @@ fn own_share(consensus: &Consensus, current: &Holders) -> Result<Share, CaError>
 
 /// Returns a copy of `sharing`. If a test has enabled the planted bug `WholeKeyEach`, the copy has
 /// a threshold of 1, so that every holder gets the complete key.
-fn as_dealt(sharing: &Sharing) -> Sharing {
+fn with_planted_bug(sharing: &Sharing) -> Sharing {
     let threshold = if planted::is(Planted::WholeKeyEach) { 1 } else { sharing.threshold };
     Sharing { threshold, ..sharing.clone() }
 }
@@ -442,23 +455,23 @@ async fn propose(consensus: &Consensus, command: SecretCommand) -> Result<(), Ca
 
 /// Requests that `holder`, which may be this master, forms its share for sharing `number`. Returns
 /// the public key of the new share.
-async fn form_at(
+async fn request_form_share(
     consensus: &Consensus,
     holder: MasterId,
     number: u64,
-) -> Result<PublicKey, FormError> {
+) -> Result<PublicKey, FormShareError> {
     if holder == consensus.id() {
-        return form_here(consensus, number).await;
+        return form_own_share(consensus, number).await;
     }
 
     match consensus
         .mesh()
-        .ask(holder, Channel::Work, &Request::FormShare { number }, FORM_WITHIN)
+        .call(holder, Channel::Work, &Request::FormShare { number }, FORM_SHARE_TIMEOUT)
         .await
     {
         Ok(Response::ShareFormed(public)) => Ok(public),
-        Ok(Response::DealersFailed(faults)) => Err(FormError::Dealers(faults)),
-        other => Err(FormError::Holder(told(other))),
+        Ok(Response::DealersFailed(faults)) => Err(FormShareError::Dealers(faults)),
+        other => Err(FormShareError::Holder(describe_bad_response(other))),
     }
 }
 
@@ -468,13 +481,17 @@ async fn form_at(
 ///
 /// Fails with `Dealers` if any dealer supplies no valid part. Fails with `Holder` if the sharing is
 /// not in progress or the share cannot be stored.
-pub async fn form_here(consensus: &Consensus, number: u64) -> Result<PublicKey, FormError> {
+pub async fn form_own_share(
+    consensus: &Consensus,
+    number: u64,
+) -> Result<PublicKey, FormShareError> {
     if let Ok(existing) = consensus.signer().share(number) {
         return Ok(existing.public_key());
     }
 
-    let (sharing, custody) =
-        under_way(consensus, number).await.map_err(|error| FormError::Holder(error.to_string()))?;
+    let (sharing, custody) = sharing_in_progress(consensus, number)
+        .await
+        .map_err(|error| FormShareError::Holder(error.to_string()))?;
 
     // Fetch and verify a part from every dealer, concurrently.
     let dealers = sharing.dealers.iter().zip(&custody.commitments);
@@ -490,7 +507,7 @@ pub async fn form_here(consensus: &Consensus, number: u64) -> Result<PublicKey, 
     }
 
     if !faults.is_empty() {
-        return Err(FormError::Dealers(faults));
+        return Err(FormShareError::Dealers(faults));
     }
 
     // Store the share before reporting success.
@@ -498,10 +515,10 @@ pub async fn form_here(consensus: &Consensus, number: u64) -> Result<PublicKey, 
     let shares = Arc::clone(consensus.signer().shares());
     let bytes = share.to_bytes();
     let current_number = custody.holders.number;
-    let store = move || keep_share(&shares, current_number, number, &bytes);
+    let store = move || store_share(&shares, current_number, number, &bytes);
     let stored = consensus.group().machine().disk_work().run(store).await;
     stored.and_then(|stored| stored).map_err(|error| {
-        FormError::Holder(format!("a share of the CA's key cannot be kept on disk: {error}"))
+        FormShareError::Holder(format!("a share of the CA's key cannot be kept on disk: {error}"))
     })?;
     Ok(share.public_key())
 }
@@ -515,22 +532,22 @@ async fn fetch_part(
     commitment: &DealerCommitment,
 ) -> Result<Share, DealerFault> {
     let part = if dealer == consensus.id() {
-        deal_here(consensus, dealer, number)
+        deal_part(consensus, dealer, number)
             .await
             .map_err(|error| DealerFault::Unavailable(error.to_string()))?
     } else {
         match consensus
             .mesh()
-            .ask(dealer, Channel::Work, &Request::DealPart { number }, DEAL_WITHIN)
+            .call(dealer, Channel::Work, &Request::DealPart { number }, DEAL_TIMEOUT)
             .await
         {
-            Ok(Response::Part(Hidden(part))) => {
+            Ok(Response::Part(SecretBytes(part))) => {
                 Share::from_bytes(&part).map_err(|_| DealerFault::Wrong)?
             }
-            other => return Err(DealerFault::Unavailable(told(other))),
+            other => return Err(DealerFault::Unavailable(describe_bad_response(other))),
         }
     };
-    if commitment.fits_part(consensus.id(), &part) { Ok(part) } else { Err(DealerFault::Wrong) }
+    if commitment.matches_part(consensus.id(), &part) { Ok(part) } else { Err(DealerFault::Wrong) }
 }
 
 /// Stores `share` as this master's CA key share for sharing `number`.
@@ -538,14 +555,14 @@ async fn fetch_part(
 /// Also erases the shares of abandoned sharings, whose numbers lie between `current_number` (the
 /// sharing in effect) and `number`. A share with a higher number may have been formed in the
 /// meantime, and is retained.
-fn keep_share(
+fn store_share(
     shares: &Keyring,
     current_number: u64,
     number: u64,
     share: &Zeroizing<[u8; 32]>,
 ) -> std::io::Result<()> {
     shares.retain(&|stored| stored <= current_number || stored >= number)?;
-    shares.keep(number, share)
+    shares.add(number, share)
 }
 
 /// Splits this master's share of the CA key for sharing `number`, and returns the part for
@@ -554,12 +571,12 @@ fn keep_share(
 /// Fails with `Rejected` if that sharing is not in progress, if it does not name this master as a
 /// dealer and `holder` as a holder, or if its holders do not match the voters. Also fails without a
 /// quorum, or if this master's share is lost or damaged.
-pub async fn deal_here(
+pub async fn deal_part(
     consensus: &Consensus,
     holder: MasterId,
     number: u64,
 ) -> Result<Share, CaError> {
-    let (sharing, custody) = under_way(consensus, number).await?;
+    let (sharing, custody) = sharing_in_progress(consensus, number).await?;
     if !sharing.dealers.contains(&consensus.id()) || !sharing.holders.contains(&holder) {
         return Err(CaError::Rejected(format!(
             "the sharing {number} is not between this master and {holder}"
@@ -567,13 +584,13 @@ pub async fn deal_here(
     }
 
     // Refuse holders other than the voters, so that a compromised leader cannot collect the key.
-    let masters = in_place(consensus.tables())?.masters;
+    let masters = current_master_list(consensus.tables())?.masters;
     let listed = masters
         .iter()
         .filter(|record| record.role == Role::Voter)
         .map(|record| record.id)
         .collect();
-    if !is_called_for(&sharing.holders, &consensus.group().leader_state().voters, &listed) {
+    if !holders_match_voters(&sharing.holders, &consensus.group().leader_state().voters, &listed) {
         return Err(CaError::Rejected(format!(
             "the holders of the sharing {number} are not the voters that this master knows"
         )));
@@ -582,7 +599,7 @@ pub async fn deal_here(
     Ok(own_share(consensus, &custody.holders)?.part_for(
         consensus.id(),
         holder,
-        &as_dealt(&sharing),
+        &with_planted_bug(&sharing),
     ))
 }
 
@@ -590,8 +607,11 @@ pub async fn deal_here(
 /// holders from the same point in the log.
 ///
 /// Fails if there is no quorum, or if that sharing is not the one in progress.
-async fn under_way(consensus: &Consensus, number: u64) -> Result<(Sharing, Custody), CaError> {
-    consensus.confirm(CONFIRM_WITHIN).await?;
+async fn sharing_in_progress(
+    consensus: &Consensus,
+    number: u64,
+) -> Result<(Sharing, Custody), CaError> {
+    consensus.confirm(CONFIRM_TIMEOUT).await?;
     let custody = custody(consensus)?;
     match custody.sharing.clone() {
         Some(sharing) if sharing.number == number => Ok((sharing, custody)),
@@ -614,7 +634,7 @@ pub fn check_own_share(consensus: &Consensus) {
 
 /// Erases this master's CA key shares that are older than the sharing in effect. A failure is only
 /// logged, so that a later call can retry.
-pub async fn forget_old(consensus: &Consensus) {
+pub async fn erase_old_shares(consensus: &Consensus) {
     let Ok(custody) = custody(consensus) else { return };
     let shares = Arc::clone(consensus.signer().shares());
     let number = custody.holders.number;
@@ -638,7 +658,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_follow_the_voters_and_wait_for_no_absent_master() {
+    fn resharing_is_needed_for_a_removed_holder_or_a_reachable_new_voter() {
         let shares = [1, 2].map(|id| (MasterId(id), PublicKey([0; 32]))).to_vec();
         let current = Holders { number: 1, threshold: 2, shares };
         for (desired, reachable, expected) in [
@@ -650,7 +670,7 @@ mod tests {
             (&[], &[1, 2], false),
         ] {
             assert_eq!(
-                is_due(&current, &ids(desired), &ids(reachable), &ids(&[])),
+                needs_resharing(&current, &ids(desired), &ids(reachable), &ids(&[])),
                 expected,
                 "{desired:?} of {reachable:?}"
             );
@@ -658,7 +678,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_share_and_a_threshold_above_the_majority_call_for_a_new_sharing() {
+    fn resharing_is_needed_for_a_lost_share_or_a_threshold_above_the_majority() {
         let shares = [1, 2, 3].map(|id| (MasterId(id), PublicKey([0; 32]))).to_vec();
         for (threshold, desired, lost, expected) in [
             (3, &[1, 2, 3, 5][..], &[][..], false),
@@ -668,7 +688,7 @@ mod tests {
         ] {
             let current = Holders { number: 1, threshold, shares: shares.clone() };
             assert_eq!(
-                is_due(&current, &ids(desired), &ids(&[1, 2, 3]), &ids(lost)),
+                needs_resharing(&current, &ids(desired), &ids(&[1, 2, 3]), &ids(lost)),
                 expected,
                 "{threshold} of {desired:?}"
             );
@@ -676,7 +696,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dealer_deals_to_the_voters_and_follows_only_changes_that_the_master_list_wants() {
+    fn holders_may_differ_from_the_voters_only_as_the_master_list_does() {
         for (holders, listed, expected) in [
             (&[1, 2, 3][..], &[1, 2, 3][..], true),
             (&[3], &[1, 2, 3], false),
@@ -688,7 +708,7 @@ mod tests {
         ] {
             let holders = Vec::from_iter(ids(holders));
             assert_eq!(
-                is_called_for(&holders, &ids(&[1, 2, 3]), &ids(listed)),
+                holders_match_voters(&holders, &ids(&[1, 2, 3]), &ids(listed)),
                 expected,
                 "{holders:?} of {listed:?}"
             );
@@ -699,23 +719,26 @@ mod tests {
     fn accused_and_failing_dealers_are_chosen_only_if_no_others_exist() {
         let candidates = Vec::from_iter(ids(&[1, 2, 3, 4]));
         let staying = ids(&[1, 2, 4]);
-        let choose = |suspects: &Suspects, need| {
+        let choose = |suspects: &SuspectDealers, need| {
             BTreeSet::from_iter(suspects.choose_dealers(&candidates, &staying, need))
         };
-        assert_eq!(choose(&Suspects::default(), 3), ids(&[1, 2, 4]));
+        assert_eq!(choose(&SuspectDealers::default(), 3), ids(&[1, 2, 4]));
 
-        let suspects = Suspects { accused: ids(&[1]), failures: [(MasterId(2), 5)].into() };
+        let suspects = SuspectDealers { accused: ids(&[1]), failures: [(MasterId(2), 5)].into() };
         assert_eq!(choose(&suspects, 2), ids(&[3, 4]));
         assert_eq!(choose(&suspects, 3), ids(&[2, 3, 4]));
         assert_eq!(choose(&suspects, 4), ids(&[1, 2, 3, 4]));
     }
 
     #[test]
-    fn a_share_that_is_formed_late_leaves_a_newer_one_alone() {
+    fn storing_a_share_late_does_not_erase_a_newer_one() {
         let shares = Keyring::of_shares(None);
         for number in [1, 2, 4, 3] {
-            keep_share(&shares, 1, number, &Zeroizing::new([7; 32])).expect("kept");
+            store_share(&shares, 1, number, &Zeroizing::new([7; 32])).expect("kept");
         }
-        assert_eq!([1, 2, 4].map(|number| shares.candidate(number).is_some()), [true, false, true]);
+        assert_eq!(
+            [1, 2, 4].map(|number| shares.find_by_epoch(number).is_some()),
+            [true, false, true]
+        );
     }
 }

@@ -16,14 +16,14 @@ use saltern_wire::cast;
 use std::time::Duration;
 
 /// The parameters of the retry loop for one proposal.
-pub(super) struct Attempts<'a> {
+pub(super) struct ProposalAttempts<'a> {
     pub(super) consensus: &'a Consensus,
     pub(super) lane: Lane,
     /// The time at which to give up, by this master's monotonic clock.
     pub(super) deadline: Duration,
 }
 
-impl Attempts<'_> {
+impl ProposalAttempts<'_> {
     /// Sends `proposal` to the current leader, retrying across elections until it commits.
     ///
     /// Fails when the deadline passes, the quorum is lost, the leader is busy or stays out of disk
@@ -34,7 +34,8 @@ impl Attempts<'_> {
 
         // A leader that is short of disk space transfers leadership, which takes about as long as
         // an election. Until then, a refusal for lack of space is retried.
-        let space_retry_deadline = self.consensus.0.clock.monotonic() + self.consensus.patience();
+        let space_retry_deadline =
+            self.consensus.0.clock.monotonic() + self.consensus.quorum_grace_period();
 
         loop {
             let inner = &self.consensus.0;
@@ -49,13 +50,13 @@ impl Attempts<'_> {
 
             let remaining = self.deadline.saturating_sub(inner.clock.monotonic());
             if remaining.is_zero() {
-                return Err(self.late(maybe_in_log, leadership.leader.is_some()));
+                return Err(self.timeout_error(maybe_in_log, leadership.leader.is_some()));
             }
 
             // Make one attempt, either locally or by forwarding to the leader.
             let outcome = match leadership.leader {
                 Some(_) if leadership.is_self => {
-                    self.consensus.propose_here(proposal.clone(), self.lane, remaining).await
+                    self.consensus.propose_as_leader(proposal.clone(), self.lane, remaining).await
                 }
                 // Box the large forwarding future, so that it does not inflate the leader's own
                 // proposals too.
@@ -73,7 +74,7 @@ impl Attempts<'_> {
                     return Err(if maybe_in_log {
                         ProposeError::Unknown
                     } else {
-                        ProposeError::NoRoom(disk)
+                        ProposeError::NoDiskSpace(disk)
                     });
                 }
                 Err(ProposeRefusal::NoRoom(_)) => tokio::time::sleep(LEADER_POLL * 5).await,
@@ -82,8 +83,8 @@ impl Attempts<'_> {
             }
 
             // Wait for a change of leader and retry, unless the quorum has been gone for too long.
-            if self.consensus.is_lost() {
-                inner.rejections.refuse(Reason::NoQuorum);
+            if self.consensus.is_quorum_lost() {
+                inner.rejections.count_rejection(Reason::NoQuorum);
                 return Err(if maybe_in_log {
                     ProposeError::Unknown
                 } else {
@@ -97,11 +98,11 @@ impl Attempts<'_> {
 
     /// Returns the error for a proposal whose deadline has passed. If the proposal cannot be in any
     /// log, it is also counted as expired.
-    fn late(&self, maybe_in_log: bool, has_leader: bool) -> ProposeError {
+    fn timeout_error(&self, maybe_in_log: bool, has_leader: bool) -> ProposeError {
         if maybe_in_log {
             return ProposeError::Unknown;
         }
-        self.consensus.0.rejections.expire(Queue::Lane);
+        self.consensus.0.rejections.count_expired(Queue::Lane);
         if has_leader { ProposeError::Busy } else { ProposeError::NoQuorum }
     }
 
@@ -133,7 +134,7 @@ impl Attempts<'_> {
 
         // Limit one attempt to much less than the total time, so that there is time to retry if the
         // leader is frozen.
-        let timeout = remaining.min(self.consensus.patience());
+        let timeout = remaining.min(self.consensus.quorum_grace_period());
         let request = Request::Propose {
             proposal: Box::new(proposal.clone()),
             bulk,
@@ -141,7 +142,7 @@ impl Attempts<'_> {
         };
 
         let channel = if bulk { Channel::Bulk } else { Channel::Work };
-        match inner.mesh.ask(leader, channel, &request, timeout).await {
+        match inner.mesh.call(leader, channel, &request, timeout).await {
             Ok(Response::Proposed(outcome)) => outcome,
             // The leader dropped it unprocessed.
             Ok(Response::Failed(cause)) => {
@@ -157,7 +158,7 @@ impl Attempts<'_> {
                 Err(ProposeRefusal::Unknown)
             }
             Err(MeshError::Unanswered { .. }) => Err(ProposeRefusal::Unknown),
-            Err(MeshError::Stranger(_) | MeshError::Unreachable { .. }) => {
+            Err(MeshError::UnknownMaster(_) | MeshError::Unreachable { .. }) => {
                 Err(ProposeRefusal::NotLeader(None))
             }
         }
@@ -167,7 +168,7 @@ impl Attempts<'_> {
 impl From<ProposeError> for ApiError {
     fn from(error: ProposeError) -> Self {
         let (code, message) = match error {
-            ProposeError::NoRoom(disk) => {
+            ProposeError::NoDiskSpace(disk) => {
                 return Self::new(ApiErrorCode::Busy, format!("{disk}; nothing was written"));
             }
             ProposeError::NoQuorum => (

@@ -19,30 +19,30 @@ use tokio::sync::{mpsc, oneshot};
 const WAITING_MAX: usize = 8192;
 
 /// The maximum number of callers that share one ReadIndex.
-const TOGETHER_MAX: usize = 1024;
+const BATCH_MAX: usize = 1024;
 
 /// The maximum number of ReadIndex rounds in flight. This is enough to start one every few
 /// milliseconds, even with the longest round trips.
-const UNDER_WAY_MAX: usize = 8;
+const IN_FLIGHT_MAX: usize = 8;
 
 /// One caller's request to confirm that this master's tables are up to date.
-struct Question {
+struct ConfirmRequest {
     /// The time at which the caller gives up, by this master's monotonic clock.
     deadline: Duration,
-    answer: oneshot::Sender<Result<LogIndex, ProposeError>>,
+    reply: oneshot::Sender<Result<LogIndex, ProposeError>>,
 }
 
 /// The queue of requests for the background task that performs batched ReadIndex rounds.
 pub(super) struct Confirmations {
-    questions: mpsc::Sender<Question>,
+    sender: mpsc::Sender<ConfirmRequest>,
     /// The receiving end, until the background task takes it.
-    waiting: Mutex<Option<mpsc::Receiver<Question>>>,
+    receiver: Mutex<Option<mpsc::Receiver<ConfirmRequest>>>,
 }
 
 impl Default for Confirmations {
     fn default() -> Self {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
-        Self { questions: sender, waiting: Mutex::new(Some(receiver)) }
+        Self { sender, receiver: Mutex::new(Some(receiver)) }
     }
 }
 
@@ -57,15 +57,15 @@ impl Consensus {
         let (reply, response) = oneshot::channel();
         let requested_at = self.clock().monotonic();
         let deadline = requested_at + timeout;
-        let request = Question { deadline, answer: reply };
-        self.0.confirmations.questions.try_send(request).map_err(|_| ProposeError::Busy)?;
+        let request = ConfirmRequest { deadline, reply };
+        self.0.confirmations.sender.try_send(request).map_err(|_| ProposeError::Busy)?;
 
         match tokio::time::timeout(timeout, response).await {
             Ok(Ok(outcome)) => {
                 if outcome.is_ok() {
                     // The confirmation holds for every reader on this master, not only for this
                     // caller.
-                    self.contact().handle_confirmed(requested_at);
+                    self.freshness().handle_confirmed(requested_at);
                 }
                 outcome
             }
@@ -76,8 +76,8 @@ impl Consensus {
 
     /// Runs the background task that serves [`Self::confirm`] calls in batches. Start it only once.
     /// A second call logs an error and returns.
-    pub async fn confirm_all(self) {
-        let queue = self.0.confirmations.waiting.lock().take();
+    pub async fn run_confirmations(self) {
+        let queue = self.0.confirmations.receiver.lock().take();
         let Some(mut queue) = queue else {
             tracing::error!("confirmations were started twice: the first ones go on");
             return;
@@ -88,15 +88,15 @@ impl Consensus {
         let mut in_flight = FuturesUnordered::new();
         let mut batch = Vec::new();
         loop {
-            let has_capacity = in_flight.len() < UNDER_WAY_MAX;
+            let has_capacity = in_flight.len() < IN_FLIGHT_MAX;
             tokio::select! {
                 biased;
                 Some(()) = in_flight.next() => {}
-                count = queue.recv_many(&mut batch, TOGETHER_MAX), if has_capacity => {
+                count = queue.recv_many(&mut batch, BATCH_MAX), if has_capacity => {
                     if count == 0 {
                         return;
                     }
-                    in_flight.push(self.answer(std::mem::take(&mut batch)));
+                    in_flight.push(self.confirm_batch(std::mem::take(&mut batch)));
                 }
             }
         }
@@ -104,23 +104,25 @@ impl Consensus {
 
     /// Performs one ReadIndex for all `requests` and sends each caller the result. Keeps trying
     /// until the latest of their deadlines. Callers with earlier deadlines time out on their own.
-    async fn answer(&self, requests: Vec<Question>) {
+    async fn confirm_batch(&self, requests: Vec<ConfirmRequest>) {
         let now = self.clock().monotonic();
         let deadline = requests.iter().map(|request| request.deadline).max().unwrap_or(now);
-        let outcome = self.ask_until(deadline).await;
+        let outcome = self.confirm_until(deadline).await;
         for request in requests {
             // A waiter that is gone has already reported its timeout.
-            let _ = request.answer.send(outcome.clone());
+            let _ = request.reply.send(outcome.clone());
         }
     }
 
     /// Obtains a read index from the leader, retrying as needed, and waits until it is applied
     /// here. Fails with `NoQuorum` at `deadline`.
-    async fn ask_until(&self, deadline: Duration) -> Result<LogIndex, ProposeError> {
+    async fn confirm_until(&self, deadline: Duration) -> Result<LogIndex, ProposeError> {
         loop {
             if let Some(revision) = self.read_index().await {
                 let remaining = deadline.saturating_sub(self.clock().monotonic());
-                self.reach(revision, remaining).await.map_err(|_| ProposeError::NoQuorum)?;
+                self.wait_until_applied(revision, remaining)
+                    .await
+                    .map_err(|_| ProposeError::NoQuorum)?;
                 return Ok(revision);
             }
             if self.clock().monotonic() >= deadline {
@@ -135,13 +137,13 @@ impl Consensus {
     async fn read_index(&self) -> Option<LogIndex> {
         let leadership = self.0.group.leading();
         if leadership.is_self {
-            return self.read_index_here().await;
+            return self.read_index_as_leader().await;
         }
 
         let reply = self
             .0
             .mesh
-            .ask(leadership.leader?, Channel::Work, &Request::ReadIndex, self.lease())
+            .call(leadership.leader?, Channel::Work, &Request::ReadIndex, self.lease())
             .await;
         match reply {
             Ok(Response::ReadIndex(revision)) => revision,
@@ -154,7 +156,7 @@ impl Consensus {
     ///
     /// Returns `None` if this master is not the leader, or if no majority confirms within the
     /// lease.
-    pub async fn read_index_here(&self) -> Option<LogIndex> {
+    pub async fn read_index_as_leader(&self) -> Option<LogIndex> {
         tokio::time::timeout(self.lease(), self.0.group.read_index()).await.ok()?.ok()
     }
 }

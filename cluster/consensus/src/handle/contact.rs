@@ -21,18 +21,18 @@ use tokio_util::sync::CancellationToken;
 
 /// The state for deciding whether this master's tables are fresh. All times are monotonic.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Contact {
+pub(super) struct FreshnessTracker {
     /// The time at which the newest successful ReadIndex was requested, or zero if there was none.
-    confirmed: Duration,
+    confirmed_at: Duration,
     /// The latest time at which the tables are known to have been up to date.
-    current: Duration,
+    up_to_date_at: Duration,
 }
 
 /// The evidence from Raft that this master's tables are up to date. All times are monotonic.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Sound {
+pub(super) enum FreshnessEvidence {
     /// This master is the leader.
-    Leads {
+    Leader {
         /// Whether the leader has applied an entry of its own term, and so everything that its
         /// predecessors acknowledged.
         settled: bool,
@@ -40,35 +40,35 @@ pub(super) enum Sound {
         acknowledged: Duration,
     },
     /// This master is a follower.
-    Follows {
+    Follower {
         /// The start of the current uninterrupted contact with a leader, or zero if there has never
         /// been any.
         since: Duration,
         /// The last time at which this master had applied everything that the leader reported as
         /// committed.
-        current: Option<Duration>,
+        caught_up_at: Option<Duration>,
     },
 }
 
-impl Contact {
+impl FreshnessTracker {
     /// Creates the tracker for a master that starts at `now` and has had no contact with a peer
     /// yet.
     pub(super) fn new(now: Duration) -> Self {
-        Self { confirmed: Duration::ZERO, current: now }
+        Self { confirmed_at: Duration::ZERO, up_to_date_at: now }
     }
 
     /// Records a successful ReadIndex. Every write acknowledged anywhere before `requested_at` is
     /// now applied here.
     pub(super) fn handle_confirmed(&mut self, requested_at: Duration) {
-        self.confirmed = self.confirmed.max(requested_at);
-        self.current = self.current.max(requested_at);
+        self.confirmed_at = self.confirmed_at.max(requested_at);
+        self.up_to_date_at = self.up_to_date_at.max(requested_at);
     }
 
     /// Returns whether the period of leader contact that began at `since` needs no further
     /// ReadIndex. That is so if one was requested since then, or if `since` is zero because there
     /// has never been contact.
     pub(super) fn is_confirmed(&self, since: Duration) -> bool {
-        since.is_zero() || self.confirmed >= since
+        since.is_zero() || self.confirmed_at >= since
     }
 
     /// Updates the tracker with `evidence` and returns how stale this master's tables may be at
@@ -77,19 +77,24 @@ impl Contact {
     /// The age is at least `lease` if the evidence cannot be trusted yet, because a leader has
     /// applied nothing in its term or a follower has not completed a ReadIndex since its last gap
     /// in contact.
-    pub(super) fn age(&mut self, now: Duration, evidence: Sound, lease: Duration) -> Duration {
+    pub(super) fn age(
+        &mut self,
+        now: Duration,
+        evidence: FreshnessEvidence,
+        lease: Duration,
+    ) -> Duration {
         let (is_trusted, up_to_date_at) = match evidence {
-            Sound::Leads { settled, acknowledged } => (settled, Some(acknowledged)),
-            Sound::Follows { since, current } => {
+            FreshnessEvidence::Leader { settled, acknowledged } => (settled, Some(acknowledged)),
+            FreshnessEvidence::Follower { since, caught_up_at: current } => {
                 (!since.is_zero() && self.is_confirmed(since), current)
             }
         };
 
         if is_trusted && let Some(up_to_date_at) = up_to_date_at {
-            self.current = self.current.max(up_to_date_at);
+            self.up_to_date_at = self.up_to_date_at.max(up_to_date_at);
         }
 
-        let age = now.saturating_sub(self.current);
+        let age = now.saturating_sub(self.up_to_date_at);
 
         // Even a short gap in contact may have hidden writes, so never report fresh after one.
         if is_trusted { age } else { age.max(lease) }
@@ -100,15 +105,15 @@ impl Consensus {
     /// Runs the background task that performs a ReadIndex whenever contact with a leader resumes
     /// after a gap. This master's tables count as stale until that ReadIndex succeeds. Runs until
     /// `stop` is cancelled.
-    pub async fn follow_contact(self, stop: CancellationToken) {
-        let mut since = self.0.group.heard_since();
+    pub async fn run_freshness_checks(self, stop: CancellationToken) {
+        let mut since = self.0.group.watch_contact_since();
         let confirm_after_gaps = async {
             while let Ok(regained_at) =
-                since.wait_for(|since| !self.contact().is_confirmed(*since)).await.map(|at| *at)
+                since.wait_for(|since| !self.freshness().is_confirmed(*since)).await.map(|at| *at)
             {
                 let requested_at = self.0.clock.monotonic();
-                match self.confirm(self.patience()).await {
-                    Ok(_) => self.contact().handle_confirmed(requested_at.max(regained_at)),
+                match self.confirm(self.quorum_grace_period()).await {
+                    Ok(_) => self.freshness().handle_confirmed(requested_at.max(regained_at)),
                     // The leader is gone again, or this master is far behind. Stay stale and retry.
                     Err(error) => {
                         tracing::debug!(%error, "contact to a majority is not confirmed yet");
@@ -125,7 +130,7 @@ impl Consensus {
     }
 
     /// Locks and returns the freshness tracker.
-    pub(super) fn contact(&self) -> MutexGuard<'_, Contact> {
+    pub(super) fn freshness(&self) -> MutexGuard<'_, FreshnessTracker> {
         self.0.contact.lock()
     }
 }
@@ -142,16 +147,16 @@ mod tests {
 
     /// Returns the evidence of a follower that has had leader contact since `since_ms` and was last
     /// caught up at `caught_up_ms`.
-    fn follows(since_ms: u64, caught_up_ms: u64) -> Sound {
-        Sound::Follows { since: at(since_ms), current: Some(at(caught_up_ms)) }
+    fn follower(since_ms: u64, caught_up_ms: u64) -> FreshnessEvidence {
+        FreshnessEvidence::Follower { since: at(since_ms), caught_up_at: Some(at(caught_up_ms)) }
     }
 
     #[test]
-    fn what_is_heard_after_a_gap_counts_once_a_majority_was_asked() {
-        let mut contact = Contact::new(at(0));
+    fn contact_after_a_gap_counts_only_after_a_read_index() {
+        let mut contact = FreshnessTracker::new(at(0));
         contact.handle_confirmed(at(100));
         assert_eq!(
-            contact.age(at(1_000), follows(90, 990), LEASE),
+            contact.age(at(1_000), follower(90, 990), LEASE),
             at(10),
             "no gap since it was confirmed"
         );
@@ -159,39 +164,43 @@ mod tests {
         // The master was frozen for eight seconds, and now reads messages that the leader sent
         // earlier.
         assert_eq!(
-            contact.age(at(9_001), follows(9_000, 9_000), LEASE),
+            contact.age(at(9_001), follower(9_000, 9_000), LEASE),
             at(9_001 - 990),
             "as old as its last sound contact"
         );
 
         contact.handle_confirmed(at(9_005));
-        assert_eq!(contact.age(at(9_010), follows(9_000, 9_009), LEASE), at(1));
+        assert_eq!(contact.age(at(9_010), follower(9_000, 9_009), LEASE), at(1));
     }
 
     #[test]
     fn a_master_that_just_started_is_not_fresh() {
-        let mut contact = Contact::new(at(1_000));
+        let mut contact = FreshnessTracker::new(at(1_000));
         assert_eq!(
-            contact.age(at(1_001), Sound::Follows { since: at(0), current: None }, LEASE),
+            contact.age(
+                at(1_001),
+                FreshnessEvidence::Follower { since: at(0), caught_up_at: None },
+                LEASE
+            ),
             LEASE
         );
     }
 
     #[test]
-    fn a_short_gap_is_not_fresh_either() {
-        let mut contact = Contact::new(at(0));
+    fn a_follower_is_stale_even_after_a_short_gap() {
+        let mut contact = FreshnessTracker::new(at(0));
         contact.handle_confirmed(at(10));
-        assert_eq!(contact.age(at(100), follows(100, 100), LEASE), LEASE);
+        assert_eq!(contact.age(at(100), follower(100, 100), LEASE), LEASE);
     }
 
     #[test]
-    fn a_follower_that_hears_its_leader_and_applies_nothing_grows_old() {
-        let mut contact = Contact::new(at(0));
+    fn a_follower_in_contact_that_applies_nothing_becomes_stale() {
+        let mut contact = FreshnessTracker::new(at(0));
         contact.handle_confirmed(at(100));
-        let not_caught_up = Sound::Follows { since: at(90), current: None };
+        let not_caught_up = FreshnessEvidence::Follower { since: at(90), caught_up_at: None };
         assert_eq!(contact.age(at(3_000), not_caught_up, LEASE), at(2_900));
         assert_eq!(
-            contact.age(at(9_000), follows(90, 200), LEASE),
+            contact.age(at(9_000), follower(90, 200), LEASE),
             at(8_800),
             "it has applied what was committed at 200 ms"
         );
@@ -204,23 +213,26 @@ mod tests {
 
     #[test]
     fn a_leader_counts_its_own_acknowledgements() {
-        let mut contact = Contact::new(at(0));
-        let leads = |acknowledged| Sound::Leads { settled: true, acknowledged: at(acknowledged) };
+        let mut contact = FreshnessTracker::new(at(0));
+        let leads = |acknowledged| FreshnessEvidence::Leader {
+            settled: true,
+            acknowledged: at(acknowledged),
+        };
         assert_eq!(contact.age(at(9_000), leads(8_980), LEASE), at(20));
         assert_eq!(
-            contact.age(at(9_100), follows(9_100, 9_100), LEASE),
+            contact.age(at(9_100), follower(9_100, 9_100), LEASE),
             LEASE,
             "it stepped down and heard a new one"
         );
-        assert_eq!(contact.age(at(10_000), follows(9_100, 9_900), LEASE), at(10_000 - 8_980));
+        assert_eq!(contact.age(at(10_000), follower(9_100, 9_900), LEASE), at(10_000 - 8_980));
     }
 
     #[test]
-    fn a_leader_that_has_settled_nothing_is_no_younger_than_it_was_as_a_follower() {
-        let mut contact = Contact::new(at(0));
+    fn a_new_leader_is_stale_until_it_applies_an_entry_of_its_term() {
+        let mut contact = FreshnessTracker::new(at(0));
         contact.handle_confirmed(at(100));
-        assert_eq!(contact.age(at(200), follows(90, 190), LEASE), at(10));
-        let unsettled = Sound::Leads { settled: false, acknowledged: at(9_000) };
+        assert_eq!(contact.age(at(200), follower(90, 190), LEASE), at(10));
+        let unsettled = FreshnessEvidence::Leader { settled: false, acknowledged: at(9_000) };
         assert_eq!(contact.age(at(300), unsettled, LEASE), LEASE);
         assert_eq!(contact.age(at(9_001), unsettled, LEASE), at(9_001 - 190));
     }

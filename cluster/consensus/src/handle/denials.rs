@@ -8,7 +8,7 @@ use saltern_store::command::{AuditCommand, Command, CommandError};
 use saltern_wire::MasterId;
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::audit::words;
+use saltern_wire::audit::truncate_audit_text;
 use std::time::Duration;
 
 /// The number of denied requests by one operator that a master writes to the audit log in a burst.
@@ -18,7 +18,7 @@ const DENIALS_BURST: u32 = 20;
 /// The interval between audit log entries for an operator whose requests keep being denied. Audit
 /// entries are retained for a fixed time regardless of their number, so this limits one operator to
 /// 1,440 entries a day.
-const DENIAL_EVERY: Duration = Duration::from_secs(60);
+const DENIAL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The maximum number of operators whose denied requests are rate-limited separately. It equals the
 /// maximum number of tokens.
@@ -26,18 +26,18 @@ const OPERATORS_MAX: usize = 1024;
 
 /// The number of refused attempts to join the cluster that a master writes to the audit log in a
 /// burst. After that, it writes one per [`JOIN_REFUSAL_INTERVAL`].
-const STRANGERS_BURST: u32 = 20;
+const JOIN_REFUSALS_BURST: u32 = 20;
 
 /// The interval between audit log entries for refused attempts to join the cluster. Any machine can
 /// make such an attempt, so this limits them to 1,440 entries a day through each master.
-const STRANGER_EVERY: Duration = Duration::from_secs(60);
+const JOIN_REFUSAL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The timeout for writing a denial to the audit log. It is short because the denied caller waits
 /// for the write.
-const DENIAL_WITHIN: Duration = Duration::from_secs(2);
+const AUDIT_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The rate limits on how often a master writes denied requests to the audit log.
-pub(super) struct Denials {
+pub(super) struct DenialRateLimits {
     operators: Buckets<String>,
     /// The limit for refused joins by unauthenticated machines.
     strangers: Bucket,
@@ -53,13 +53,13 @@ pub enum RefusedJoiner {
     Master(MasterId),
 }
 
-impl Denials {
+impl DenialRateLimits {
     /// Creates the rate limits with their full bursts available at `now`.
     pub(super) fn new(now: Duration) -> Self {
-        let joiners = || Bucket::every(STRANGER_EVERY, STRANGERS_BURST, now);
-        let operator = Bucket::every(DENIAL_EVERY, DENIALS_BURST, now);
+        let joiners = || Bucket::every(JOIN_REFUSAL_INTERVAL, JOIN_REFUSALS_BURST, now);
+        let operator = Bucket::every(DENIAL_INTERVAL, DENIALS_BURST, now);
         Self {
-            operators: Buckets::of(operator, OPERATORS_MAX),
+            operators: Buckets::from_template(operator, OPERATORS_MAX),
             strangers: joiners(),
             masters: joiners(),
         }
@@ -69,10 +69,16 @@ impl Denials {
 impl Consensus {
     /// Writes to the audit log that `actor` was denied `action` on `target`. The entry is skipped
     /// if the actor is denied too often, so that repeated attempts cannot fill the log.
-    pub async fn note_denied(&self, actor: Actor, action: String, target: String, reason: String) {
+    pub async fn audit_denied_request(
+        &self,
+        actor: Actor,
+        action: String,
+        target: String,
+        reason: String,
+    ) {
         let now = self.0.clock.monotonic();
         if self.0.denials.lock().operators.take(actor.name.clone(), now) {
-            self.note_refusal(actor, action, target, reason).await;
+            self.audit_refusal(actor, action, target, reason).await;
         }
     }
 
@@ -80,7 +86,7 @@ impl Consensus {
     /// as the master `name`. The records are rate-limited.
     ///
     /// Only failures that the joiner caused (`Denied`, `Conflict` and `Invalid`) are recorded.
-    pub async fn note_refused_joiner(
+    pub async fn audit_refused_joiner(
         &self,
         refused: RefusedJoiner,
         name: &str,
@@ -108,18 +114,18 @@ impl Consensus {
         };
 
         if within_limit {
-            let name = words(name);
-            let reason = words(&failure.message);
+            let name = truncate_audit_text(name);
+            let reason = truncate_audit_text(&failure.message);
             tracing::warn!(who, name, reason, "refused a machine that wants to be a master");
             let actor = Actor { name: who, role: Role::Viewer, token: None };
-            self.note_refusal(actor, action.to_owned(), name, reason).await;
+            self.audit_refusal(actor, action.to_owned(), name, reason).await;
         }
     }
 
     /// Commits an audit log entry for a refused request. A failure is only logged.
-    async fn note_refusal(&self, actor: Actor, action: String, target: String, reason: String) {
+    async fn audit_refusal(&self, actor: Actor, action: String, target: String, reason: String) {
         let note = Command::Audit(AuditCommand::Note { action, target, outcome: Some(reason) });
-        let write = ProposeRequest::control(note).on_behalf_of(actor).within(DENIAL_WITHIN);
+        let write = ProposeRequest::control(note).on_behalf_of(actor).within(AUDIT_WRITE_TIMEOUT);
         if let Err(error) = self.propose(write).await {
             tracing::warn!(%error, "a refusal is not in the audit log");
         }
@@ -129,7 +135,11 @@ impl Consensus {
     ///
     /// If the tables cannot be read, the check passes. The state machine checks again when it
     /// applies the entry.
-    pub(super) fn permit(&self, actor: &Actor, command: &Command) -> Result<(), CommandError> {
-        self.tables().permit(actor, command, self.now()).unwrap_or(Ok(()))
+    pub(super) fn check_permission(
+        &self,
+        actor: &Actor,
+        command: &Command,
+    ) -> Result<(), CommandError> {
+        self.tables().authorize(actor, command, self.now()).unwrap_or(Ok(()))
     }
 }

@@ -37,7 +37,7 @@ const BULK_FORWARDED_MAX: usize = 32;
 
 /// The time for which the result of a write stall check is cached. The check locks a mutex in the
 /// storage engine, so it is not done for every proposal.
-const STALL_COUNTS: Duration = Duration::from_millis(100);
+const STALL_CACHE_TTL: Duration = Duration::from_millis(100);
 
 /// The semaphores that limit how many control and bulk proposals are in progress.
 pub(super) struct Lanes {
@@ -68,14 +68,14 @@ impl Consensus {
     ///
     /// Fails with `Busy` if the lane is full or the wait times out, and for a bulk proposal if the
     /// storage engine is stalling writes.
-    pub(super) async fn turn(
+    pub(super) async fn acquire_lane_slot(
         &self,
         lane: Lane,
         timeout: Duration,
     ) -> Result<SemaphorePermit<'_>, ProposeRefusal> {
         let lanes = &self.0.lanes;
         let busy = |reason| {
-            self.0.rejections.refuse(reason);
+            self.0.rejections.count_rejection(reason);
             ProposeRefusal::Busy
         };
 
@@ -89,7 +89,7 @@ impl Consensus {
                 match tokio::time::timeout(timeout, lanes.bulk.acquire()).await {
                     Ok(permit) => permit.map_err(|_| ProposeRefusal::Busy),
                     Err(_) => {
-                        self.0.rejections.expire(Queue::Lane);
+                        self.0.rejections.count_expired(Queue::Lane);
                         Err(ProposeRefusal::Busy)
                     }
                 }
@@ -106,7 +106,9 @@ impl Consensus {
         let now = self.0.clock.monotonic();
         let mut cached = self.0.lanes.stalled.lock();
         match *cached {
-            Some((stalled, checked_at)) if now.saturating_sub(checked_at) < STALL_COUNTS => stalled,
+            Some((stalled, checked_at)) if now.saturating_sub(checked_at) < STALL_CACHE_TTL => {
+                stalled
+            }
             _ => {
                 let stalled = self.0.group.pressures().iter().any(|(_, pressure)| pressure.stopped);
                 *cached = Some((stalled, now));
@@ -116,7 +118,7 @@ impl Consensus {
     }
 
     /// Returns the number of proposals in flight in each lane, as `(control, bulk)`.
-    pub fn lanes(&self) -> (usize, usize) {
+    pub fn lane_usage(&self) -> (usize, usize) {
         let taken =
             |capacity: usize, lane: &Semaphore| capacity.saturating_sub(lane.available_permits());
         let lanes = &self.0.lanes;

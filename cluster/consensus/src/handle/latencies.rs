@@ -24,6 +24,6 @@ impl Consensus {
     /// Returns the predefined timing profile that this master runs with, or `None` if its
     /// configuration sets a custom Raft timing.
     pub fn profile(&self) -> Option<Profile> {
-        Profile::of(self.timing())
+        Profile::from_timing(self.timing())
     }
 }

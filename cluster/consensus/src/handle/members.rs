@@ -24,7 +24,7 @@ pub struct Expelled {
 pub(super) struct Membership {
     expelled: OnceLock<Expelled>,
     /// The number of proposals that callers on this master are waiting for.
-    under_way: AtomicUsize,
+    pending_proposals: AtomicUsize,
     /// Whether the newest master list marks this master as draining. Cached because it is read too
     /// often to decode the list each time.
     draining: AtomicBool,
@@ -34,17 +34,17 @@ pub(super) struct Membership {
 }
 
 /// A guard that counts one proposal as pending until it is dropped.
-pub(super) struct UnderWay<'a>(&'a AtomicUsize);
+pub(super) struct PendingProposalGuard<'a>(&'a AtomicUsize);
 
 impl Membership {
     /// Counts a proposal as pending until the returned guard is dropped.
-    pub(super) fn begin(&self) -> UnderWay<'_> {
-        self.under_way.fetch_add(1, Ordering::Relaxed);
-        UnderWay(&self.under_way)
+    pub(super) fn track_proposal(&self) -> PendingProposalGuard<'_> {
+        self.pending_proposals.fetch_add(1, Ordering::Relaxed);
+        PendingProposalGuard(&self.pending_proposals)
     }
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for PendingProposalGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -52,8 +52,8 @@ impl Drop for UnderWay<'_> {
 
 impl Consensus {
     /// Returns the number of proposals that callers on this master are still waiting for.
-    pub fn under_way(&self) -> usize {
-        self.0.membership.under_way.load(Ordering::Relaxed)
+    pub fn pending_proposals(&self) -> usize {
+        self.0.membership.pending_proposals.load(Ordering::Relaxed)
     }
 
     /// Returns the generation and version of the master list that removed this master, or `None` if
@@ -70,7 +70,7 @@ impl Consensus {
     ///
     /// Applying such a list locally is not enough to mark the removal. Until the Raft group has
     /// dropped this master, the membership change may still need its vote.
-    pub fn handle_shown(&self, signed: &Signed<MasterList>, credentials: &Credentials) {
+    pub fn handle_peer_master_list(&self, signed: &Signed<MasterList>, credentials: &Credentials) {
         let (Ok(received), Ok(in_credentials)) =
             (signed.verify(&credentials.ca), credentials.master_list.verify(&credentials.ca))
         else {
@@ -78,7 +78,8 @@ impl Consensus {
             return;
         };
 
-        let applied = self.tables().master_list().and_then(|applied| applied.peek().ok());
+        let applied =
+            self.tables().master_list().and_then(|applied| applied.decode_unverified().ok());
 
         // Ignore an outdated list. A peer that lags may send one from before this master joined.
         let is_new = !in_credentials.replaces(&received)
@@ -92,7 +93,7 @@ impl Consensus {
 
     /// Returns the highest log index that any other member is known to have, or `None` if none is
     /// known.
-    pub fn newest_probed(&self) -> Option<u64> {
+    pub fn highest_peer_index(&self) -> Option<u64> {
         self.status()
             .members
             .iter()
@@ -110,20 +111,20 @@ impl Consensus {
 
     /// Records the epoch of the current state secret if this master holds that secret, or `None` if
     /// it does not.
-    pub fn handle_secret(&self, held: Option<u64>) {
+    pub fn set_secret_epoch(&self, held: Option<u64>) {
         self.0.membership.secret.store(held.map_or(0, |epoch| epoch + 1), Ordering::Relaxed);
     }
 
     /// Returns the epoch of the current state secret, or `None` if this master does not hold that
     /// secret.
-    pub fn own_secret(&self) -> Option<u64> {
+    pub fn own_secret_epoch(&self) -> Option<u64> {
         self.0.membership.secret.load(Ordering::Relaxed).checked_sub(1)
     }
 
     /// Returns the Raft role that the master list assigns to this master, or `None` if there is no
     /// list or it omits this master.
-    pub fn wanted_role(&self) -> Option<Role> {
-        Some(self.tables().master_list()?.peek().ok()?.master(self.id())?.role)
+    pub fn desired_role(&self) -> Option<Role> {
+        Some(self.tables().master_list()?.decode_unverified().ok()?.master(self.id())?.role)
     }
 
     /// Returns whether this master is draining, which means handing its minions over to other
@@ -134,12 +135,12 @@ impl Consensus {
 
     /// Returns the epoch of the state secret that `master` reported in its latest probe response,
     /// if any.
-    pub fn secret_of(&self, master: MasterId) -> Option<u64> {
+    pub fn secret_epoch_of(&self, master: MasterId) -> Option<u64> {
         self.0.probes.lock().get(&master)?.secret
     }
 
     /// Returns the other masters that responded to their latest probe.
-    pub fn answering(&self) -> BTreeSet<MasterId> {
+    pub fn responding_peers(&self) -> BTreeSet<MasterId> {
         let probes = self.0.probes.lock();
         probes.iter().filter(|(_, probed)| probed.reachable).map(|(id, _)| *id).collect()
     }

@@ -38,27 +38,27 @@ use crate::mesh::latency::Latencies;
 use crate::mesh::message::{ProposeRefusal, Proposed};
 use crate::pki::ring::Keyring;
 use crate::pki::signer::Signer;
-use crate::quarantine::Quarantines;
-use crate::raft::{Group, GroupError, Leading};
-use crate::space::{DiskSpace, Level, Space};
+use crate::quarantine::PeerQuarantines;
+use crate::raft::{Group, GroupError, LeaderSummary};
+use crate::space::{DiskSpace, SpaceLevel, SpaceMonitor};
 use crate::stamper::{Stamper, median};
-use attempts::Attempts;
+use attempts::ProposalAttempts;
 use confirm::Confirmations;
-use contact::{Contact, Sound};
-use denials::Denials;
+use contact::{FreshnessEvidence, FreshnessTracker};
+use denials::DenialRateLimits;
 pub use denials::RefusedJoiner;
 use lanes::Lanes;
 pub use members::Expelled;
 use members::Membership;
 use parking_lot::Mutex;
 pub use request::{Lane, ProposeRequest};
-use room::DecidingLevel;
+use room::CachedSpaceLevel;
 use saltern_store::command::{Applied, Proposal};
 use saltern_store::{AppliedEntry, Tables};
 use saltern_wire::cast;
 use saltern_wire::io::{Clock, Entropy, draw};
 use saltern_wire::{LogIndex, LogicalTime, MasterId, RequestId};
-pub use status::{Probed, Quorum, RaftMember, RaftStatus};
+pub use status::{ProbeResult, Quorum, RaftMember, RaftStatus};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -101,7 +101,7 @@ pub enum ProposeError {
     Busy,
     /// A master's disk is too full for this command. Nothing was written.
     #[error("{0}")]
-    NoRoom(Box<DiskSpace>),
+    NoDiskSpace(Box<DiskSpace>),
     /// This master is stopping.
     #[error("this master is stopping")]
     Stopped,
@@ -118,22 +118,22 @@ struct Inner {
     entropy: Arc<dyn Entropy>,
     /// The monotonic time at which this handle was created.
     started: Duration,
-    contact: Mutex<Contact>,
+    contact: Mutex<FreshnessTracker>,
     stamper: Mutex<Stamper>,
     /// The result of the latest probe of each peer.
-    probes: Mutex<BTreeMap<MasterId, Probed>>,
+    probes: Mutex<BTreeMap<MasterId, ProbeResult>>,
     missed_probe: Notify,
     latencies: Mutex<Latencies>,
-    quarantines: Quarantines,
+    quarantines: PeerQuarantines,
     lanes: Lanes,
-    room: Mutex<DecidingLevel>,
+    limiting_space_level: Mutex<CachedSpaceLevel>,
     confirmations: Confirmations,
     membership: Membership,
     rejections: Arc<RejectionLog>,
     /// This master's state for signing with its share of the CA's key.
     signer: Signer,
     /// The rate limits for writing denied requests to the audit log.
-    denials: Mutex<Denials>,
+    denials: Mutex<DenialRateLimits>,
     /// The index of the newest log entry at which the masters' state hashes differ without a
     /// majority for either side, or 0 if there is none.
     split: AtomicU64,
@@ -169,19 +169,19 @@ impl Consensus {
             clock,
             entropy,
             started,
-            contact: Mutex::new(Contact::new(started)),
+            contact: Mutex::new(FreshnessTracker::new(started)),
             stamper: Mutex::new(stamper),
             probes: Mutex::default(),
             missed_probe: Notify::new(),
             latencies: Mutex::default(),
-            quarantines: Quarantines::default(),
+            quarantines: PeerQuarantines::default(),
             lanes: Lanes::default(),
-            room: Mutex::default(),
+            limiting_space_level: Mutex::default(),
             confirmations: Confirmations::default(),
             membership: Membership::default(),
             rejections,
             signer: Signer::new(shares),
-            denials: Mutex::new(Denials::new(started)),
+            denials: Mutex::new(DenialRateLimits::new(started)),
             split: AtomicU64::new(0),
         }))
     }
@@ -217,20 +217,20 @@ impl Consensus {
     }
 
     /// Returns the monitor of this master's free disk space.
-    pub fn space(&self) -> &Space {
+    pub fn space(&self) -> &SpaceMonitor {
         self.0.group.machine().space()
     }
 
     /// Returns the free disk space of the peer `master`, or `None` if it did not report any in
     /// response to the latest probe.
-    pub fn room_of(&self, master: MasterId) -> Option<DiskSpace> {
+    pub fn disk_space_of(&self, master: MasterId) -> Option<DiskSpace> {
         let probes = self.0.probes.lock();
-        probes.get(&master).filter(|probed| probed.reachable)?.room.clone()
+        probes.get(&master).filter(|probed| probed.reachable)?.disk_space.clone()
     }
 
     /// Returns the notices from peers that have quarantined themselves because their data is
     /// corrupt.
-    pub fn quarantines(&self) -> &Quarantines {
+    pub fn quarantines(&self) -> &PeerQuarantines {
         &self.0.quarantines
     }
 
@@ -248,10 +248,11 @@ impl Consensus {
 
         // Reject a command that the actor may not issue, and record the denial in the audit log.
         if let Some(actor) = &actor
-            && let Err(refused) = self.permit(actor, &command)
+            && let Err(refused) = self.check_permission(actor, &command)
         {
             let (action, target) = self.tables().describe(&command);
-            Box::pin(self.note_denied(actor.clone(), action, target, refused.to_string())).await;
+            Box::pin(self.audit_denied_request(actor.clone(), action, target, refused.to_string()))
+                .await;
             return Ok(Committed {
                 revision: self.revision(),
                 time: self.tables().time(),
@@ -261,7 +262,7 @@ impl Consensus {
 
         // Count the proposal as in progress, and give a control command a request id so that
         // retries are applied only once.
-        let _in_progress = self.0.membership.begin();
+        let _in_progress = self.0.membership.track_proposal();
         let request = match (lane, id) {
             (_, Some(id)) => Some(id),
             (Lane::Control, None) => Some(RequestId::time_ordered(
@@ -278,18 +279,20 @@ impl Consensus {
 
         // With an exhausted disk, this master accepts no log entries and would never apply this
         // one. The caller may succeed on another master.
-        if self.space().level() == Level::Exhausted {
+        if self.space().level() == SpaceLevel::Exhausted {
             self.space().count_refusal();
-            return Err(ProposeError::NoRoom(Box::new(self.space().room())));
+            return Err(ProposeError::NoDiskSpace(Box::new(self.space().disk_space())));
         }
 
         let timeout = timeout.unwrap_or(PROPOSE_TIMEOUT).min(PROPOSE_TIMEOUT);
         let deadline = self.0.clock.monotonic() + timeout;
-        let proposed = Attempts { consensus: self, lane, deadline }.run(proposal).await?;
+        let proposed = ProposalAttempts { consensus: self, lane, deadline }.run(proposal).await?;
 
         // Wait until the entry is applied here too, so that the caller can read its own write.
         let remaining = deadline.saturating_sub(self.0.clock.monotonic());
-        self.reach(proposed.revision, remaining).await.map_err(|_| ProposeError::Unknown)?;
+        self.wait_until_applied(proposed.revision, remaining)
+            .await
+            .map_err(|_| ProposeError::Unknown)?;
         Ok(Committed {
             revision: proposed.revision,
             time: proposed.time,
@@ -303,7 +306,7 @@ impl Consensus {
     ///
     /// Fails without writing if this master is not the leader, has no quorum, lacks disk space, or
     /// is too busy. Fails with `Unknown` if the write began but its outcome is not known in time.
-    pub async fn propose_here(
+    pub async fn propose_as_leader(
         &self,
         mut proposal: Proposal,
         lane: Lane,
@@ -316,7 +319,7 @@ impl Consensus {
 
         // Check the permissions again, since the proposing master's tables may be stale.
         if let Some(actor) = &proposal.actor
-            && let Err(refused) = self.permit(actor, &proposal.command)
+            && let Err(refused) = self.check_permission(actor, &proposal.command)
         {
             return Ok(Proposed {
                 revision: self.revision(),
@@ -326,18 +329,18 @@ impl Consensus {
         }
 
         // Wait for a slot in the proposal's lane. The quorum may be lost during that wait.
-        self.require_room(&proposal.command)?;
+        self.require_disk_space(&proposal.command)?;
         let deadline = self.0.clock.monotonic() + timeout.min(PROPOSE_TIMEOUT);
-        let _permit = self.turn(lane, timeout).await?;
+        let _permit = self.acquire_lane_slot(lane, timeout).await?;
         if !self.leads_with_quorum(self.0.group.leading()) {
             return Err(ProposeRefusal::NoQuorum);
         }
 
         // The entry needs a reliable timestamp. Give up if the waiting has used up the timeout.
-        self.settle_clock().await;
+        self.synchronize_clock().await;
         let remaining = deadline.saturating_sub(self.0.clock.monotonic());
         if remaining.is_zero() {
-            self.0.rejections.expire(crate::admission::rejections::Queue::Lane);
+            self.0.rejections.count_expired(crate::admission::rejections::Queue::Lane);
             return Err(ProposeRefusal::Busy);
         }
 
@@ -362,7 +365,7 @@ impl Consensus {
 
     /// Returns whether this master is the leader and a majority has acknowledged it within the
     /// lease.
-    fn leads_with_quorum(&self, leading: Leading) -> bool {
+    fn leads_with_quorum(&self, leading: LeaderSummary) -> bool {
         leading.is_self && leading.quorum_age.is_some_and(|age| age < self.lease())
     }
 
@@ -374,7 +377,7 @@ impl Consensus {
 
     /// Returns how long the quorum may be missing before new proposals are refused immediately.
     /// This is long enough for an ordinary election.
-    fn patience(&self) -> Duration {
+    fn quorum_grace_period(&self) -> Duration {
         Duration::from_millis(self.0.group.config().election_ms_max * 6)
             .max(Duration::from_millis(1500))
     }
@@ -399,7 +402,11 @@ impl Consensus {
     ///
     /// Fails with `Unknown` if `timeout` passes first, and with `Stopped` if the master is
     /// stopping.
-    pub async fn reach(&self, revision: LogIndex, timeout: Duration) -> Result<(), ProposeError> {
+    pub async fn wait_until_applied(
+        &self,
+        revision: LogIndex,
+        timeout: Duration,
+    ) -> Result<(), ProposeError> {
         // This is the usual case on the leader, which applies an entry before it responds.
         if self.revision() >= revision {
             return Ok(());
@@ -423,23 +430,23 @@ impl Consensus {
         // Read the time at which this master was last caught up before reading when the current
         // period of contact began. In the other order, a gap in contact between the two reads
         // would go unnoticed.
-        let current = self.0.group.current();
-        let heard = self.0.group.heard();
+        let current = self.0.group.up_to_date_at();
+        let heard = self.0.group.leader_contact_times();
         let now = self.0.clock.monotonic();
         let since_contact = self.quorum_age(leading);
         let contact = since_contact < self.lease();
 
         // Contact alone does not make the tables fresh. They must also have caught up.
         let evidence = if leading.is_self {
-            Sound::Leads {
+            FreshnessEvidence::Leader {
                 settled: leading.is_settled,
                 acknowledged: now.saturating_sub(since_contact),
             }
         } else {
-            Sound::Follows { since: heard.since, current }
+            FreshnessEvidence::Follower { since: heard.since, caught_up_at: current }
         };
 
-        let age = self.contact().age(now, evidence, self.lease());
+        let age = self.freshness().age(now, evidence, self.lease());
         let fresh = age < self.lease();
         let stale_ms = (!fresh).then(|| cast::millis(age));
         Quorum {
@@ -454,22 +461,22 @@ impl Consensus {
     /// Returns the time since this master's last contact with a majority, or since its start if
     /// there was none. A follower that has never received a message from a leader reports at least
     /// the lease, so it does not count as in contact.
-    fn quorum_age(&self, leading: Leading) -> Duration {
+    fn quorum_age(&self, leading: LeaderSummary) -> Duration {
         let now = self.0.clock.monotonic();
         let since_start = now.saturating_sub(self.0.started);
         if leading.is_self {
             return leading.quorum_age.unwrap_or(since_start);
         }
 
-        let last_leader_contact = self.0.group.heard().at;
+        let last_leader_contact = self.0.group.leader_contact_times().at;
         let age = now.saturating_sub(last_leader_contact.max(self.0.started));
         age.max(if last_leader_contact.is_zero() { self.lease() } else { Duration::ZERO })
     }
 
     /// Returns whether this master has been without a quorum for longer than an ordinary election
     /// takes, so that waiting is pointless.
-    fn is_lost(&self) -> bool {
-        self.quorum_age(self.0.group.leading()) > self.patience()
+    fn is_quorum_lost(&self) -> bool {
+        self.quorum_age(self.0.group.leading()) > self.quorum_grace_period()
     }
 
     /// Returns the status of the Raft group and its members, combining Raft's own state with the
@@ -532,25 +539,25 @@ impl Consensus {
     ///
     /// Waits for the wall clocks of a majority, for at most two seconds. If the peers cannot be
     /// probed, logical time continues from the timestamp on disk.
-    async fn settle_clock(&self) {
+    async fn synchronize_clock(&self) {
         for _ in 0..CLOCK_SETTLE_POLLS {
-            if self.0.stamper.lock().is_told() {
+            if self.0.stamper.lock().is_synchronized() {
                 return;
             }
-            if self.hears_majority() {
+            if self.has_probed_majority() {
                 break;
             }
             tokio::time::sleep(LEADER_POLL).await;
         }
 
-        self.handle_clocks();
-        self.0.stamper.lock().settle();
+        self.adjust_to_median_clock();
+        self.0.stamper.lock().mark_synchronized();
     }
 
     /// Returns whether this master and the peers that responded to their latest probe form a
     /// majority. Returns `false` while no voters are known, so that a joining master waits for the
     /// leader's time.
-    fn hears_majority(&self) -> bool {
+    fn has_probed_majority(&self) -> bool {
         let voters = self.0.group.leader_state().voters.len();
         let probes = self.0.probes.lock();
         let reachable = probes.values().filter(|probed| probed.reachable).count();
@@ -559,17 +566,17 @@ impl Consensus {
 
     /// Records the result of probing `peer`, and updates logical time, quarantine notices and
     /// latencies from it. The background task that probes the peers calls this.
-    pub fn handle_probe(&self, peer: MasterId, probed: Probed) {
+    pub fn handle_probe(&self, peer: MasterId, probed: ProbeResult) {
         if let Some(time) = probed.time {
             self.0.stamper.lock().handle_leader(time, self.0.clock.monotonic());
         }
         if probed.reachable {
-            self.0.quarantines.handle_heard(peer, self.0.clock.monotonic());
+            self.0.quarantines.handle_response(peer, self.0.clock.monotonic());
         }
 
         self.latencies().handle_round_trip(peer, probed.round_trip_us.filter(|_| probed.reachable));
         if probed.reachable {
-            self.latencies().handle_report(peer, probed.latencies.clone(), probed.runs);
+            self.latencies().handle_report(peer, probed.latencies.clone(), probed.profile);
         }
 
         let is_missed = !probed.reachable;
@@ -596,8 +603,8 @@ impl Consensus {
     ///
     /// Does nothing until a majority has responded, because a single wrong clock could otherwise be
     /// the median.
-    pub fn handle_clocks(&self) {
-        if !self.hears_majority() {
+    pub fn adjust_to_median_clock(&self) {
+        if !self.has_probed_majority() {
             return;
         }
 
@@ -608,7 +615,7 @@ impl Consensus {
         let offsets = probes
             .values()
             .filter(|probed| probed.reachable)
-            .filter_map(|probed| probed.wall_less_monotonic);
+            .filter_map(|probed| probed.clock_offset_us);
         let mut clocks: Vec<u64> =
             offsets.filter_map(|offset| u64::try_from(offset + now_micros).ok()).collect();
         drop(probes);

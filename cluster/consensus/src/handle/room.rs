@@ -3,32 +3,32 @@
 
 use super::Consensus;
 use crate::mesh::message::ProposeRefusal;
-use crate::space::{DiskSpace, Level, bears, deciding};
+use crate::space::{DiskSpace, SpaceLevel, limiting_disk, worst_accepted_level};
 use saltern_store::command::Command;
 use std::time::Duration;
 
 /// The time for which the cluster's disk space level is cached. This loses little, since each disk
 /// is measured only once a second, and peers' results arrive slightly less often.
-const LEVEL_COUNTS: Duration = Duration::from_millis(100);
+const LEVEL_CACHE_TTL: Duration = Duration::from_millis(100);
 
 /// The cached space level of the disk that limits proposals, with the monotonic time at which it
 /// was computed.
 #[derive(Debug, Default)]
-pub(super) struct DecidingLevel(Option<(Level, Duration)>);
+pub(super) struct CachedSpaceLevel(Option<(SpaceLevel, Duration)>);
 
 impl Consensus {
     /// Checks that the leader and a majority of the voters have enough disk space for `command`.
     ///
     /// Fails with the measurement of the disk that is too full.
-    pub(super) fn require_room(&self, command: &Command) -> Result<(), ProposeRefusal> {
-        let worst_accepted = bears(command);
-        if self.deciding_level() <= worst_accepted {
+    pub(super) fn require_disk_space(&self, command: &Command) -> Result<(), ProposeRefusal> {
+        let worst_accepted = worst_accepted_level(command);
+        if self.limiting_level() <= worst_accepted {
             return Ok(());
         }
 
         // Refusals are rare, so check again without the cache. This also yields the details for
         // the error.
-        let disk = self.deciding_room();
+        let disk = self.limiting_disk_space();
         if disk.level() <= worst_accepted {
             return Ok(());
         }
@@ -38,18 +38,18 @@ impl Consensus {
     }
 
     /// Returns the space level of the disk that limits proposals, from the cache if that is recent.
-    fn deciding_level(&self) -> Level {
+    fn limiting_level(&self) -> SpaceLevel {
         let now = self.0.clock.monotonic();
-        let mut cached = self.0.room.lock();
+        let mut cached = self.0.limiting_space_level.lock();
 
         // This master's own level is cheap to read, so it is always taken into account. Only the
         // peers' levels need the cache.
         match cached.0 {
-            Some((level, computed_at)) if now.saturating_sub(computed_at) < LEVEL_COUNTS => {
+            Some((level, computed_at)) if now.saturating_sub(computed_at) < LEVEL_CACHE_TTL => {
                 level.max(self.space().level())
             }
             _ => {
-                let level = self.deciding_room().level();
+                let level = self.limiting_disk_space().level();
                 cached.0 = Some((level, now));
                 level
             }
@@ -58,10 +58,11 @@ impl Consensus {
 
     /// Returns the measurement of the disk that limits proposals. This is the leader's disk or the
     /// fullest disk in the best majority of the voters, whichever is worse.
-    fn deciding_room(&self) -> DiskSpace {
+    fn limiting_disk_space(&self) -> DiskSpace {
         let leader = self.0.group.leader_state();
-        let own = self.space().room();
-        let disk_of = |id: &_| if *id == self.0.id { Some(own.clone()) } else { self.room_of(*id) };
-        deciding(own.clone(), leader.voters.iter().map(disk_of).collect())
+        let own = self.space().disk_space();
+        let disk_of =
+            |id: &_| if *id == self.0.id { Some(own.clone()) } else { self.disk_space_of(*id) };
+        limiting_disk(own.clone(), leader.voters.iter().map(disk_of).collect())
     }
 }

@@ -2,7 +2,7 @@
 //! diverged replicas.
 
 use super::Consensus;
-use saltern_store::Check;
+use saltern_store::HashSample;
 use saltern_wire::MasterId;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -11,9 +11,9 @@ impl Consensus {
     /// Returns `(log index, hash of the tables)` pairs for some of this master's newest entries,
     /// for use in a probe response. Never blocks, and returns an empty list while entries are being
     /// applied.
-    pub fn own_checks(&self) -> Vec<(u64, u64)> {
+    pub fn own_state_hashes(&self) -> Vec<(u64, u64)> {
         self.tables()
-            .checks_at_once()
+            .try_hash_samples()
             .unwrap_or_default()
             .into_iter()
             .map(|check| (check.index, check.hash))
@@ -21,7 +21,7 @@ impl Consensus {
     }
 
     /// Returns the state hashes reported by each peer that responded to its latest probe.
-    pub(crate) fn checks_of_others(&self) -> BTreeMap<MasterId, Vec<Check>> {
+    pub(crate) fn peer_state_hashes(&self) -> BTreeMap<MasterId, Vec<HashSample>> {
         let probes = self.0.probes.lock();
         let responding = probes.iter().filter(|(_, probed)| probed.reachable);
         responding.map(|(master, probed)| (*master, probed.checks.clone())).collect()
@@ -29,13 +29,13 @@ impl Consensus {
 
     /// Records that the masters' state hashes differ at log entry `index`, and that no majority
     /// shows which is right.
-    pub(crate) fn note_split(&self, index: u64) {
+    pub(crate) fn record_hash_split(&self, index: u64) {
         self.0.split.store(index, Ordering::Relaxed);
     }
 
     /// Returns the newest log index at which the masters' state hashes differed without a majority
     /// for either side, or 0 if that has not happened.
-    pub fn split(&self) -> u64 {
+    pub fn hash_split_index(&self) -> u64 {
         self.0.split.load(Ordering::Relaxed)
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::mesh::latency::Latency;
 use crate::space::DiskSpace;
-use saltern_store::Check;
+use saltern_store::HashSample;
 use saltern_wire::profile::Profile;
 use saltern_wire::{LogicalTime, MasterId};
 
@@ -61,7 +61,7 @@ pub struct RaftStatus {
 
 /// The result of the latest probe, the periodic status request to another master.
 #[derive(Debug, Clone, Default)]
-pub struct Probed {
+pub struct ProbeResult {
     /// Whether the peer responded.
     pub reachable: bool,
     /// The round-trip time of the probe, in microseconds.
@@ -73,19 +73,19 @@ pub struct Probed {
     /// The highest feature level that the peer supports.
     pub level: Option<u32>,
     /// The hashes of the peer's tables at some of its newest log entries.
-    pub checks: Vec<Check>,
+    pub checks: Vec<HashSample>,
     /// The index of the newest log entry that the peer has applied.
     pub applied: Option<u64>,
     /// The peer's wall clock minus this master's monotonic clock, in microseconds.
-    pub wall_less_monotonic: Option<i128>,
+    pub clock_offset_us: Option<i128>,
     /// The logical (cluster-wide) time, if the peer is the leader.
     pub time: Option<LogicalTime>,
     /// The free space on the peer's disk.
-    pub room: Option<DiskSpace>,
+    pub disk_space: Option<DiskSpace>,
     /// The latencies that the peer measured on its own links.
     pub latencies: Vec<Latency>,
     /// The Raft timing profile that the peer runs with.
-    pub runs: Option<Profile>,
+    pub profile: Option<Profile>,
     /// The epoch of the current state secret, if the peer holds that secret.
     pub secret: Option<u64>,
 }

@@ -3,7 +3,7 @@
 //! without any response.
 
 use crate::mesh::message::{Channel, Numbered, Request, Response};
-use crate::mesh::{DIAL_WITHIN, Mesh, MeshError};
+use crate::mesh::{DIAL_TIMEOUT, Mesh, MeshError};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use saltern_wire::MasterId;
@@ -31,7 +31,7 @@ const SILENT_MS_MAX: u64 = 600;
 pub struct Caller {
     to: MasterId,
     channel: Channel,
-    slot: tokio::sync::Mutex<Slot>,
+    slot: tokio::sync::Mutex<ConnectionSlot>,
 }
 
 /// A caller's current connection, or the attempt in progress to open one.
@@ -39,7 +39,7 @@ pub struct Caller {
 /// The attempt continues even when no request waits for it. On a slow link, connecting takes longer
 /// than a heartbeat's timeout, so it would never finish if each heartbeat restarted it.
 #[derive(Default)]
-struct Slot {
+struct ConnectionSlot {
     connection: Option<Arc<Connection>>,
     dialling: Option<JoinHandle<Result<Link, MeshError>>>,
 }
@@ -48,24 +48,24 @@ struct Slot {
 struct Connection {
     outgoing: mpsc::Sender<Bytes>,
     /// The requests that wait for a response.
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<PendingRequests>,
     /// The number of the next request.
-    next: AtomicU64,
+    next_number: AtomicU64,
     /// The number of responses received so far.
-    heard: AtomicU64,
+    responses_received: AtomicU64,
     /// The sum of the timeouts of the requests that have expired since the last response, in
     /// milliseconds.
     silent_ms: AtomicU64,
     closed: CancellationToken,
     /// A guard that cancels `closed` when the connection is dropped.
-    _end: DropGuard,
+    _close_on_drop: DropGuard,
 }
 
 /// The requests on one connection that wait for a response, by request number.
 #[derive(Default)]
-struct Waiting {
+struct PendingRequests {
     replies: BTreeMap<u64, oneshot::Sender<Response>>,
-    over: bool,
+    closed: bool,
 }
 
 impl Caller {
@@ -78,7 +78,7 @@ impl Caller {
     ///
     /// Fails with `Unreachable` or `UnknownMaster` if the request was not sent. Fails with
     /// `Unanswered` if it was queued for sending, but the connection closed or the timeout passed.
-    pub async fn ask(
+    pub async fn call(
         &self,
         mesh: &Arc<Mesh>,
         request: &Request,
@@ -87,20 +87,20 @@ impl Caller {
         let deadline = tokio::time::sleep(timeout);
         tokio::pin!(deadline);
         let connection = tokio::select! {
-            connection = self.connected(mesh, timeout) => connection?,
+            connection = self.get_or_connect(mesh, timeout) => connection?,
             () = &mut deadline => return Err(self.unreachable("dialling took too long")),
         };
 
         // Register for the response before queuing the request, so that it cannot be missed.
-        let number = connection.next.fetch_add(1, Ordering::Relaxed);
+        let number = connection.next_number.fetch_add(1, Ordering::Relaxed);
         let deadline_ms = u64::try_from(timeout.as_millis()).ok();
         let body = saltern_wire::encode(&Numbered { number, deadline_ms, body: request.clone() });
         let reply = connection
-            .expect(number)
+            .register(number)
             .ok_or_else(|| self.unreachable("the connection was just closed"))?;
-        let responses_before = connection.heard.load(Ordering::Relaxed);
+        let responses_before = connection.responses_received.load(Ordering::Relaxed);
         if connection.outgoing.try_send(body.into()).is_err() {
-            connection.forget(number);
+            connection.unregister(number);
             return Err(self.unreachable("the connection does not drain"));
         }
 
@@ -108,12 +108,12 @@ impl Caller {
         tokio::select! {
             reply = reply => reply.map_err(|_| unanswered("the connection closed".into())),
             () = &mut deadline => {
-                connection.forget(number);
+                connection.unregister(number);
                 // If nothing at all arrived during this request, the peer may be frozen or cut off
                 // without a reset. TCP would retry for minutes, whereas a new connection notices at
                 // once when the peer is back. One short request proves nothing, since a round trip
                 // may take longer, so add up the silent time before closing.
-                if connection.heard.load(Ordering::Relaxed) == responses_before {
+                if connection.responses_received.load(Ordering::Relaxed) == responses_before {
                     let waited_ms = cast::millis(timeout);
                     let earlier_ms = connection.silent_ms.fetch_add(waited_ms, Ordering::Relaxed);
                     if earlier_ms.saturating_add(waited_ms) >= SILENT_MS_MAX {
@@ -127,7 +127,7 @@ impl Caller {
 
     /// Returns the open connection to the peer. If there is none, starts connecting or joins the
     /// attempt in progress.
-    async fn connected(
+    async fn get_or_connect(
         &self,
         mesh: &Arc<Mesh>,
         timeout: Duration,
@@ -141,13 +141,13 @@ impl Caller {
 
         // Connect in a separate task, so that the attempt survives if this request times out.
         slot.connection = None;
-        let runtime = mesh.place(self.channel);
+        let runtime = mesh.runtime_for(self.channel);
         let dialling = slot.dialling.get_or_insert_with(|| {
             let mesh = Arc::clone(mesh);
             let to = self.to;
             let channel = self.channel;
             // The task has its own timeout, so it ends even if no caller waits for it.
-            runtime.spawn(async move { mesh.open(to, channel, timeout.max(DIAL_WITHIN)).await })
+            runtime.spawn(async move { mesh.open(to, channel, timeout.max(DIAL_TIMEOUT)).await })
         });
 
         let dialled = dialling.await;
@@ -174,23 +174,23 @@ impl Connection {
         let connection = Arc::new(Self {
             outgoing,
             waiting: Mutex::default(),
-            next: AtomicU64::new(1),
-            heard: AtomicU64::new(0),
+            next_number: AtomicU64::new(1),
+            responses_received: AtomicU64::new(0),
             silent_ms: AtomicU64::new(0),
             closed: closed.clone(),
-            _end: closed.clone().drop_guard(),
+            _close_on_drop: closed.clone().drop_guard(),
         });
 
-        runtime.spawn(send_all(link.sender, queue, closed.clone()));
-        runtime.spawn(receive_all(link.receiver, Arc::downgrade(&connection), closed));
+        runtime.spawn(send_loop(link.sender, queue, closed.clone()));
+        runtime.spawn(receive_loop(link.receiver, Arc::downgrade(&connection), closed));
         connection
     }
 
     /// Registers request `number` and returns the receiver for its response, or `None` if the
     /// connection is closed.
-    fn expect(&self, number: u64) -> Option<oneshot::Receiver<Response>> {
+    fn register(&self, number: u64) -> Option<oneshot::Receiver<Response>> {
         let mut waiting = self.waiting.lock();
-        if waiting.over {
+        if waiting.closed {
             return None;
         }
         let (sender, receiver) = oneshot::channel();
@@ -199,14 +199,14 @@ impl Connection {
     }
 
     /// Stops waiting for the response to request `number`.
-    fn forget(&self, number: u64) {
+    fn unregister(&self, number: u64) {
         self.waiting.lock().replies.remove(&number);
     }
 
     /// Passes `reply` to the caller that waits for it, if any, and resets the connection's silent
     /// time.
     fn deliver(&self, reply: Numbered<Response>) {
-        self.heard.fetch_add(1, Ordering::Relaxed);
+        self.responses_received.fetch_add(1, Ordering::Relaxed);
         self.silent_ms.store(0, Ordering::Relaxed);
         let waiter = self.waiting.lock().replies.remove(&reply.number);
         if let Some(waiter) = waiter {
@@ -217,14 +217,14 @@ impl Connection {
     /// Wakes all waiting callers and refuses new ones.
     fn close(&self) {
         let mut waiting = self.waiting.lock();
-        waiting.over = true;
+        waiting.closed = true;
         waiting.replies.clear();
     }
 }
 
 /// Writes queued requests to the connection until it closes. Closes the connection if a write
 /// fails.
-async fn send_all(
+async fn send_loop(
     mut sender: Box<dyn LinkSender>,
     mut queue: mpsc::Receiver<Bytes>,
     closed: CancellationToken,
@@ -245,7 +245,7 @@ async fn send_all(
 
 /// Reads responses from the connection and delivers them to the waiting callers. If the connection
 /// closes or a response cannot be decoded, fails all waiting requests and returns.
-async fn receive_all(
+async fn receive_loop(
     mut receiver: Box<dyn LinkReceiver>,
     connection: std::sync::Weak<Connection>,
     closed: CancellationToken,

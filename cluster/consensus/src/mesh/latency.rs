@@ -35,14 +35,14 @@ pub struct Latency {
 #[derive(Debug, Clone, Default)]
 pub struct Latencies {
     own: BTreeMap<MasterId, Samples>,
-    told: BTreeMap<MasterId, PeerReport>,
+    reported: BTreeMap<MasterId, PeerReport>,
 }
 
 /// The latencies and the Raft timing profile that a peer reported in its probe response.
 #[derive(Debug, Clone, Default)]
 struct PeerReport {
     latencies: Vec<Latency>,
-    runs: Option<Profile>,
+    profile: Option<Profile>,
 }
 
 /// The recent round-trip times to one peer, and whether it responded to the latest probe.
@@ -54,7 +54,7 @@ struct Samples {
 
 impl Samples {
     /// Returns the median and 99th percentile of the samples, or `None` if there are none.
-    fn figures(&self) -> Option<RoundTrip> {
+    fn percentiles(&self) -> Option<RoundTrip> {
         let mut sorted: Vec<u64> = self.round_trips_us.iter().copied().collect();
         sorted.sort_unstable();
         let last = sorted.len().checked_sub(1)?;
@@ -75,7 +75,7 @@ impl Latencies {
         latencies: Vec<Latency>,
         profile: Option<Profile>,
     ) {
-        self.told.insert(from, PeerReport { latencies, runs: profile });
+        self.reported.insert(from, PeerReport { latencies, profile });
     }
 
     /// Records the round-trip time of a probe to `to`, or `None` if the probe got no response.
@@ -98,13 +98,17 @@ impl Latencies {
     /// Discards the measurements and reports of all peers that are not in `masters`.
     pub fn retain(&mut self, masters: &BTreeSet<MasterId>) {
         self.own.retain(|id, _| masters.contains(id));
-        self.told.retain(|id, _| masters.contains(id));
+        self.reported.retain(|id, _| masters.contains(id));
     }
 
     /// Returns the latencies that this master measured itself, for reporting to its peers.
     pub fn own(&self) -> Vec<Latency> {
         let link = |(to, samples): (&MasterId, &Samples)| {
-            Some(Latency { to: *to, round_trip: samples.figures()?, reachable: samples.reachable })
+            Some(Latency {
+                to: *to,
+                round_trip: samples.percentiles()?,
+                reachable: samples.reachable,
+            })
         };
         self.own.iter().filter_map(link).collect()
     }
@@ -120,18 +124,18 @@ impl Latencies {
     /// Returns this master's measurement of the round-trip time to master `to`, or `None` if there
     /// are no samples.
     pub fn to(&self, to: MasterId) -> Option<RoundTrip> {
-        self.own.get(&to)?.figures()
+        self.own.get(&to)?.percentiles()
     }
 
     /// Returns the latencies that the peer `from` reported. Empty if it has not reported any.
     pub fn of(&self, from: MasterId) -> &[Latency] {
-        self.told.get(&from).map_or(&[], |report| report.latencies.as_slice())
+        self.reported.get(&from).map_or(&[], |report| report.latencies.as_slice())
     }
 
     /// Returns the Raft timing profile that the peer `from` runs with. Returns `None` if it uses a
     /// custom timing or has not reported.
-    pub fn runs(&self, from: MasterId) -> Option<Profile> {
-        self.told.get(&from)?.runs
+    pub fn profile_of(&self, from: MasterId) -> Option<Profile> {
+        self.reported.get(&from)?.profile
     }
 
     /// Returns one latency for each measured pair of masters. `self_id` is the id of this master.
@@ -142,7 +146,7 @@ impl Latencies {
     pub fn pairs(&self, self_id: MasterId) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
         let own = self.own().into_iter().map(|link| (self_id, link));
         let reported = self
-            .told
+            .reported
             .iter()
             .flat_map(|(from, report)| report.latencies.iter().map(|link| (*from, *link)));
 
@@ -169,7 +173,7 @@ pub fn pair(one: MasterId, other: MasterId) -> (MasterId, MasterId) {
 mod tests {
     use super::*;
 
-    const US: MasterId = MasterId(1);
+    const OWN: MasterId = MasterId(1);
     const FAR: MasterId = MasterId(2);
     const THIRD: MasterId = MasterId(3);
 
@@ -184,12 +188,12 @@ mod tests {
             round_trip: RoundTrip { p50_us: 101, p99_us: 101, count: 3 },
             reachable: true,
         };
-        latencies.told.insert(peer, PeerReport { latencies: vec![link], runs: None });
+        latencies.reported.insert(peer, PeerReport { latencies: vec![link], profile: None });
         assert_eq!(latencies.pairs(own)[&(own, peer)].count, SAMPLES_MIN);
     }
 
     #[test]
-    fn one_hiccup_is_no_distance_and_two_are() {
+    fn p99_ignores_one_outlier_but_not_two() {
         let mut latencies = Latencies::default();
         let mut p99_after = |round_trips_us: &[u64]| {
             round_trips_us.iter().for_each(|us| latencies.handle_round_trip(FAR, Some(*us)));
@@ -205,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_ranks_over_what_was_seen_lately() {
+    fn percentiles_are_computed_over_recent_probes() {
         let mut latencies = Latencies::default();
         assert_eq!(latencies.to(FAR), None);
 
@@ -229,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pair_has_one_figure_whichever_end_measured_it() {
+    fn a_pair_has_one_latency_whichever_end_measured_it() {
         let reported = |to, p50_us| Latency {
             to,
             round_trip: RoundTrip { p50_us, p99_us: p50_us, count: 20 },
@@ -238,15 +242,15 @@ mod tests {
         let mut latencies = Latencies::default();
         latencies.handle_round_trip(FAR, Some(300));
         latencies.handle_round_trip(FAR, Some(80));
-        latencies.told.insert(
+        latencies.reported.insert(
             FAR,
-            PeerReport { latencies: vec![reported(US, 90), reported(THIRD, 220)], runs: None },
+            PeerReport { latencies: vec![reported(OWN, 90), reported(THIRD, 220)], profile: None },
         );
-        let pairs = latencies.pairs(US);
-        assert_eq!(pairs[&(US, FAR)].p50_us, 90);
+        let pairs = latencies.pairs(OWN);
+        assert_eq!(pairs[&(OWN, FAR)].p50_us, 90);
         assert_eq!(pairs[&(FAR, THIRD)].p50_us, 220);
 
         latencies.retain(&[THIRD].into());
-        assert!(latencies.pairs(US).is_empty());
+        assert!(latencies.pairs(OWN).is_empty());
     }
 }

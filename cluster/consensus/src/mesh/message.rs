@@ -2,9 +2,9 @@
 //! [`crate::raft::types::pack`], so this module does not depend on their types.
 
 use crate::mesh::latency::Latency;
-use crate::mesh::presence::Dispatch;
-use crate::pki::ring::Hidden;
-use crate::pki::signer::{Began, Finish};
+use crate::mesh::presence::DispatchOutcome;
+use crate::pki::ring::SecretBytes;
+use crate::pki::signer::{BeginSignatureReply, FinishSignatureRequest};
 use crate::space::DiskSpace;
 use bytes::Bytes;
 use saltern_store::command::{Applied, Proposal};
@@ -128,7 +128,7 @@ pub enum Request {
         /// The sequence number of the secret.
         epoch: u64,
         /// The new state secret.
-        secret: Hidden,
+        secret: SecretBytes,
     },
     /// Requests the current state secret, for a master that missed its distribution. The response
     /// is [`Response::StateSecret`].
@@ -138,7 +138,7 @@ pub enum Request {
     BeginSignature,
     /// Requests the peer's partial signature, after a [`Request::BeginSignature`] from the same
     /// sender. The response is [`Response::SignaturePart`].
-    FinishSignature(Box<Finish>),
+    FinishSignature(Box<FinishSignatureRequest>),
     /// Requests a current shareholder's commitment for a redistribution (sharing) of the CA's key
     /// that the leader is about to propose. The response is [`Response::DealerCommitment`].
     CommitToSharing {
@@ -317,7 +317,7 @@ pub enum Response {
         configured: saltern_wire::settings::ConfiguredSettings,
     },
     /// The acknowledgement of a presence update.
-    Presence(crate::mesh::presence::Heard),
+    Presence(crate::mesh::presence::PresenceAck),
     /// The outcome of a request to rejoin.
     Rejoined(Result<Granted, ApiError>),
     /// Whether the cluster relies on the data of the master in question, or `None` if there is no
@@ -327,9 +327,9 @@ pub enum Response {
     HandingOver(Result<MasterId, String>),
     /// The epoch and value of the current state secret, or `None` if the responding master does not
     /// hold it.
-    StateSecret(Option<(u64, Hidden)>),
+    StateSecret(Option<(u64, SecretBytes)>),
     /// The responding master's nonce commitment for a threshold signature.
-    SignatureBegun(Began),
+    SignatureBegun(BeginSignatureReply),
     /// The responding master's partial signature.
     SignaturePart(PartialSignature),
     /// The public key of the responding master's new share of the CA's key. The share is on its
@@ -342,9 +342,9 @@ pub enum Response {
     /// the CA's key.
     DealerCommitment(DealerCommitment),
     /// The responding master's contribution to the requester's new share of the CA's key.
-    Part(Hidden),
+    Part(SecretBytes),
     /// The outcome of the request to move, for each minion's ordinal.
-    Dispatched(Vec<(Ordinal, Dispatch)>),
+    Dispatched(Vec<(Ordinal, DispatchOutcome)>),
     /// The response to a request about git revisions of files or pillar.
     Files(crate::mesh::files::FilesReply),
     /// A digest of the settings with which the responding master renders pillar.

@@ -42,7 +42,7 @@ use tokio::runtime::Handle;
 /// The minimum timeout for connecting to another master. The TCP and TLS handshakes take two round
 /// trips of at most 250 ms each (the highest supported latency), plus CPU time. A longer timeout
 /// would noticeably delay reconnecting after a link is restored.
-pub const DIAL_WITHIN: Duration = Duration::from_millis(700);
+pub const DIAL_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// The transport between masters. Production uses TLS over TCP, and the simulation uses simulated
 /// TCP.
@@ -74,7 +74,7 @@ pub enum MeshError {
     /// The master's address is unknown, because it is neither in the master list nor in the Raft
     /// group.
     #[error("master {0} is neither in the master list nor in the group")]
-    Stranger(MasterId),
+    UnknownMaster(MasterId),
     /// The master could not be reached, so the request was not sent.
     #[error("master {to} is unreachable: {cause}")]
     Unreachable {
@@ -96,7 +96,7 @@ pub enum MeshError {
 /// The Tokio runtimes on which the tasks of mesh connections run. Without these, a connection runs
 /// on the runtime of its first caller.
 #[derive(Debug, Clone)]
-pub struct Places {
+pub struct MeshRuntimes {
     /// The runtime for [`Channel::Control`] connections, which carry heartbeats and votes.
     pub urgent: Handle,
     /// The runtime for all other connections.
@@ -113,26 +113,29 @@ pub struct Mesh {
     /// not in the master list, for example before the list has been applied.
     members: Mutex<BTreeMap<MasterId, Address>>,
     callers: Mutex<BTreeMap<(MasterId, Channel), Arc<Caller>>>,
-    places: Option<Places>,
+    runtimes: Option<MeshRuntimes>,
 }
 
 impl Mesh {
     /// Creates a mesh with no known peers.
     pub fn new(transport: Arc<dyn MeshTransport>) -> Arc<Self> {
-        Self::at(transport, None)
+        Self::with_runtimes(transport, None)
     }
 
     /// Creates a mesh with no known peers, whose connection tasks run on `runtimes` if given.
-    pub fn at(transport: Arc<dyn MeshTransport>, runtimes: Option<Places>) -> Arc<Self> {
+    pub fn with_runtimes(
+        transport: Arc<dyn MeshTransport>,
+        runtimes: Option<MeshRuntimes>,
+    ) -> Arc<Self> {
         let addresses = Mutex::default();
         let members = Mutex::default();
         let callers = Mutex::default();
-        Arc::new(Self { transport, addresses, members, callers, places: runtimes })
+        Arc::new(Self { transport, addresses, members, callers, runtimes })
     }
 
     /// Returns the runtime on which the tasks of a connection for `channel` run.
-    fn place(&self, channel: Channel) -> Handle {
-        match &self.places {
+    fn runtime_for(&self, channel: Channel) -> Handle {
+        match &self.runtimes {
             Some(runtimes) if channel == Channel::Control => runtimes.urgent.clone(),
             Some(runtimes) => runtimes.others.clone(),
             None => Handle::current(),
@@ -141,7 +144,7 @@ impl Mesh {
 
     /// Updates the peers' addresses from `master_list`. Connections to masters that moved or left
     /// are dropped, and are reopened on demand.
-    pub fn learn(&self, master_list: &MasterList) {
+    pub fn update_addresses(&self, master_list: &MasterList) {
         let new_addresses: BTreeMap<_, _> = master_list
             .masters
             .iter()
@@ -160,7 +163,7 @@ impl Mesh {
 
     /// Records the address of `master` from a Raft membership entry. An address in the master list
     /// takes precedence.
-    pub fn learn_member(&self, master: MasterId, address: Address) {
+    pub fn add_member_address(&self, master: MasterId, address: Address) {
         self.members.lock().insert(master, address);
     }
 
@@ -201,7 +204,7 @@ impl Mesh {
     ///
     /// Fails with `UnknownMaster` or `Unreachable` if the request was not sent, and with
     /// `Unanswered` if it was sent but its outcome is unknown.
-    pub async fn ask(
+    pub async fn call(
         self: &Arc<Self>,
         to: MasterId,
         channel: Channel,
@@ -215,13 +218,13 @@ impl Mesh {
                 callers.entry((to, channel)).or_insert_with(|| Arc::new(Caller::new(to, channel))),
             )
         };
-        caller.ask(self, request, timeout).await
+        caller.call(self, request, timeout).await
     }
 
     /// Returns the address of master `to`, preferring the master list to Raft's membership.
     fn address(&self, to: MasterId) -> Result<Address, MeshError> {
         let addresses = self.addresses.lock();
         let members = self.members.lock();
-        addresses.get(&to).or_else(|| members.get(&to)).cloned().ok_or(MeshError::Stranger(to))
+        addresses.get(&to).or_else(|| members.get(&to)).cloned().ok_or(MeshError::UnknownMaster(to))
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// A minion that is connected to a master, as that master reports it to its peers. Only minions
 /// with accepted keys are reported.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seat {
+pub struct AttachedMinion {
     /// The minion's id.
     pub minion: MinionId,
     /// The dense number that the minion was given when its key was accepted.
@@ -47,12 +47,12 @@ pub struct PresenceUpdate {
     /// ones.
     pub whole: bool,
     /// The minions that are connected to the sender.
-    pub attached: Vec<Seat>,
+    pub attached: Vec<AttachedMinion>,
     /// The minions that have disconnected from the sender.
     pub departed: Vec<Departure>,
     /// The sender's capacity for accepting more minion connections.
     #[serde(default)]
-    pub room: AttachRoom,
+    pub room: AttachCapacity,
     /// Why the sender's kernel refuses the configured `tcp_congestion`, if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub congestion_refusal: Option<String>,
@@ -60,7 +60,7 @@ pub struct PresenceUpdate {
 
 /// A master's own measurement of how fast it could accept new minion connections.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AttachRoom {
+pub struct AttachCapacity {
     /// The number of minions that the master could accept per second.
     pub rate: u32,
     /// The number of minions that the master could accept at once.
@@ -69,7 +69,7 @@ pub struct AttachRoom {
 
 /// The receiver's response to a [`PresenceUpdate`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Heard {
+pub enum PresenceAck {
     /// The update was applied.
     Taken,
     /// The receiver missed an earlier update, so the sender must send the complete list.
@@ -78,7 +78,7 @@ pub enum Heard {
 
 /// The outcome of requesting that a minion move to another master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Dispatch {
+pub enum DispatchOutcome {
     /// The request was passed on to the minion.
     Asked,
     /// The minion is not connected to this master, or its key is not accepted.

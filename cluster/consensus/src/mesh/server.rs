@@ -19,11 +19,11 @@ const IN_FLIGHT_MAX: usize = 256;
 
 /// The interval between checks that the peer of each open connection is still a member of the
 /// cluster. Membership is also checked for every request.
-const EXPELLED_EVERY: Duration = Duration::from_secs(1);
+const MEMBERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The maximum number of removed masters that are being notified of their removal at a time. Any
 /// others are disconnected and will retry.
-const FAREWELLS_MAX: usize = 8;
+const REMOVAL_NOTICES_MAX: usize = 8;
 
 /// The longest time that a peer's request may wait for a free slot. It also applies to requests
 /// without a deadline.
@@ -31,9 +31,9 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The reason why a connection or message from another master was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unfit {
+pub enum PeerRejection {
     /// The peer is neither in the master list nor in the Raft group.
-    Stranger,
+    NotMember,
     /// The peer sent a message that cannot be decoded.
     Malformed,
 }
@@ -45,19 +45,19 @@ pub trait MeshService: Send + Sync + 'static {
     fn admits(&self, master: MasterId) -> bool;
     /// Returns whether `master`, although no longer a member, may still send a rejoin request. This
     /// lets it retry if the response to its earlier request was lost.
-    fn hears_out(&self, master: MasterId) -> bool;
+    fn may_retry_rejoin(&self, master: MasterId) -> bool;
     /// Returns the response for a `master` that is not a member, which is a signed master list that
     /// omits it. Returns `None` if there is no such list.
-    fn expelled(&self, master: MasterId) -> Option<Response>;
+    fn removal_notice(&self, master: MasterId) -> Option<Response>;
     /// Handles one request from master `from` and returns the response.
-    async fn answer(&self, from: MasterId, request: Request) -> Response;
+    async fn handle_request(&self, from: MasterId, request: Request) -> Response;
     /// Serves a Raft replication stream from master `from` until the stream ends.
     async fn replicate(&self, from: MasterId, link: Link);
     /// Records that a request was dropped because it stayed queued for longer than its sender's
     /// timeout.
     fn note_expired(&self);
     /// Records that a connection or message from master `from` was refused.
-    fn note_refused(&self, from: MasterId, reason: Unfit);
+    fn note_refused(&self, from: MasterId, reason: PeerRejection);
 }
 
 /// Binds to `bind` and spawns a task on `tasks` that serves other masters until `stop` is
@@ -76,24 +76,24 @@ pub async fn serve(
     stop: CancellationToken,
 ) -> Result<(), TransportError> {
     let listener = transport.listen(bind).await?;
-    tasks.spawn(accept_all(listener, service, work_runtime, tasks.clone(), stop));
+    tasks.spawn(accept_loop(listener, service, work_runtime, tasks.clone(), stop));
     Ok(())
 }
 
 /// Accepts connections from other masters and spawns a task for each, until `stop` is cancelled or
 /// the listener fails.
-async fn accept_all(
+async fn accept_loop(
     mut listener: Box<dyn MeshListener>,
     service: Arc<dyn MeshService>,
     work_runtime: Option<Handle>,
     tasks: TaskTracker,
     stop: CancellationToken,
 ) {
-    let removal_notice_slots = Arc::new(Semaphore::new(FAREWELLS_MAX));
+    let removal_notice_slots = Arc::new(Semaphore::new(REMOVAL_NOTICES_MAX));
 
     // One shared timer wakes all connections to check that their peer is still a member.
     let recheck = Arc::new(Notify::new());
-    let _timer = AbortOnDropHandle::new(tasks.spawn(look_periodically(Arc::clone(&recheck))));
+    let _timer = AbortOnDropHandle::new(tasks.spawn(tick_membership_checks(Arc::clone(&recheck))));
 
     loop {
         let accepted = tokio::select! {
@@ -103,17 +103,18 @@ async fn accept_all(
 
         match accepted {
             // Serve a member until it disconnects or is removed from the cluster.
-            Ok((from, link)) if service.admits(from) || service.hears_out(from) => {
+            Ok((from, link)) if service.admits(from) || service.may_retry_rejoin(from) => {
                 let service = Arc::clone(&service);
                 let recheck = Arc::clone(&recheck);
                 let stop = stop.clone();
-                let offload =
-                    work_runtime.clone().map(|runtime| Elsewhere { runtime, tasks: tasks.clone() });
+                let offload = work_runtime
+                    .clone()
+                    .map(|runtime| OffloadRuntime { runtime, tasks: tasks.clone() });
                 tasks.spawn(async move {
                     tokio::select! {
                         () = serve_link(from, link, Arc::clone(&service), offload) => {}
-                        () = expelled(from, &*service, &recheck) => {
-                            service.note_refused(from, Unfit::Stranger);
+                        () = wait_until_removed(from, &*service, &recheck) => {
+                            service.note_refused(from, PeerRejection::NotMember);
                             tracing::warn!(
                                 %from,
                                 "closed the link of a master that is no longer one of the cluster"
@@ -124,7 +125,7 @@ async fn accept_all(
                 });
             }
             Ok((from, link)) => {
-                service.note_refused(from, Unfit::Stranger);
+                service.note_refused(from, PeerRejection::NotMember);
                 tracing::warn!(
                     %from,
                     peer = link.peer,
@@ -132,13 +133,14 @@ async fn accept_all(
                 );
 
                 // Send a removed master the proof of its removal, so that it can shut down.
-                if let (Ok(permit), Some(notice)) =
-                    (Arc::clone(&removal_notice_slots).try_acquire_owned(), service.expelled(from))
-                {
+                if let (Ok(permit), Some(notice)) = (
+                    Arc::clone(&removal_notice_slots).try_acquire_owned(),
+                    service.removal_notice(from),
+                ) {
                     let stop = stop.clone();
                     tasks.spawn(async move {
                         tokio::select! {
-                            () = say_farewell(link, notice) => {}
+                            () = send_removal_notice(link, notice) => {}
                             () = stop.cancelled() => {}
                         }
                         drop(permit);
@@ -155,7 +157,7 @@ async fn accept_all(
 
 /// Responds to the first request of a removed master with `notice`, the proof of its removal, so
 /// that it can shut down. Replication streams get no response.
-async fn say_farewell(mut link: Link, notice: Response) {
+async fn send_removal_notice(mut link: Link, notice: Response) {
     let exchange = async {
         let hello = link.receiver.recv().await.ok()?;
         let channel = Channel::from_hello(&hello)?;
@@ -182,7 +184,7 @@ async fn say_farewell(mut link: Link, notice: Response) {
 
 /// A runtime other than Raft's for serving less urgent requests, with the tracker that awaits its
 /// tasks at shutdown.
-struct Elsewhere {
+struct OffloadRuntime {
     runtime: Handle,
     tasks: TaskTracker,
 }
@@ -196,7 +198,7 @@ async fn serve_link(
     from: MasterId,
     mut link: Link,
     service: Arc<dyn MeshService>,
-    offload: Option<Elsewhere>,
+    offload: Option<OffloadRuntime>,
 ) {
     let hello_timeout = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
     let hello = tokio::time::timeout(hello_timeout, link.receiver.recv()).await;
@@ -208,9 +210,9 @@ async fn serve_link(
         Some(Channel::Replicate) => service.replicate(from, link).await,
         Some(channel @ (Channel::Control | Channel::Snapshot | Channel::Work | Channel::Bulk)) => {
             let work_runtime = offload.as_ref().map(|offload| offload.runtime.clone());
-            let serving = answer_all(from, link, Arc::clone(&service), work_runtime);
+            let serving = serve_requests(from, link, Arc::clone(&service), work_runtime);
             match offload.filter(|_| channel != Channel::Control) {
-                Some(Elsewhere { runtime, tasks }) => {
+                Some(OffloadRuntime { runtime, tasks }) => {
                     // Abort the spawned task if this future is dropped, so that it never outlives
                     // the connection.
                     drop(AbortOnDropHandle::new(tasks.spawn_on(serving, &runtime)).await);
@@ -229,17 +231,17 @@ async fn serve_link(
 
 /// Wakes the waiters on `recheck` every second, so that all connections share one timer for their
 /// membership checks.
-async fn look_periodically(recheck: Arc<Notify>) {
+async fn tick_membership_checks(recheck: Arc<Notify>) {
     loop {
-        tokio::time::sleep(EXPELLED_EVERY).await;
+        tokio::time::sleep(MEMBERSHIP_CHECK_INTERVAL).await;
         recheck.notify_waiters();
     }
 }
 
 /// Waits until master `from` is no longer allowed to be connected. Checks each time that `recheck`
 /// is notified.
-async fn expelled(from: MasterId, service: &dyn MeshService, recheck: &Notify) {
-    while service.admits(from) || service.hears_out(from) {
+async fn wait_until_removed(from: MasterId, service: &dyn MeshService, recheck: &Notify) {
+    while service.admits(from) || service.may_retry_rejoin(from) {
         recheck.notified().await;
     }
 }
@@ -248,7 +250,7 @@ async fn expelled(from: MasterId, service: &dyn MeshService, recheck: &Notify) {
 /// removed, or a request cannot be decoded.
 ///
 /// Requests other than Raft messages and probes are handled on `work_runtime`, if given.
-async fn answer_all(
+async fn serve_requests(
     from: MasterId,
     link: Link,
     service: Arc<dyn MeshService>,
@@ -278,7 +280,7 @@ async fn answer_all(
             let Numbered { number, deadline_ms, body } = match request {
                 Ok(request) => request,
                 Err(error) => {
-                    service.note_refused(from, Unfit::Malformed);
+                    service.note_refused(from, PeerRejection::Malformed);
                     tracing::warn!(
                         %from,
                         %error,
@@ -288,7 +290,7 @@ async fn answer_all(
                 }
             };
 
-            if !service.admits(from) && !service.hears_out(from) {
+            if !service.admits(from) && !service.may_retry_rejoin(from) {
                 return;
             }
 
@@ -319,7 +321,7 @@ async fn answer_all(
             let is_urgent = matches!(body, Request::Raft(_) | Request::Probe);
 
             let handle = async move {
-                let body: Response = service.answer(from, body).await;
+                let body: Response = service.handle_request(from, body).await;
                 let response = Numbered { number, deadline_ms: None, body };
                 let _ = replies.send(saltern_wire::encode(&response).into()).await;
                 drop(permit);

@@ -42,25 +42,25 @@ const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(10);
 pub struct TlsMesh {
     client: Arc<rustls::ClientConfig>,
     server: Arc<rustls::ServerConfig>,
-    identify: Identify,
-    name_of: NameOf,
+    identify: IdentifyPeerFn,
+    name_of: TlsNameFn,
     /// The local address to connect from, or `None` to let the system choose.
     source: Option<IpAddr>,
     congestion: Congestion,
 }
 
 /// A function that extracts the master id from a peer's verified certificate.
-pub type Identify =
+pub type IdentifyPeerFn =
     Arc<dyn Fn(&rustls::pki_types::CertificateDer<'_>) -> Option<MasterId> + Send + Sync>;
 
 /// A function that returns the DNS name expected in a master's certificate.
-pub type NameOf = Arc<dyn Fn(MasterId) -> String + Send + Sync>;
+pub type TlsNameFn = Arc<dyn Fn(MasterId) -> String + Send + Sync>;
 
 impl TlsMesh {
     /// Creates the transport from this master's key and certificates.
     ///
     /// Fails if rustls rejects the key or a certificate.
-    pub fn of(credentials: &Credentials) -> Result<Self, PkiError> {
+    pub fn from_credentials(credentials: &Credentials) -> Result<Self, PkiError> {
         let cluster = credentials.cluster;
         Ok(Self::new(
             Arc::new(pki::tls::mesh_client(credentials)?),
@@ -75,8 +75,8 @@ impl TlsMesh {
     pub fn new(
         client: Arc<rustls::ClientConfig>,
         server: Arc<rustls::ServerConfig>,
-        identify: Identify,
-        name_of: NameOf,
+        identify: IdentifyPeerFn,
+        name_of: TlsNameFn,
     ) -> Self {
         Self { client, server, identify, name_of, source: None, congestion: Congestion::default() }
     }
@@ -131,7 +131,7 @@ impl MeshTransport for TlsMesh {
         let peer = address.to_string();
         let closed = |cause: String| TransportError::Closed { peer: peer.clone(), cause };
         let stream = self.connect(address).await.map_err(|error| closed(error.to_string()))?;
-        tune(&stream, &self.congestion).map_err(|error| closed(error.to_string()))?;
+        set_socket_options(&stream, &self.congestion).map_err(|error| closed(error.to_string()))?;
 
         let server_name =
             rustls::pki_types::ServerName::try_from((self.name_of)(master)).map_err(|error| {
@@ -148,8 +148,8 @@ impl MeshTransport for TlsMesh {
         let listener = TcpListener::bind((bind.host(), bind.port())).await.map_err(refuse)?;
         let (sender, accepted) = mpsc::channel(HANDSHAKES_MAX);
         let stop = CancellationToken::new();
-        tokio::spawn(handshake_all(listener, self.clone(), sender, stop.clone()));
-        Ok(Box::new(TlsListener { accepted, bind: bind.clone(), _end: stop.drop_guard() }))
+        tokio::spawn(accept_and_handshake(listener, self.clone(), sender, stop.clone()));
+        Ok(Box::new(TlsListener { accepted, bind: bind.clone(), _stop_on_drop: stop.drop_guard() }))
     }
 }
 
@@ -158,7 +158,7 @@ impl MeshTransport for TlsMesh {
 struct TlsListener {
     accepted: mpsc::Receiver<(MasterId, Link)>,
     bind: Address,
-    _end: DropGuard,
+    _stop_on_drop: DropGuard,
 }
 
 #[async_trait::async_trait]
@@ -174,14 +174,14 @@ impl MeshListener for TlsListener {
 
 /// Accepts TCP connections and performs their TLS handshakes concurrently. Sends each authenticated
 /// connection to `accepted`. Runs until `stop` is cancelled.
-async fn handshake_all(
+async fn accept_and_handshake(
     listener: TcpListener,
     mesh: TlsMesh,
     accepted: mpsc::Sender<(MasterId, Link)>,
     stop: CancellationToken,
 ) {
     let limiter = ConnectionLimiter::new(LimiterConfig {
-        places: HANDSHAKES_MAX,
+        total: HANDSHAKES_MAX,
         per_address: HANDSHAKES_PER_ADDRESS_MAX,
     });
 
@@ -208,7 +208,7 @@ async fn handshake_all(
 
         // Limit the number of unauthenticated connections. A handshake is abandoned if it times out
         // or if a newer connection takes its slot.
-        let Some(slot) = limiter.enter(from.ip()) else { continue };
+        let Some(slot) = limiter.admit(from.ip()) else { continue };
         let mesh = mesh.clone();
         let accepted = accepted.clone();
         let failures = failures.clone();
@@ -216,7 +216,7 @@ async fn handshake_all(
             let timeout = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
             let result = tokio::select! {
                 result = tokio::time::timeout(timeout, handshake(&mesh, stream, from)) => result,
-                () = slot.cut() => return,
+                () = slot.evicted() => return,
             };
             drop(slot);
 
@@ -224,8 +224,8 @@ async fn handshake_all(
                 Ok(Ok(link)) => {
                     let _ = accepted.send(link).await;
                 }
-                Ok(Err(cause)) => failures.note(from, &cause),
-                Err(_) => failures.note(from, "it said nothing"),
+                Ok(Err(cause)) => failures.record(from, &cause),
+                Err(_) => failures.record(from, "it said nothing"),
             }
         });
     }
@@ -238,7 +238,7 @@ struct FailedHandshakes(Arc<AtomicU64>);
 
 impl FailedHandshakes {
     /// Counts a failed handshake, and logs it if the total is a power of two.
-    fn note(&self, from: SocketAddr, cause: &str) {
+    fn record(&self, from: SocketAddr, cause: &str) {
         let so_far = self.0.fetch_add(1, Relaxed) + 1;
         if so_far.is_power_of_two() {
             tracing::warn!(%from, cause, so_far, "refused a connection on the port for masters");
@@ -253,7 +253,7 @@ async fn handshake(
     stream: TcpStream,
     from: SocketAddr,
 ) -> Result<(MasterId, Link), String> {
-    tune(&stream, &mesh.congestion).map_err(|error| error.to_string())?;
+    set_socket_options(&stream, &mesh.congestion).map_err(|error| error.to_string())?;
     let tls = TlsAcceptor::from(Arc::clone(&mesh.server));
     let stream = tls.accept(stream).await.map_err(|error| error.to_string())?;
 
@@ -266,7 +266,7 @@ async fn handshake(
 
 /// Sets the TCP options of a connection between masters. Small messages are sent without delay, and
 /// keepalives and a user timeout let the kernel detect a dead peer.
-fn tune(stream: &TcpStream, congestion: &Congestion) -> std::io::Result<()> {
+fn set_socket_options(stream: &TcpStream, congestion: &Congestion) -> std::io::Result<()> {
     congestion.select(stream);
     stream.set_nodelay(true)?;
     let socket = socket2::SockRef::from(stream);

@@ -126,7 +126,7 @@ pub enum CredentialsError {
 /// The reason why the master list saved in the data directory cannot be used. A master starts
 /// without that list in this case.
 #[derive(Debug, thiserror::Error)]
-pub enum KeptMasterListError {
+pub enum SavedMasterListError {
     /// The file cannot be read.
     #[error(transparent)]
     Unreadable(#[from] CredentialsError),
@@ -187,12 +187,13 @@ impl Credentials {
         let read_required = |name: &str| {
             read(name)?.ok_or_else(|| malformed(dir, name, "the file is missing".into()))
         };
-        let identity = Identity::from_seed(*secret(
+        let identity = Identity::from_seed(*parse_secret(
             dir,
             IDENTITY_FILE,
             &Zeroizing::new(read_required(IDENTITY_FILE)?),
         )?);
-        let state_secret = secret(dir, SECRET_FILE, &Zeroizing::new(read_required(SECRET_FILE)?))?;
+        let state_secret =
+            parse_secret(dir, SECRET_FILE, &Zeroizing::new(read_required(SECRET_FILE)?))?;
         let ca_certificate_pem = read_required(CA_FILE)?;
         let tls_certificate_pem = read_required(TLS_FILE)?;
         let parse_pem = |name: &str, pem: &str| {
@@ -224,7 +225,7 @@ impl Credentials {
         credentials.check().map_err(|(name, cause)| malformed(dir, name, cause))?;
 
         // Prefer a newer saved master list. A damaged one does not prevent the start.
-        match credentials.kept_master_list(disk, dir) {
+        match credentials.load_newer_master_list(disk, dir) {
             Ok(saved) => credentials.master_list = saved.unwrap_or(credentials.master_list),
             Err(error) => {
                 tracing::warn!(cause = error.to_string(), "the saved master list is ignored")
@@ -238,7 +239,7 @@ impl Credentials {
     /// its signature.
     ///
     /// Fails if the file cannot be written.
-    pub fn keep_master_list(
+    pub fn save_master_list(
         disk: &dyn Disk,
         dir: &Path,
         master_list: &Signed<MasterList>,
@@ -251,16 +252,16 @@ impl Credentials {
     /// the list in these credentials.
     ///
     /// Fails if the file cannot be read or parsed, or if a list's signature is not valid.
-    pub fn kept_master_list(
+    pub fn load_newer_master_list(
         &self,
         disk: &dyn Disk,
         dir: &Path,
-    ) -> Result<Option<Signed<MasterList>>, KeptMasterListError> {
+    ) -> Result<Option<Signed<MasterList>>, SavedMasterListError> {
         let Some(text) = read_text(disk, dir, MASTER_LIST_FILE)? else {
             return Ok(None);
         };
 
-        let invalid = |error: &dyn fmt::Display| KeptMasterListError::Invalid {
+        let invalid = |error: &dyn fmt::Display| SavedMasterListError::Invalid {
             path: dir.join(MASTER_LIST_FILE),
             cause: error.to_string(),
         };
@@ -327,9 +328,9 @@ impl Credentials {
 
     /// Makes both keyrings save to the directory `dir` any state secrets and CA key shares that
     /// this master receives from now on.
-    pub fn keep_in(&self, disk: &Arc<dyn Disk>, dir: &Path) {
-        self.ring.keep_in(Arc::clone(disk), dir);
-        self.shares.keep_in(Arc::clone(disk), dir);
+    pub fn persist_in(&self, disk: &Arc<dyn Disk>, dir: &Path) {
+        self.ring.persist_in(Arc::clone(disk), dir);
+        self.shares.persist_in(Arc::clone(disk), dir);
     }
 
     /// Returns the fingerprint of the CA's public key, which minions and joining masters pin.
@@ -386,7 +387,7 @@ impl fmt::Debug for Credentials {
 /// Saves the private key of `identity` at `path`. This is for a key that has no certificate yet.
 ///
 /// Fails if the file cannot be written.
-pub fn keep_identity(disk: &dyn Disk, path: &Path, identity: &Identity) -> std::io::Result<()> {
+pub fn save_identity(disk: &dyn Disk, path: &Path, identity: &Identity) -> std::io::Result<()> {
     let text = Zeroizing::new(format!("{}\n", hex::encode(identity.seed().as_slice())));
     disk.replace(path, text.as_bytes())
 }
@@ -395,13 +396,13 @@ pub fn keep_identity(disk: &dyn Disk, path: &Path, identity: &Identity) -> std::
 /// if there is no such file.
 ///
 /// Fails if the file cannot be read or does not hold a key.
-pub fn kept_identity(
+pub fn load_saved_identity(
     disk: &dyn Disk,
     dir: &Path,
     name: &str,
 ) -> Result<Option<Identity>, CredentialsError> {
     let Some(text) = read_text(disk, dir, name)? else { return Ok(None) };
-    Ok(Some(Identity::from_seed(*secret(dir, name, &Zeroizing::new(text))?)))
+    Ok(Some(Identity::from_seed(*parse_secret(dir, name, &Zeroizing::new(text))?)))
 }
 
 /// Reads the file `name` in `dir` as UTF-8. Returns `None` if it does not exist.
@@ -418,7 +419,11 @@ fn read_text(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Option<String>, 
 
 /// Parses a 32-byte secret from 64 hexadecimal digits. The error names the file `name` in `dir`,
 /// but never includes its content.
-fn secret(dir: &Path, name: &str, text: &str) -> Result<Zeroizing<[u8; 32]>, CredentialsError> {
+fn parse_secret(
+    dir: &Path,
+    name: &str,
+    text: &str,
+) -> Result<Zeroizing<[u8; 32]>, CredentialsError> {
     let mut bytes = Zeroizing::new([0; 32]);
     hex::decode_to_slice(text.trim(), bytes.as_mut_slice())
         .map_err(|_| malformed(dir, name, "it does not hold 64 hexadecimal digits".into()))?;

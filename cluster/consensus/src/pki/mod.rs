@@ -122,7 +122,7 @@ impl Authority {
     }
 
     fn sign<T: Statement>(&self, value: &T) -> Signed<T> {
-        Signed::with(value, self.key.sign_alone(&Signed::message(value)))
+        Signed::from_parts(value, self.key.sign_alone(&Signed::message(value)))
     }
 
     /// Returns the CA's self-signed X.509 certificate as PEM.
@@ -131,7 +131,10 @@ impl Authority {
     pub fn certificate_pem(&self) -> Result<String, PkiError> {
         let sign = |message: &[u8]| self.key.sign_alone(message);
         let key = CaKey { public_key: self.public_key().0, sign: &sign };
-        Ok(ca_parameters(self.cluster).self_signed(&key).map_err(refuse("the cluster CA"))?.pem())
+        Ok(ca_parameters(self.cluster)
+            .self_signed(&key)
+            .map_err(issue_error("the cluster CA"))?
+            .pem())
     }
 
     /// Issues a master's X.509 certificate for the mesh and the API, as PEM. The certificate is
@@ -145,14 +148,14 @@ impl Authority {
         public_key: &PublicKey,
         endpoints: &Endpoints,
     ) -> Result<String, PkiError> {
-        let subject = Bearer { cluster: self.cluster, master, public_key, endpoints };
+        let subject = CertificateSubject { cluster: self.cluster, master, public_key, endpoints };
         subject.tls_certificate_pem(&self.public_key(), &|message| self.key.sign_alone(message))
     }
 }
 
 /// The master for which an X.509 certificate is issued.
 #[derive(Debug, Clone, Copy)]
-pub struct Bearer<'a> {
+pub struct CertificateSubject<'a> {
     /// The master's cluster.
     pub cluster: ClusterId,
     /// The master's id.
@@ -163,7 +166,7 @@ pub struct Bearer<'a> {
     pub endpoints: &'a Endpoints,
 }
 
-impl Bearer<'_> {
+impl CertificateSubject<'_> {
     /// Returns the to-be-signed bytes of this master's X.509 certificate, for the CA with public
     /// key `ca`. The result is deterministic, so every signing master computes the same bytes.
     ///
@@ -198,9 +201,9 @@ impl Bearer<'_> {
         }
 
         // A master uses the same certificate as a TLS server and as a TLS client.
-        let mut parameters = CertificateParams::new(names).map_err(refuse(&name))?;
+        let mut parameters = CertificateParams::new(names).map_err(issue_error(&name))?;
         parameters.distinguished_name = common_name(&name);
-        endless(&mut parameters);
+        set_unlimited_validity(&mut parameters);
         parameters.is_ca = IsCa::ExplicitNoCa;
         parameters.use_authority_key_identifier_extension = true;
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -212,7 +215,7 @@ impl Bearer<'_> {
         let issuer = Issuer::new(ca_parameters(self.cluster), CaKey { public_key: ca.0, sign });
         Ok(parameters
             .signed_by(&SubjectKey(self.public_key.0), &issuer)
-            .map_err(refuse(&name))?
+            .map_err(issue_error(&name))?
             .pem())
     }
 }
@@ -225,7 +228,7 @@ type SignWith<'a> = dyn Fn(&[u8]) -> Signature + 'a;
 fn ca_parameters(cluster: ClusterId) -> CertificateParams {
     let mut parameters = CertificateParams::default();
     parameters.distinguished_name = common_name(&format!("saltern cluster {cluster}"));
-    endless(&mut parameters);
+    set_unlimited_validity(&mut parameters);
     parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     parameters
@@ -295,14 +298,14 @@ fn common_name(name: &str) -> DistinguishedName {
 
 /// Makes a certificate valid from the year 2000 until 9999-12-31, which RFC 5280, section 4.1.2.5,
 /// defines as never expiring.
-fn endless(parameters: &mut CertificateParams) {
+fn set_unlimited_validity(parameters: &mut CertificateParams) {
     parameters.not_before = rcgen::date_time_ymd(2000, 1, 1);
     parameters.not_after = rcgen::date_time_ymd(9999, 12, 31);
 }
 
 /// Returns a function that converts an error of the X.509 library into a [`PkiError`] about the
 /// certificate of `subject`.
-fn refuse(subject: &str) -> impl FnOnce(rcgen::Error) -> PkiError {
+fn issue_error(subject: &str) -> impl FnOnce(rcgen::Error) -> PkiError {
     let subject = subject.to_owned();
     move |error| PkiError::Issue { subject, cause: error.to_string() }
 }

@@ -9,7 +9,7 @@
 //! The cluster's security does not depend on this certificate, and programs that pin the CA never
 //! see it.
 
-use super::{PkiError, endless, refuse};
+use super::{PkiError, issue_error, set_unlimited_validity};
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls::SignatureScheme;
 use rustls::crypto::ring::sign::any_supported_type;
@@ -34,7 +34,7 @@ const PAGE_BYTES_MAX: u64 = 64 * 1024;
 ///
 /// Fails if the file cannot be read or written, lacks a key or certificate, or has a key that is
 /// unsupported or does not match the first certificate.
-pub fn certificate(
+pub fn load_or_create_certificate(
     disk: &dyn Disk,
     dir: &Path,
     hosts: &[String],
@@ -45,7 +45,7 @@ pub fn certificate(
     let pem = match stored {
         Some(bytes) => String::from_utf8(bytes).map_err(|error| invalid(error.to_string()))?,
         None => {
-            let generated = make(hosts)?;
+            let generated = generate_self_signed(hosts)?;
             disk.replace(&path, generated.as_bytes())
                 .map_err(|error| invalid(error.to_string()))?;
             generated
@@ -74,29 +74,29 @@ pub fn certificate(
 
 /// Generates a P-256 key and a self-signed certificate for `hosts`, and returns both as PEM. The
 /// key does not prove the master's identity, so the library's own random source is used.
-fn make(hosts: &[String]) -> Result<String, PkiError> {
-    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(refuse("the page"))?;
-    let mut parameters = CertificateParams::new(hosts).map_err(refuse("the page"))?;
+fn generate_self_signed(hosts: &[String]) -> Result<String, PkiError> {
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(issue_error("the page"))?;
+    let mut parameters = CertificateParams::new(hosts).map_err(issue_error("the page"))?;
     let name = hosts.first().map_or("localhost", String::as_str);
     parameters.distinguished_name = super::common_name(&format!("saltern page of {name}"));
-    endless(&mut parameters);
-    let certificate = parameters.self_signed(&key).map_err(refuse("the page"))?;
+    set_unlimited_validity(&mut parameters);
+    let certificate = parameters.self_signed(&key).map_err(issue_error("the page"))?;
     Ok(format!("{}{}", key.serialize_pem(), certificate.pem()))
 }
 
 /// A resolver that chooses the API's server certificate by whether the client supports ed25519.
 #[derive(Debug)]
-pub(super) struct ByClient {
+pub(super) struct CertificateResolver {
     /// The certificate from the cluster's CA, for clients that accept ed25519.
     pub(super) cluster: Arc<CertifiedKey>,
     /// The certificate for all other clients, such as browsers.
-    pub(super) page: Arc<CertifiedKey>,
+    pub(super) browser: Arc<CertifiedKey>,
 }
 
-impl ResolvesServerCert for ByClient {
+impl ResolvesServerCert for CertificateResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let accepts_ed25519 = hello.signature_schemes().contains(&SignatureScheme::ED25519);
-        Some(Arc::clone(if accepts_ed25519 { &self.cluster } else { &self.page }))
+        Some(Arc::clone(if accepts_ed25519 { &self.cluster } else { &self.browser }))
     }
 }
 
@@ -106,11 +106,12 @@ mod tests {
     use saltern_pubsub::disk::SystemDisk;
 
     #[test]
-    fn a_page_is_made_once_and_what_an_operator_puts_there_stays() {
+    fn the_browser_certificate_is_created_once_and_never_overwritten() {
         let home = tempfile::tempdir().expect("a directory");
         let hosts = ["m1.example.org".to_owned(), "127.0.0.1".to_owned()];
-        let created = certificate(&SystemDisk, home.path(), &hosts).expect("made");
-        let again = certificate(&SystemDisk, home.path(), &["other".to_owned()]).expect("held");
+        let created = load_or_create_certificate(&SystemDisk, home.path(), &hosts).expect("made");
+        let again = load_or_create_certificate(&SystemDisk, home.path(), &["other".to_owned()])
+            .expect("held");
         assert_eq!(created.cert, again.cert, "a browser that was told to believe it still does");
 
         let file = home.path().join(PAGE_FILE);
@@ -119,7 +120,7 @@ mod tests {
         // Each kind of invalid file is reported by name and left unchanged.
         let (key, chain) =
             pem.split_at(pem.find("-----BEGIN CERTIFICATE").expect("behind the key"));
-        let other = make(&hosts).expect("made");
+        let other = generate_self_signed(&hosts).expect("made");
         let (other_key, _) =
             other.split_at(other.find("-----BEGIN CERTIFICATE").expect("behind the key"));
         for (text, expected) in [
@@ -129,8 +130,9 @@ mod tests {
             (&format!("{other_key}{chain}"), "not one of the private key"),
         ] {
             std::fs::write(&file, text).expect("written");
-            let error =
-                certificate(&SystemDisk, home.path(), &hosts).expect_err(expected).to_string();
+            let error = load_or_create_certificate(&SystemDisk, home.path(), &hosts)
+                .expect_err(expected)
+                .to_string();
             assert!(error.contains(expected) && error.contains(PAGE_FILE), "{error}");
             assert_eq!(std::fs::read_to_string(&file).expect("still there"), text);
         }
@@ -138,6 +140,7 @@ mod tests {
         // A file with the chain before the key is valid too.
         let chain_first = format!("{chain}{key}");
         std::fs::write(&file, chain_first).expect("written");
-        certificate(&SystemDisk, home.path(), &hosts).expect("the order does not matter");
+        load_or_create_certificate(&SystemDisk, home.path(), &hosts)
+            .expect("the order does not matter");
     }
 }

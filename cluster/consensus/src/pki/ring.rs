@@ -54,21 +54,21 @@ const RING_BYTES_MAX: u64 = 16 * 1024;
 
 /// A 32-byte secret in a message between masters. Its `Debug` output hides the bytes.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Hidden(pub Zeroizing<[u8; 32]>);
+pub struct SecretBytes(pub Zeroizing<[u8; 32]>);
 
-impl fmt::Debug for Hidden {
+impl fmt::Debug for SecretBytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Hidden(…)")
     }
 }
 
-impl Serialize for Hidden {
+impl Serialize for SecretBytes {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(self.0.as_slice())
     }
 }
 
-impl<'de> Deserialize<'de> for Hidden {
+impl<'de> Deserialize<'de> for SecretBytes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let bytes = Zeroizing::new(serde_bytes::ByteBuf::deserialize(deserializer)?.into_vec());
         let bytes: [u8; 32] = bytes
@@ -81,7 +81,7 @@ impl<'de> Deserialize<'de> for Hidden {
 
 /// A secret in a keyring, with its epoch (its sequence number).
 #[derive(Clone, PartialEq, Eq)]
-struct Kept {
+struct KeyringEntry {
     epoch: u64,
     secret: Zeroizing<[u8; 32]>,
 }
@@ -89,59 +89,63 @@ struct Kept {
 /// A master's numbered secrets of one kind, either state secrets or shares of the CA's key.
 pub struct Keyring {
     /// The secrets, in the order in which they were added.
-    kept: Mutex<Vec<Kept>>,
+    entries: Mutex<Vec<KeyringEntry>>,
     file: &'static str,
     /// The disk and directory to which changes are saved. Until this is set, changes stay in
     /// memory.
-    home: OnceLock<(Arc<dyn Disk>, PathBuf)>,
+    storage: OnceLock<(Arc<dyn Disk>, PathBuf)>,
 }
 
 /// Returns a check value for the state secret `secret`, which is a known text that only this secret
 /// decrypts. The replicated state stores the check value to identify the current secret without
 /// revealing it.
-pub fn check_of(secret: &[u8; 32], entropy: &dyn Entropy) -> Vec<u8> {
-    check_carrying(secret, &[], entropy)
+pub fn make_secret_check(secret: &[u8; 32], entropy: &dyn Entropy) -> Vec<u8> {
+    make_check_with_payload(secret, &[], entropy)
 }
 
 /// Returns a check value that only the state secret `secret` decrypts, and that also carries an
 /// encrypted `payload` for holders of the secret.
-pub(super) fn check_carrying(secret: &[u8; 32], payload: &[u8], entropy: &dyn Entropy) -> Vec<u8> {
+pub(super) fn make_check_with_payload(
+    secret: &[u8; 32],
+    payload: &[u8],
+    entropy: &dyn Entropy,
+) -> Vec<u8> {
     Sealer::new(*secret).seal(CHECK.0, &Zeroizing::new([CHECK.1, payload].concat()), draw(entropy))
 }
 
 /// Returns whether the check value `check` was made for the state secret `secret`.
-pub fn opens(secret: &[u8; 32], check: &[u8]) -> bool {
+pub fn secret_matches_check(secret: &[u8; 32], check: &[u8]) -> bool {
     Sealer::new(*secret).open(CHECK.0, check).is_ok()
 }
 
 /// Decrypts and returns the payload of a check value that [`make_check_with_payload`] created. The
 /// result is empty if `secret` does not match `check`.
-pub(super) fn carried_by(secret: &[u8; 32], check: &[u8]) -> Zeroizing<Vec<u8>> {
+pub(super) fn check_payload(secret: &[u8; 32], check: &[u8]) -> Zeroizing<Vec<u8>> {
     let plain = Sealer::new(*secret).open(CHECK.0, check).unwrap_or_default();
     Zeroizing::new(plain.strip_prefix(CHECK.1).unwrap_or_default().to_vec())
 }
 
 impl fmt::Debug for Keyring {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Keyring({} secrets)", self.kept.lock().len())
+        write!(f, "Keyring({} secrets)", self.entries.lock().len())
     }
 }
 
 impl Keyring {
     /// Creates a keyring of state secrets that holds `secret` as epoch 0.
     pub fn new(secret: &Zeroizing<[u8; 32]>) -> Arc<Self> {
-        Self::of(vec![Kept { epoch: 0, secret: secret.clone() }], RING_FILE)
+        Self::from_entries(vec![KeyringEntry { epoch: 0, secret: secret.clone() }], RING_FILE)
     }
 
     /// Creates a keyring of CA key shares. It holds the `first` share under its sharing number, if
     /// one is given.
     pub fn of_shares(first: Option<(u64, &Share)>) -> Arc<Self> {
-        let kept = first.map(|(epoch, share)| Kept { epoch, secret: share.to_bytes() });
-        Self::of(kept.into_iter().collect(), SHARES_FILE)
+        let kept = first.map(|(epoch, share)| KeyringEntry { epoch, secret: share.to_bytes() });
+        Self::from_entries(kept.into_iter().collect(), SHARES_FILE)
     }
 
-    fn of(kept: Vec<Kept>, file: &'static str) -> Arc<Self> {
-        Arc::new(Self { kept: Mutex::new(kept), file, home: OnceLock::new() })
+    fn from_entries(kept: Vec<KeyringEntry>, file: &'static str) -> Arc<Self> {
+        Arc::new(Self { entries: Mutex::new(kept), file, storage: OnceLock::new() })
     }
 
     /// Loads the keyring of state secrets from the data directory `dir`. Adds `secret`, the one
@@ -153,11 +157,11 @@ impl Keyring {
         disk: &dyn Disk,
         dir: &Path,
     ) -> Result<Arc<Self>, (PathBuf, String)> {
-        let mut entries = read(disk, &dir.join(RING_FILE))?;
+        let mut entries = read_entries(disk, &dir.join(RING_FILE))?;
         if entries.iter().all(|entry| entry.secret != *secret) {
-            entries.insert(0, Kept { epoch: 0, secret: secret.clone() });
+            entries.insert(0, KeyringEntry { epoch: 0, secret: secret.clone() });
         }
-        Ok(Self::of(entries, RING_FILE))
+        Ok(Self::from_entries(entries, RING_FILE))
     }
 
     /// Loads the keyring of CA key shares from the data directory `dir`. The keyring is empty if
@@ -165,7 +169,7 @@ impl Keyring {
     ///
     /// Fails with the file's path and a reason if the file cannot be read or parsed.
     pub fn load_shares(disk: &dyn Disk, dir: &Path) -> Result<Arc<Self>, (PathBuf, String)> {
-        Ok(Self::of(read(disk, &dir.join(SHARES_FILE))?, SHARES_FILE))
+        Ok(Self::from_entries(read_entries(disk, &dir.join(SHARES_FILE))?, SHARES_FILE))
     }
 
     /// Writes the keyring into the new data directory `dir`, replacing any file that an earlier
@@ -173,7 +177,7 @@ impl Keyring {
     ///
     /// Fails if the file cannot be written or removed.
     pub fn store(&self, disk: &dyn Disk, dir: &Path) -> std::io::Result<()> {
-        let entries = self.kept.lock().clone();
+        let entries = self.entries.lock().clone();
         let path = dir.join(self.file);
         if entries.is_empty() {
             disk.remove(&path)
@@ -184,33 +188,33 @@ impl Keyring {
 
     /// Makes the keyring save all future changes to the directory `dir`. Until this is called,
     /// changes stay in memory.
-    pub fn keep_in(&self, disk: Arc<dyn Disk>, dir: &Path) {
+    pub fn persist_in(&self, disk: Arc<dyn Disk>, dir: &Path) {
         // Ignore repeated calls. A process has only one data directory.
-        let _ = self.home.set((disk, dir.into()));
+        let _ = self.storage.set((disk, dir.into()));
     }
 
     /// Returns the current state secret, which is the one that matches the check value in the
     /// replicated `ca` record. Returns `None` if this master does not hold it.
-    pub fn in_force(&self, ca: &CertificateAuthority) -> Option<Zeroizing<[u8; 32]>> {
-        self.opening(&ca.secret_check)
+    pub fn current_secret(&self, ca: &CertificateAuthority) -> Option<Zeroizing<[u8; 32]>> {
+        self.find_by_check(&ca.secret_check)
     }
 
     /// Returns the state secret for which the check value `check` was made, or `None` if this
     /// master does not hold it.
-    pub fn opening(&self, check: &[u8]) -> Option<Zeroizing<[u8; 32]>> {
-        self.kept
+    pub fn find_by_check(&self, check: &[u8]) -> Option<Zeroizing<[u8; 32]>> {
+        self.entries
             .lock()
             .iter()
             .rev()
-            .find(|entry| opens(&entry.secret, check))
+            .find(|entry| secret_matches_check(&entry.secret, check))
             .map(|entry| entry.secret.clone())
     }
 
     /// Returns the most recently added secret with the number `epoch`, such as a CA key share or
     /// the state secret of an interrupted rotation. Returns `None` if there is none, and always for
     /// epoch 0.
-    pub fn candidate(&self, epoch: u64) -> Option<Zeroizing<[u8; 32]>> {
-        self.kept
+    pub fn find_by_epoch(&self, epoch: u64) -> Option<Zeroizing<[u8; 32]>> {
+        self.entries
             .lock()
             .iter()
             .rev()
@@ -220,7 +224,7 @@ impl Keyring {
 
     /// Returns the highest epoch in the keyring with its secret, or `None` if the keyring is empty.
     pub fn newest(&self) -> Option<(u64, Zeroizing<[u8; 32]>)> {
-        self.kept
+        self.entries
             .lock()
             .iter()
             .max_by_key(|entry| entry.epoch)
@@ -231,35 +235,35 @@ impl Keyring {
     /// same secret again does nothing.
     ///
     /// Fails if the file cannot be written. The keyring is then unchanged.
-    pub fn keep(&self, epoch: u64, secret: &Zeroizing<[u8; 32]>) -> std::io::Result<()> {
-        self.keep_instead(epoch, secret, None)
+    pub fn add(&self, epoch: u64, secret: &Zeroizing<[u8; 32]>) -> std::io::Result<()> {
+        self.add_replacing(epoch, secret, None)
     }
 
     /// Adds `secret` under the number `epoch`, and removes `superseded`, an earlier secret with the
     /// same number. Blocks until the change is synced to disk.
     ///
     /// Fails if the file cannot be written. The keyring is then unchanged.
-    pub fn keep_instead(
+    pub fn add_replacing(
         &self,
         epoch: u64,
         secret: &Zeroizing<[u8; 32]>,
         superseded: Option<&Zeroizing<[u8; 32]>>,
     ) -> std::io::Result<()> {
-        let mut entries = self.kept.lock();
+        let mut entries = self.entries.lock();
         if entries.iter().any(|entry| entry.epoch == epoch && entry.secret == *secret) {
             return Ok(());
         }
 
         let mut updated = entries.clone();
         updated.retain(|entry| entry.epoch != epoch || Some(&entry.secret) != superseded);
-        updated.push(Kept { epoch, secret: secret.clone() });
+        updated.push(KeyringEntry { epoch, secret: secret.clone() });
         if updated.len() > SECRETS_MAX {
             // Drop the oldest secret. The current one is always among the newest.
             updated.remove(0);
         }
 
         // Write to disk first, so that memory never holds a secret that a crash would lose.
-        if let Some((disk, dir)) = self.home.get() {
+        if let Some((disk, dir)) = self.storage.get() {
             disk.replace(&dir.join(self.file), render(&updated).as_bytes())?;
         }
 
@@ -272,11 +276,11 @@ impl Keyring {
     ///
     /// Fails if the file cannot be written. The keyring is then unchanged.
     pub fn retain(&self, should_retain: &dyn Fn(u64) -> bool) -> std::io::Result<()> {
-        let mut entries = self.kept.lock();
-        let remaining: Vec<Kept> =
+        let mut entries = self.entries.lock();
+        let remaining: Vec<KeyringEntry> =
             entries.iter().filter(|entry| should_retain(entry.epoch)).cloned().collect();
         if remaining.len() < entries.len() {
-            if let Some((disk, dir)) = self.home.get() {
+            if let Some((disk, dir)) = self.storage.get() {
                 disk.replace(&dir.join(self.file), render(&remaining).as_bytes())?;
             }
             *entries = remaining;
@@ -288,8 +292,8 @@ impl Keyring {
     /// file already holds it, or if the keyring has no directory yet.
     ///
     /// Fails if a file cannot be read or written.
-    pub fn note_in_force(&self, secret: &Zeroizing<[u8; 32]>) -> std::io::Result<()> {
-        let Some((disk, dir)) = self.home.get() else { return Ok(()) };
+    pub fn save_current_secret(&self, secret: &Zeroizing<[u8; 32]>) -> std::io::Result<()> {
+        let Some((disk, dir)) = self.storage.get() else { return Ok(()) };
         let path = dir.join(SECRET_FILE);
         let text = Zeroizing::new(format!("{}\n", hex::encode(secret.as_slice())));
         let stored = Zeroizing::new(disk.read(&path, RING_BYTES_MAX)?.unwrap_or_default());
@@ -299,25 +303,25 @@ impl Keyring {
 
         // Save the keyring first, so that the previous secret is not lost when its file is
         // overwritten.
-        let all = self.kept.lock().clone();
+        let all = self.entries.lock().clone();
         disk.replace(&dir.join(RING_FILE), render(&all).as_bytes())?;
         disk.replace(&path, text.as_bytes())
     }
 }
 
 /// Reads and parses the keyring file at `path`. Returns no entries if the file does not exist.
-fn read(disk: &dyn Disk, path: &Path) -> Result<Vec<Kept>, (PathBuf, String)> {
+fn read_entries(disk: &dyn Disk, path: &Path) -> Result<Vec<KeyringEntry>, (PathBuf, String)> {
     let read = disk.read(path, RING_BYTES_MAX).map_err(|error| (path.into(), error.to_string()))?;
     let text = Zeroizing::new(String::from_utf8(read.unwrap_or_default()).unwrap_or_default());
-    let entries: Option<Vec<Kept>> = text.lines().map(parse).collect();
+    let entries: Option<Vec<KeyringEntry>> = text.lines().map(parse).collect();
     entries
         .ok_or_else(|| (path.into(), "a line is not a number and 64 hexadecimal digits".to_owned()))
 }
 
 /// Formats keyring entries as the text of a keyring file.
-fn render(entries: &[Kept]) -> Zeroizing<String> {
+fn render(entries: &[KeyringEntry]) -> Zeroizing<String> {
     let mut text = Zeroizing::new(String::new());
-    for Kept { epoch, secret } in entries {
+    for KeyringEntry { epoch, secret } in entries {
         text.push_str(&format!("{epoch} "));
         text.push_str(&Zeroizing::new(hex::encode(secret.as_slice())));
         text.push('\n');
@@ -326,11 +330,11 @@ fn render(entries: &[Kept]) -> Zeroizing<String> {
 }
 
 /// Parses one line of a keyring file, which holds an epoch and 64 hexadecimal digits.
-fn parse(line: &str) -> Option<Kept> {
+fn parse(line: &str) -> Option<KeyringEntry> {
     let (epoch, digits) = line.split_once(' ')?;
     let mut secret = Zeroizing::new([0; 32]);
     hex::decode_to_slice(digits.trim(), secret.as_mut_slice()).ok()?;
-    Some(Kept { epoch: epoch.parse().ok()?, secret })
+    Some(KeyringEntry { epoch: epoch.parse().ok()?, secret })
 }
 
 #[cfg(test)]
@@ -343,29 +347,29 @@ mod tests {
     }
 
     /// Returns a CA record whose check value was made for the state secret `[byte; 32]`.
-    fn ca_under(byte: u8) -> CertificateAuthority {
-        let secret_check = check_of(&[byte; 32], &saltern_pubsub::clock::SystemEntropy);
+    fn ca_with_secret(byte: u8) -> CertificateAuthority {
+        let secret_check = make_secret_check(&[byte; 32], &saltern_pubsub::clock::SystemEntropy);
         let public_key = Identity::from_seed([9; 32]).public_key();
         CertificateAuthority { public_key, secret_check, certificate_pem: String::new() }
     }
 
     #[test]
-    fn shares_of_before_are_gone_from_the_disk_as_well() {
+    fn old_shares_are_erased_from_the_disk_too() {
         let dir = tempfile::tempdir().expect("a directory");
         let disk: Arc<dyn Disk> = Arc::new(saltern_pubsub::disk::SystemDisk);
-        let first = Share::whole(&secret(1));
-        let second = Share::whole(&secret(2));
+        let first = Share::from_seed(&secret(1));
+        let second = Share::from_seed(&secret(2));
         let ring = Keyring::of_shares(Some((1, &first)));
         ring.store(&*disk, dir.path()).expect("written");
-        ring.keep_in(Arc::clone(&disk), dir.path());
-        ring.keep(2, &second.to_bytes()).expect("kept");
+        ring.persist_in(Arc::clone(&disk), dir.path());
+        ring.add(2, &second.to_bytes()).expect("kept");
         let on_disk =
-            |number| Keyring::load_shares(&*disk, dir.path()).expect("read").candidate(number);
+            |number| Keyring::load_shares(&*disk, dir.path()).expect("read").find_by_epoch(number);
         assert_eq!((on_disk(1), on_disk(2)), (Some(first.to_bytes()), Some(second.to_bytes())));
 
         ring.retain(&|number| number >= 2).expect("forgotten");
         assert_eq!(
-            (on_disk(1), on_disk(2), ring.candidate(1)),
+            (on_disk(1), on_disk(2), ring.find_by_epoch(1)),
             (None, Some(second.to_bytes()), None)
         );
         let text = std::fs::read_to_string(dir.path().join(SHARES_FILE)).expect("there");
@@ -376,32 +380,35 @@ mod tests {
     }
 
     #[test]
-    fn the_one_in_force_is_the_one_that_opens_the_check_and_old_ones_stay() {
+    fn the_current_secret_matches_the_check_and_old_secrets_are_retained() {
         let ring = Keyring::new(&secret(1));
-        assert_eq!(ring.in_force(&ca_under(1)), Some(secret(1)));
+        assert_eq!(ring.current_secret(&ca_with_secret(1)), Some(secret(1)));
         assert_eq!(
-            ring.in_force(&ca_under(2)),
+            ring.current_secret(&ca_with_secret(2)),
             None,
             "a master that missed the rotation knows that it did"
         );
 
-        ring.keep(1, &secret(2)).expect("kept");
-        ring.keep(1, &secret(2)).expect("again");
+        ring.add(1, &secret(2)).expect("kept");
+        ring.add(1, &secret(2)).expect("again");
         assert_eq!(
-            (ring.in_force(&ca_under(2)), ring.in_force(&ca_under(1))),
+            (ring.current_secret(&ca_with_secret(2)), ring.current_secret(&ca_with_secret(1))),
             (Some(secret(2)), Some(secret(1)))
         );
-        assert_eq!((ring.candidate(1), ring.candidate(2)), (Some(secret(2)), None));
+        assert_eq!((ring.find_by_epoch(1), ring.find_by_epoch(2)), (Some(secret(2)), None));
     }
 
     #[test]
-    fn candidates_that_replace_each_other_never_push_out_the_secret_in_force() {
+    fn replaced_candidates_never_evict_the_current_secret() {
         let ring = Keyring::new(&secret(1));
         for byte in 2..100 {
-            ring.keep_instead(1, &secret(byte), ring.candidate(1).as_ref()).expect("kept");
+            ring.add_replacing(1, &secret(byte), ring.find_by_epoch(1).as_ref()).expect("kept");
         }
-        assert_eq!(ring.in_force(&ca_under(1)), Some(secret(1)));
-        assert_eq!((ring.in_force(&ca_under(98)), ring.candidate(1)), (None, Some(secret(99))));
+        assert_eq!(ring.current_secret(&ca_with_secret(1)), Some(secret(1)));
+        assert_eq!(
+            (ring.current_secret(&ca_with_secret(98)), ring.find_by_epoch(1)),
+            (None, Some(secret(99)))
+        );
     }
 
     #[test]
@@ -414,27 +421,30 @@ mod tests {
         )
         .expect("written");
         let ring = Keyring::new(&secret(1));
-        ring.keep_in(Arc::clone(&disk), dir.path());
-        ring.keep(1, &secret(2)).expect("kept");
+        ring.persist_in(Arc::clone(&disk), dir.path());
+        ring.add(1, &secret(2)).expect("kept");
 
         // Simulate a crash at this point, where `state.secret` still holds the old secret.
         let reloaded = Keyring::load(&secret(1), &*disk, dir.path()).expect("read");
-        assert_eq!(reloaded.in_force(&ca_under(2)), Some(secret(2)));
+        assert_eq!(reloaded.current_secret(&ca_with_secret(2)), Some(secret(2)));
 
-        reloaded.keep_in(Arc::clone(&disk), dir.path());
-        reloaded.note_in_force(&secret(2)).expect("noted");
+        reloaded.persist_in(Arc::clone(&disk), dir.path());
+        reloaded.save_current_secret(&secret(2)).expect("noted");
 
         // Simulate a crash at this point, where the old secret is only in `state.secrets`.
         let reloaded = Keyring::load(&secret(2), &*disk, dir.path()).expect("read");
         assert_eq!(
-            (reloaded.in_force(&ca_under(2)), reloaded.in_force(&ca_under(1))),
+            (
+                reloaded.current_secret(&ca_with_secret(2)),
+                reloaded.current_secret(&ca_with_secret(1))
+            ),
             (Some(secret(2)), Some(secret(1)))
         );
     }
 
     #[test]
     fn a_secret_is_never_printed() {
-        let shown = format!("{:?} {:?}", Hidden(secret(0xab)), Keyring::new(&secret(0xab)));
+        let shown = format!("{:?} {:?}", SecretBytes(secret(0xab)), Keyring::new(&secret(0xab)));
         assert!(!shown.contains("ab") && !shown.contains("171"), "{shown}");
     }
 }

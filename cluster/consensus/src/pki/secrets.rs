@@ -15,7 +15,7 @@
 //! ADR 44 for the reasons). A former state secret cannot decrypt any value that was set after its
 //! rotation.
 
-use super::ring::{Keyring, carried_by, check_carrying};
+use super::ring::{Keyring, check_payload, make_check_with_payload};
 use saltern_store::pillar::{SealedSecret, SealedValue};
 use saltern_store::{StoreError, Tables};
 use saltern_wire::crypto::PublicKey;
@@ -29,7 +29,7 @@ use zeroize::Zeroizing;
 const CONTEXT: &str = "secret";
 
 /// Data keys, indexed by their id, which is the public key of the pair that they were derived from.
-type Keys = BTreeMap<[u8; 32], Zeroizing<[u8; 32]>>;
+type DataKeyMap = BTreeMap<[u8; 32], Zeroizing<[u8; 32]>>;
 
 /// The reason why a master cannot read the value of a secret.
 #[derive(Debug, thiserror::Error)]
@@ -61,7 +61,7 @@ pub struct DataKeys {
     epoch: u64,
     /// The id of the data key with which new values are encrypted.
     current: PublicKey,
-    keys: Keys,
+    keys: DataKeyMap,
 }
 
 impl DataKeys {
@@ -70,26 +70,27 @@ impl DataKeys {
     ///
     /// Fails with `NoStateSecret` if this master does not have the current state secret. Also fails
     /// if the tables cannot be read or the key derivation fails.
-    pub fn of(tables: &Tables, ring: &Keyring) -> Result<Self, SecretError> {
+    pub fn load(tables: &Tables, ring: &Keyring) -> Result<Self, SecretError> {
         // Read the epoch before the secret. If a rotation happens in between, new values carry the
         // old epoch and the state machine rejects them.
-        let epoch = tables.secrets()?.epoch;
+        let epoch = tables.secret_epochs()?.epoch;
         let ca = tables.ca().ok_or(SecretError::NoStateSecret)?;
-        let secret = ring.in_force(&ca).ok_or(SecretError::NoStateSecret)?;
+        let secret = ring.current_secret(&ca).ok_or(SecretError::NoStateSecret)?;
 
         // The check value carries the earlier data keys, as pairs of a 32-byte id and a 32-byte
         // key.
-        let payload = carried_by(&secret, &ca.secret_check);
+        let payload = check_payload(&secret, &ca.secret_check);
         let (former, _) = payload.as_chunks::<32>().0.as_chunks::<2>();
-        let mut keys: Keys = former.iter().map(|[id, key]| (*id, Zeroizing::new(*key))).collect();
+        let mut keys: DataKeyMap =
+            former.iter().map(|[id, key]| (*id, Zeroizing::new(*key))).collect();
 
         // Derive the current data key from the state secret and the CA's public key.
-        let pair = Share::whole(&Zeroizing::new(blake3::derive_key(
+        let pair = Share::from_seed(&Zeroizing::new(blake3::derive_key(
             "saltern 2026 data key",
             secret.as_slice(),
         )));
         let current = pair.public_key();
-        keys.insert(current.0, pair.agree(&ca.public_key)?);
+        keys.insert(current.0, pair.diffie_hellman(&ca.public_key)?);
         Ok(Self { epoch, current, keys })
     }
 
@@ -126,7 +127,7 @@ impl DataKeys {
     ///
     /// The current data key is included even if it is unused, because a value encrypted with it may
     /// be about to be committed.
-    pub fn hand_on(
+    pub fn into_secret_check(
         mut self,
         secrets: &[SealedSecret],
         next: &[u8; 32],
@@ -135,7 +136,7 @@ impl DataKeys {
         self.keys.retain(|id, _| {
             *id == self.current.0 || secrets.iter().any(|secret| secret.value.key.0 == *id)
         });
-        check_with(&self.keys, next, entropy)
+        make_check_with_keys(&self.keys, next, entropy)
     }
 }
 
@@ -148,9 +149,10 @@ pub fn recover(
     next: &[u8; 32],
     entropy: &dyn Entropy,
 ) -> Vec<u8> {
-    let id_and_data_key =
-        |secret: &SealedSecret| Some((secret.value.key.0, root_key.agree(&secret.value.key).ok()?));
-    check_with(&secrets.iter().filter_map(id_and_data_key).collect(), next, entropy)
+    let id_and_data_key = |secret: &SealedSecret| {
+        Some((secret.value.key.0, root_key.diffie_hellman(&secret.value.key).ok()?))
+    };
+    make_check_with_keys(&secrets.iter().filter_map(id_and_data_key).collect(), next, entropy)
 }
 
 /// Reads the value of one secret, for this master's own use.
@@ -159,15 +161,15 @@ pub fn recover(
 pub fn read(tables: &Tables, ring: &Keyring, name: &str) -> Result<Zeroizing<String>, SecretError> {
     let secret = tables.sealed_secret(name)?;
     let secret = secret.ok_or_else(|| SecretError::NotFound(name.to_owned()))?;
-    DataKeys::of(tables, ring)?.open(&secret)
+    DataKeys::load(tables, ring)?.open(&secret)
 }
 
 /// Returns the check value for the state secret `secret`, with `keys` as its encrypted payload.
-fn check_with(keys: &Keys, secret: &[u8; 32], entropy: &dyn Entropy) -> Vec<u8> {
+fn make_check_with_keys(keys: &DataKeyMap, secret: &[u8; 32], entropy: &dyn Entropy) -> Vec<u8> {
     let payload = Zeroizing::new(
         keys.iter().flat_map(|(id, key)| [*id, **key]).flatten().collect::<Vec<u8>>(),
     );
-    check_carrying(secret, &payload, entropy)
+    make_check_with_payload(secret, &payload, entropy)
 }
 
 #[cfg(test)]
@@ -176,7 +178,7 @@ mod tests {
     use saltern_store::StoreHealth;
     use saltern_store::kv::memory::MemoryEngine;
     use saltern_wire::LogicalTime;
-    use saltern_wire::pillar::{Readers, SecretRecord};
+    use saltern_wire::pillar::{SecretReaders, SecretRecord};
     use std::path::Path;
     use std::sync::Arc;
 
@@ -194,10 +196,10 @@ mod tests {
 
     #[test]
     fn a_secret_that_was_sealed_with_an_unknown_key_is_unreadable() {
-        let keys = DataKeys { epoch: 1, current: PublicKey([1; 32]), keys: Keys::new() };
+        let keys = DataKeys { epoch: 1, current: PublicKey([1; 32]), keys: DataKeyMap::new() };
         let record = SecretRecord {
             name: "db".into(),
-            readers: Readers::default(),
+            readers: SecretReaders::default(),
             set: LogicalTime::ZERO,
             by: "root".into(),
         };

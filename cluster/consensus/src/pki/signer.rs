@@ -1,14 +1,14 @@
 //! One master's role in threshold signatures with the CA's key. This covers its key shares, the
 //! nonces of signatures in progress, and the statements that it is willing to sign.
 
-use super::Bearer;
+use super::CertificateSubject;
 use super::ring::Keyring;
 use parking_lot::{Mutex, MutexGuard};
 use saltern_store::{StoreError, Tables};
 use saltern_wire::MasterId;
 use saltern_wire::crypto::threshold::{Commitment, Nonces, Share, ThresholdError};
 use saltern_wire::crypto::{PublicKey, Signed};
-use saltern_wire::freshness::Newest;
+use saltern_wire::freshness::FreshnessStatement;
 use saltern_wire::master::{Certificate, MasterList};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -39,13 +39,13 @@ pub enum CaError {
 
 /// The maximum number of unfinished signatures that this master tracks for each requesting master.
 /// Beyond that, the requester's oldest one is dropped, so other requesters are unaffected.
-const BEGUN_MAX: usize = 256;
+const PENDING_SIGNATURES_MAX: usize = 256;
 
 /// A master's local state for threshold signatures with the CA's key, including its key shares and
 /// the nonces of signatures in progress.
 pub struct Signer {
     shares: Arc<Keyring>,
-    begun: Mutex<Begun>,
+    pending: Mutex<PendingSignatures>,
     /// The masters that have lost their share, possibly including this one, each with the number of
     /// the sharing that the share belonged to.
     lost: Mutex<BTreeMap<MasterId, u64>>,
@@ -57,15 +57,15 @@ pub struct Signer {
 /// The one-time nonces of signatures that have begun but not finished, by requesting master and
 /// signature number.
 #[derive(Default)]
-struct Begun {
+struct PendingSignatures {
     /// The most recently assigned signature number.
-    next: u64,
-    open: BTreeMap<MasterId, BTreeMap<u64, Nonces>>,
+    last_number: u64,
+    nonces: BTreeMap<MasterId, BTreeMap<u64, Nonces>>,
 }
 
 /// A signer's response in the first round of a threshold signature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Began {
+pub struct BeginSignatureReply {
     /// The number that identifies this signature in the second round.
     pub number: u64,
     /// The signer's commitment to its one-time nonces.
@@ -74,7 +74,7 @@ pub struct Began {
 
 /// The request for a signer's partial signature, in the second round of a threshold signature.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Finish {
+pub struct FinishSignatureRequest {
     /// The number that the signer assigned to this signature in the first round.
     pub number: u64,
     /// The statement to sign.
@@ -88,7 +88,7 @@ impl Signer {
     pub fn new(shares: Arc<Keyring>) -> Self {
         Self {
             shares,
-            begun: Mutex::default(),
+            pending: Mutex::default(),
             lost: Mutex::default(),
             dealer_failures: Mutex::default(),
         }
@@ -125,7 +125,7 @@ impl Signer {
     ///
     /// Fails if this master has no such share, or if the stored bytes are not a valid share.
     pub fn share(&self, number: u64) -> Result<Share, CaError> {
-        let bytes = self.shares.candidate(number);
+        let bytes = self.shares.find_by_epoch(number);
         let bytes = bytes.ok_or_else(|| {
             CaError::Share(format!("this master holds no share of the sharing {number}"))
         })?;
@@ -134,13 +134,13 @@ impl Signer {
 
     /// Stores the `nonces` for a signature that the master `requester` has begun, and returns the
     /// number that identifies the signature.
-    pub(crate) fn keep_nonces(&self, requester: MasterId, nonces: Nonces) -> u64 {
-        let mut pending = self.begun.lock();
-        pending.next += 1;
-        let number = pending.next;
-        let by_number = pending.open.entry(requester).or_default();
+    pub(crate) fn store_nonces(&self, requester: MasterId, nonces: Nonces) -> u64 {
+        let mut pending = self.pending.lock();
+        pending.last_number += 1;
+        let number = pending.last_number;
+        let by_number = pending.nonces.entry(requester).or_default();
         by_number.insert(number, nonces);
-        if by_number.len() > BEGUN_MAX {
+        if by_number.len() > PENDING_SIGNATURES_MAX {
             by_number.pop_first();
         }
         number
@@ -149,7 +149,7 @@ impl Signer {
     /// Removes and returns the nonces of signature `number` of `requester`, so that they can be
     /// used only once. Returns `None` if there are none.
     pub(crate) fn take_nonces(&self, requester: MasterId, number: u64) -> Option<Nonces> {
-        self.begun.lock().open.get_mut(&requester)?.remove(&number)
+        self.pending.lock().nonces.get_mut(&requester)?.remove(&number)
     }
 }
 
@@ -166,7 +166,7 @@ pub enum Signable {
     #[serde(rename = "Directory")]
     MasterList(u64, u64),
     /// An attestation, for minions that request it, that the current master list is the newest one.
-    Newest(Newest),
+    Newest(FreshnessStatement),
 }
 
 impl Signable {
@@ -179,15 +179,16 @@ impl Signable {
         match self {
             Self::Certificate(master) => Ok(Signed::message(&certificate_of(tables, *master)?)),
             Self::Tls(master) => {
-                let master_list = in_place(tables)?;
-                let ca = ca_of(tables)?;
+                let master_list = current_master_list(tables)?;
+                let ca = ca_public_key(tables)?;
                 let record = master_list.master(*master).ok_or_else(|| {
                     CaError::Rejected(format!("the master list does not name {master}"))
                 })?;
                 let cluster = master_list.cluster;
                 let public_key = &record.public_key;
                 let endpoints = &record.endpoints;
-                let subject = Bearer { cluster, master: *master, public_key, endpoints };
+                let subject =
+                    CertificateSubject { cluster, master: *master, public_key, endpoints };
                 subject.tls_message(&ca).map_err(|error| CaError::Rejected(error.to_string()))
             }
             Self::MasterList(generation, version) => {
@@ -203,7 +204,7 @@ impl Signable {
             }
             Self::Newest(newest) => {
                 // Attest only to the current master list, and only with the configured maximum age.
-                let master_list = in_place(tables)?;
+                let master_list = current_master_list(tables)?;
                 let current = (master_list.generation, master_list.version);
                 if (newest.cluster, newest.master_list) != (master_list.cluster, current) {
                     return Err(CaError::Rejected(format!(
@@ -231,7 +232,7 @@ impl Signable {
 /// Fails with `Rejected` if no master was assigned this id. Also fails if the cluster is not
 /// bootstrapped or the tables cannot be read.
 pub fn certificate_of(tables: &Tables, master: MasterId) -> Result<Certificate, CaError> {
-    let master_list = in_place(tables)?;
+    let master_list = current_master_list(tables)?;
     let joined = tables.masters()?.into_iter().find(|row| row.master == master);
     let row = joined.ok_or_else(|| CaError::Rejected(format!("no master has the id {master}")))?;
     let cluster = master_list.cluster;
@@ -241,12 +242,14 @@ pub fn certificate_of(tables: &Tables, master: MasterId) -> Result<Certificate, 
 
 /// Returns the master list that is currently in effect. Fails if the cluster is not bootstrapped or
 /// the list cannot be decoded.
-pub(crate) fn in_place(tables: &Tables) -> Result<MasterList, CaError> {
+pub(crate) fn current_master_list(tables: &Tables) -> Result<MasterList, CaError> {
     let signed = tables.master_list().ok_or(CaError::NoCluster)?;
-    signed.peek().map_err(|error| CaError::Rejected(format!("the master list: {error}")))
+    signed
+        .decode_unverified()
+        .map_err(|error| CaError::Rejected(format!("the master list: {error}")))
 }
 
 /// Returns the public key of the cluster's CA. Fails if the cluster is not bootstrapped.
-pub(crate) fn ca_of(tables: &Tables) -> Result<PublicKey, CaError> {
+pub(crate) fn ca_public_key(tables: &Tables) -> Result<PublicKey, CaError> {
     Ok(tables.ca().ok_or(CaError::NoCluster)?.public_key)
 }

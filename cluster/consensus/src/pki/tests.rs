@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);
 
 fn authority(seed: u8) -> Authority {
-    Authority::new(CLUSTER, Share::whole(&Zeroizing::new([seed; 32])))
+    Authority::new(CLUSTER, Share::from_seed(&Zeroizing::new([seed; 32])))
 }
 
 /// Returns complete credentials for the master with the id `master`, issued by `authority`.
@@ -85,7 +85,7 @@ fn credentials(authority: &Authority, master: u64) -> Credentials {
 ///
 /// Returns the master id in the client's certificate, or `None` if the client presented none. Fails
 /// with the client's error, or else the server's.
-async fn meet(
+async fn handshake(
     server: ServerConfig,
     client: ClientConfig,
     name: rustls::pki_types::ServerName<'static>,
@@ -120,24 +120,24 @@ async fn meet(
 }
 
 #[tokio::test]
-async fn masters_of_one_cluster_know_each_other() {
+async fn masters_of_one_cluster_authenticate_each_other() {
     let ca = authority(1);
     let one = credentials(&ca, 1);
     let two = credentials(&ca, 2);
     let server = tls::mesh_server(&one).expect("server");
     let client = tls::mesh_client(&two).expect("client");
     let name = tls::mesh_name(&two, MasterId(1)).expect("name");
-    assert_eq!(meet(server, client, name).await, Ok(Some(MasterId(2))));
+    assert_eq!(handshake(server, client, name).await, Ok(Some(MasterId(2))));
 }
 
 #[tokio::test]
-async fn another_master_of_the_cluster_is_not_the_wanted_one() {
+async fn a_client_rejects_a_master_other_than_the_one_it_dialled() {
     let ca = authority(1);
     let one = credentials(&ca, 1);
     let two = credentials(&ca, 2);
     let server = tls::mesh_server(&one).expect("server");
     let client = tls::mesh_client(&two).expect("client");
-    let refused = meet(server, client, tls::mesh_name(&two, MasterId(3)).expect("name")).await;
+    let refused = handshake(server, client, tls::mesh_name(&two, MasterId(3)).expect("name")).await;
     assert!(
         refused.as_ref().is_err_and(|cause| cause.contains("not valid for name")),
         "{refused:?}"
@@ -150,14 +150,14 @@ async fn masters_under_another_ca_are_refused_by_both_sides() {
     let theirs = credentials(&authority(2), 2);
     let server = tls::mesh_server(&ours).expect("server");
     let name = tls::mesh_name(&theirs, MasterId(1)).expect("name");
-    let refused = meet(server, tls::mesh_client(&theirs).expect("client"), name.clone()).await;
+    let refused = handshake(server, tls::mesh_client(&theirs).expect("client"), name.clone()).await;
     assert!(refused.is_err(), "the client believed a server of another cluster: {refused:?}");
 
     // The server rejects a client that trusts our CA but presents a certificate from another CA.
     let mut impostor = credentials(&authority(2), 2);
     impostor.ca_certificate = ours.ca_certificate.clone();
     let server = tls::mesh_server(&ours).expect("server");
-    let refused = meet(server, tls::mesh_client(&impostor).expect("client"), name).await;
+    let refused = handshake(server, tls::mesh_client(&impostor).expect("client"), name).await;
     assert!(refused.is_err(), "the server believed a client of another cluster: {refused:?}");
 }
 
@@ -167,26 +167,29 @@ async fn no_peer_enters_the_mesh_without_a_certificate() {
     let mut client = tls::pinned_client(ours.ca_fingerprint()).expect("client");
     client.alpn_protocols = vec![tls::ALPN_MESH.to_vec()];
     let name = tls::mesh_name(&ours, MasterId(1)).expect("name");
-    let refused = meet(tls::mesh_server(&ours).expect("server"), client, name).await;
+    let refused = handshake(tls::mesh_server(&ours).expect("server"), client, name).await;
     assert!(refused.is_err(), "{refused:?}");
 }
 
 #[tokio::test]
-async fn a_joiner_believes_the_pinned_ca_only() {
+async fn a_joiner_trusts_only_the_pinned_ca() {
     let ours = credentials(&authority(1), 1);
     let pinned = tls::pinned_client(ours.ca_fingerprint()).expect("client");
     let name = rustls::pki_types::ServerName::try_from("balancer.example.org").expect("name");
-    assert_eq!(meet(tls::api_server(&ours).expect("server"), pinned, name.clone()).await, Ok(None));
+    assert_eq!(
+        handshake(tls::api_server(&ours).expect("server"), pinned, name.clone()).await,
+        Ok(None)
+    );
 
     let other = tls::pinned_client(authority(2).public_key().fingerprint()).expect("client");
-    let refused = meet(tls::api_server(&ours).expect("server"), other, name.clone()).await;
+    let refused = handshake(tls::api_server(&ours).expect("server"), other, name.clone()).await;
     assert!(refused.as_ref().is_err_and(|cause| cause.contains("UnknownIssuer")), "{refused:?}");
 
     // A server is also rejected if it presents the pinned CA with a leaf that this CA never signed.
     let mut impostor = credentials(&authority(2), 1);
     impostor.ca_certificate = ours.ca_certificate.clone();
     let pinned = tls::pinned_client(ours.ca_fingerprint()).expect("client");
-    let refused = meet(tls::api_server(&impostor).expect("server"), pinned, name).await;
+    let refused = handshake(tls::api_server(&impostor).expect("server"), pinned, name).await;
     assert!(refused.is_err(), "{refused:?}");
 }
 
@@ -201,12 +204,12 @@ fn a_certificate_names_one_master_of_one_cluster() {
 }
 
 #[test]
-fn what_is_signed_elsewhere_makes_the_same_certificate() {
+fn a_detached_signature_yields_the_same_certificate() {
     let ca = authority(1);
     let one = credentials(&authority(1), 1);
     let public_key = one.identity.public_key();
     let endpoints = one.endpoints.clone();
-    let subject = Bearer {
+    let subject = CertificateSubject {
         cluster: CLUSTER,
         master: MasterId(1),
         public_key: &public_key,
@@ -223,13 +226,13 @@ fn what_is_signed_elsewhere_makes_the_same_certificate() {
 
 /// An in-memory disk on which writing a chosen file fails.
 #[derive(Default)]
-struct Directory {
+struct FakeDisk {
     files: Mutex<BTreeMap<PathBuf, Vec<u8>>>,
     /// The name of the file whose write fails as if the disk were full.
     full_at: Option<&'static str>,
 }
 
-impl Disk for Directory {
+impl Disk for FakeDisk {
     fn read(&self, path: &Path, _bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
         Ok(self.files.lock().get(path).cloned())
     }
@@ -263,8 +266,8 @@ impl Disk for Directory {
 }
 
 #[test]
-fn what_is_stored_is_loaded_and_nothing_else() {
-    let disk = Directory::default();
+fn stored_credentials_load_and_a_bad_file_is_named() {
+    let disk = FakeDisk::default();
     let dir = Path::new("data");
     assert!(matches!(
         Credentials::load(&disk, dir),
@@ -307,7 +310,7 @@ fn what_is_stored_is_loaded_and_nothing_else() {
 #[test]
 fn a_full_disk_leaves_no_trace() {
     for full_at in credentials::FILES {
-        let disk = Directory { full_at: Some(full_at), ..Directory::default() };
+        let disk = FakeDisk { full_at: Some(full_at), ..FakeDisk::default() };
         let error =
             credentials(&authority(1), 1).store(&disk, Path::new("data")).expect_err("full");
         assert!(error.to_string().contains(full_at), "{error}");
@@ -316,7 +319,7 @@ fn a_full_disk_leaves_no_trace() {
 }
 
 #[tokio::test]
-async fn strangers_who_say_nothing_keep_no_master_out() {
+async fn idle_connections_do_not_keep_a_master_from_connecting() {
     let authority = authority(1);
     let mesh_of = |master| {
         let credentials = Arc::new(credentials(&authority, master));

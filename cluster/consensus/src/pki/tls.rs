@@ -14,7 +14,7 @@
 //! a resumed session skips the certificate check. Certificates are validated at a fixed instant, so
 //! that no guarantee depends on a wall clock.
 
-use super::page::ByClient;
+use super::page::CertificateResolver;
 use super::{Credentials, PkiError, certified_key, dns_names};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -49,11 +49,11 @@ pub fn mesh_server(credentials: &Credentials) -> Result<ServerConfig, PkiError> 
     let provider = provider();
     let roots = roots(&credentials.ca_certificate)?;
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone()).build()?;
-    let mut config = ServerConfig::builder_with_details(provider, Arc::new(Timeless))
+    let mut config = ServerConfig::builder_with_details(provider, Arc::new(FixedTime))
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(verifier)
         .with_single_cert(vec![credentials.tls_certificate.clone()], private_key(credentials))?;
-    no_resumption(&mut config);
+    disable_resumption(&mut config);
     config.alpn_protocols = vec![ALPN_MESH.to_vec()];
     Ok(config)
 }
@@ -63,7 +63,7 @@ pub fn mesh_server(credentials: &Credentials) -> Result<ServerConfig, PkiError> 
 ///
 /// Fails if rustls rejects the key or a certificate.
 pub fn mesh_client(credentials: &Credentials) -> Result<ClientConfig, PkiError> {
-    let mut config = ClientConfig::builder_with_details(provider(), Arc::new(Timeless))
+    let mut config = ClientConfig::builder_with_details(provider(), Arc::new(FixedTime))
         .with_protocol_versions(&[&TLS13])?
         .with_root_certificates(roots(&credentials.ca_certificate)?)
         .with_client_auth_cert(
@@ -92,18 +92,18 @@ pub fn mesh_name(
 /// presents the certificate `page` to clients that do not support ed25519, such as browsers.
 ///
 /// Fails if rustls rejects the master's key.
-pub fn page_server(
+pub fn api_and_browser_server(
     credentials: &Credentials,
     page: Arc<CertifiedKey>,
 ) -> Result<ServerConfig, PkiError> {
     let chain = vec![credentials.tls_certificate.clone(), credentials.ca_certificate.clone()];
     let key = ring::sign::any_supported_type(&private_key(credentials))?;
     let cluster = Arc::new(CertifiedKey::new(chain, key));
-    let mut config = ServerConfig::builder_with_details(provider(), Arc::new(Timeless))
+    let mut config = ServerConfig::builder_with_details(provider(), Arc::new(FixedTime))
         .with_protocol_versions(&[&TLS13])?
         .with_no_client_auth()
-        .with_cert_resolver(Arc::new(ByClient { cluster, page }));
-    no_resumption(&mut config);
+        .with_cert_resolver(Arc::new(CertificateResolver { cluster, browser: page }));
+    disable_resumption(&mut config);
     config.alpn_protocols = vec![ALPN_API.to_vec()];
     Ok(config)
 }
@@ -114,11 +114,11 @@ pub fn page_server(
 /// Fails if rustls rejects the key or a certificate.
 pub fn api_server(credentials: &Credentials) -> Result<ServerConfig, PkiError> {
     let chain = vec![credentials.tls_certificate.clone(), credentials.ca_certificate.clone()];
-    let mut config = ServerConfig::builder_with_details(provider(), Arc::new(Timeless))
+    let mut config = ServerConfig::builder_with_details(provider(), Arc::new(FixedTime))
         .with_protocol_versions(&[&TLS13])?
         .with_no_client_auth()
         .with_single_cert(chain, private_key(credentials))?;
-    no_resumption(&mut config);
+    disable_resumption(&mut config);
     config.alpn_protocols = vec![ALPN_API.to_vec()];
     Ok(config)
 }
@@ -129,8 +129,8 @@ pub fn api_server(credentials: &Credentials) -> Result<ServerConfig, PkiError> {
 /// Fails if the crypto provider does not support TLS 1.3.
 pub fn pinned_client(ca_fingerprint: Fingerprint) -> Result<ClientConfig, PkiError> {
     let provider = provider();
-    let verifier = Arc::new(Pinned { ca_fingerprint, provider: provider.clone() });
-    let mut config = ClientConfig::builder_with_details(provider, Arc::new(Timeless))
+    let verifier = Arc::new(PinnedCaVerifier { ca_fingerprint, provider: provider.clone() });
+    let mut config = ClientConfig::builder_with_details(provider, Arc::new(FixedTime))
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(verifier)
@@ -154,7 +154,7 @@ fn private_key(credentials: &Credentials) -> PrivateKeyDer<'static> {
     PrivateKeyDer::Pkcs8(super::pkcs8(&credentials.identity))
 }
 
-fn no_resumption(config: &mut ServerConfig) {
+fn disable_resumption(config: &mut ServerConfig) {
     config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
 }
@@ -162,26 +162,26 @@ fn no_resumption(config: &mut ServerConfig) {
 /// A time provider that makes rustls validate certificates at a fixed instant, 2030-01-01. All of
 /// the cluster's certificates are valid then, so the wall clock does not matter.
 #[derive(Debug)]
-struct Timeless;
+struct FixedTime;
 
 /// The instant at which certificates are validated, 2030-01-01, in Unix seconds.
-const TIMELESS_UNIX_SECONDS: u64 = 1_893_456_000;
+const FIXED_TIME_UNIX_SECONDS: u64 = 1_893_456_000;
 
-impl TimeProvider for Timeless {
+impl TimeProvider for FixedTime {
     fn current_time(&self) -> Option<UnixTime> {
-        Some(UnixTime::since_unix_epoch(Duration::from_secs(TIMELESS_UNIX_SECONDS)))
+        Some(UnixTime::since_unix_epoch(Duration::from_secs(FIXED_TIME_UNIX_SECONDS)))
     }
 }
 
 /// A server certificate verifier that knows only the fingerprint of the cluster's CA. The server
 /// must include the CA's certificate in its chain.
 #[derive(Debug)]
-struct Pinned {
+struct PinnedCaVerifier {
     ca_fingerprint: Fingerprint,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for Pinned {
+impl ServerCertVerifier for PinnedCaVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

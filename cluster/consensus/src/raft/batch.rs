@@ -19,7 +19,7 @@
 //! proposals overtake bulk proposals that have not been handed over yet.
 
 use crate::raft::group::GroupError;
-use crate::raft::types::{Logged, Raft, Types, Writer, Written};
+use crate::raft::types::{EncodedProposal, Raft, Types, WriteReplySender, Written};
 use futures::future::{Fuse, FusedFuture};
 use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
@@ -49,14 +49,14 @@ const COMMIT_WAIT_MAX: Duration = Duration::from_millis(5);
 /// The handle is cheap to clone. The task ends when the last clone is dropped.
 #[derive(Clone)]
 pub(super) struct ProposalBatcher {
-    control: mpsc::Sender<Waiting>,
-    bulk: mpsc::Sender<Waiting>,
+    control: mpsc::Sender<QueuedProposal>,
+    bulk: mpsc::Sender<QueuedProposal>,
 }
 
 /// A queued proposal, with the channel on which its writer waits for the result.
-struct Waiting {
-    logged: Logged,
-    answer: Writer,
+struct QueuedProposal {
+    proposal: EncodedProposal,
+    reply: WriteReplySender,
 }
 
 impl ProposalBatcher {
@@ -73,19 +73,26 @@ impl ProposalBatcher {
     ///
     /// Fails with `NotLeader` if this master does not lead, with `Unknown` if the proposal may or
     /// may not be committed, and with `Stopped` if the batcher or the Raft core has stopped.
-    pub(super) async fn write(&self, logged: Logged, bulk: bool) -> Result<Written, GroupError> {
+    pub(super) async fn write(
+        &self,
+        logged: EncodedProposal,
+        bulk: bool,
+    ) -> Result<Written, GroupError> {
         let (answer, answered) = oneshot::channel();
         let queue = if bulk { &self.bulk } else { &self.control };
         let stopped = || GroupError::Stopped("the proposal batcher has stopped".into());
-        queue.send(Waiting { logged, answer }).await.map_err(|_| stopped())?;
+        queue
+            .send(QueuedProposal { proposal: logged, reply: answer })
+            .await
+            .map_err(|_| stopped())?;
         answered.await.map_err(|_| stopped())?
     }
 }
 
 /// The receiving ends of the control queue and the bulk queue.
 struct Queues {
-    control: mpsc::Receiver<Waiting>,
-    bulk: mpsc::Receiver<Waiting>,
+    control: mpsc::Receiver<QueuedProposal>,
+    bulk: mpsc::Receiver<QueuedProposal>,
 }
 
 impl Queues {
@@ -93,7 +100,7 @@ impl Queues {
     /// first.
     ///
     /// Returns `None` once every sender is dropped.
-    async fn next(&mut self) -> Option<Vec<Waiting>> {
+    async fn next(&mut self) -> Option<Vec<QueuedProposal>> {
         let mut batch = Vec::new();
         let mut bulk = Vec::new();
         tokio::select! {
@@ -103,11 +110,12 @@ impl Queues {
         }
 
         // Add the proposals that are already queued. Each queue may fill half of the entries.
-        let mut bytes: usize = batch.iter().chain(&bulk).map(|waiting| waiting.logged.len()).sum();
+        let mut bytes: usize =
+            batch.iter().chain(&bulk).map(|waiting| waiting.proposal.len()).sum();
         for (queue, taken) in [(&mut self.control, &mut batch), (&mut self.bulk, &mut bulk)] {
             while taken.len() < ENTRIES_MAX / 2 && bytes < BYTES_MAX {
                 let Ok(waiting) = queue.try_recv() else { break };
-                bytes += waiting.logged.len();
+                bytes += waiting.proposal.len();
                 taken.push(waiting);
             }
         }
@@ -116,7 +124,7 @@ impl Queues {
 
         // A caller that gave up was told that the outcome is unknown, so its proposal may be
         // dropped.
-        batch.retain(|waiting| !waiting.answer.is_closed());
+        batch.retain(|waiting| !waiting.reply.is_closed());
         Some(batch)
     }
 }
@@ -137,15 +145,15 @@ async fn run(raft: Raft, mut queues: Queues) {
 
         let Some(batch) = batch else { break };
         let Some(last) = batch.last() else { continue };
-        wait_limit.set(overdue(last.logged.mark()).fuse());
+        wait_limit.set(commit_wait_elapsed(last.proposal.on_flushed()).fuse());
 
         let entries: Vec<_> =
-            batch.into_iter().map(|waiting| waiting.logged.for_writer(waiting.answer)).collect();
+            batch.into_iter().map(|waiting| waiting.proposal.with_writer(waiting.reply)).collect();
         match raft.client_write_many(entries.clone()).await {
-            Ok(results) => in_flight.push(land(results, entries)),
+            Ok(results) => in_flight.push(reply_to_writers(results, entries)),
             Err(fatal) => {
                 for entry in &entries {
-                    entry.answer(Err(GroupError::Stopped(fatal.to_string())));
+                    entry.reply(Err(GroupError::Stopped(fatal.to_string())));
                 }
             }
         }
@@ -157,7 +165,7 @@ async fn run(raft: Raft, mut queues: Queues) {
 
 /// Waits until `flushed` signals that a batch is on this master's disk, and then for
 /// [`COMMIT_WAIT_MAX`]. After that, the next batch may start even if this one is not committed.
-async fn overdue(flushed: oneshot::Receiver<()>) {
+async fn commit_wait_elapsed(flushed: oneshot::Receiver<()>) {
     // An error means that the core has refused the batch.
     if flushed.await.is_ok() {
         tokio::time::sleep(COMMIT_WAIT_MAX).await;
@@ -170,9 +178,9 @@ async fn overdue(flushed: oneshot::Receiver<()>) {
 /// If the Raft core stops, `results` yields one error and ends, however many writers still wait.
 /// The remaining writers get `GroupError::Unknown`. The stream is fused because openraft's stream
 /// panics if it is polled after its end.
-async fn land(
+async fn reply_to_writers(
     results: BoxStream<'static, Result<WriteResult<Types>, Fatal<Types>>>,
-    entries: Vec<Logged>,
+    entries: Vec<EncodedProposal>,
 ) {
     let mut results = results.fuse();
     for entry in entries {
@@ -191,7 +199,7 @@ async fn land(
             | None => Err(GroupError::Unknown),
             Some(Err(fatal)) => Err(GroupError::Stopped(fatal.to_string())),
         };
-        entry.answer(outcome);
+        entry.reply(outcome);
     }
 }
 
@@ -202,7 +210,9 @@ mod tests {
     /// Returns a result stream like that of a Raft core that stops. It yields `rejections` "not the
     /// leader" results and one fatal error. Like openraft's stream, it must not be polled after its
     /// end.
-    fn stopping(rejections: usize) -> BoxStream<'static, Result<WriteResult<Types>, Fatal<Types>>> {
+    fn results_of_stopping_core(
+        rejections: usize,
+    ) -> BoxStream<'static, Result<WriteResult<Types>, Fatal<Types>>> {
         Box::pin(futures::stream::unfold(Some(rejections), |left| async move {
             let left = left?;
             match left {
@@ -218,12 +228,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn everyone_of_a_batch_is_answered_when_the_core_stops_in_its_middle() {
+    async fn every_writer_gets_a_reply_when_the_core_stops_mid_batch() {
         let (senders, receivers): (Vec<_>, Vec<_>) = (0..6).map(|_| oneshot::channel()).unzip();
-        let entries =
-            senders.into_iter().map(|writer| Logged::from_bytes(Vec::new()).for_writer(writer));
+        let entries = senders
+            .into_iter()
+            .map(|writer| EncodedProposal::from_bytes(Vec::new()).with_writer(writer));
 
-        land(stopping(2), entries.collect()).await;
+        reply_to_writers(results_of_stopping_core(2), entries.collect()).await;
         let mut replies = Vec::new();
         for receiver in receivers {
             replies.push(receiver.await.expect("an answer"));

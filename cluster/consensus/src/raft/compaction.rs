@@ -25,19 +25,19 @@ struct LogSize {
     /// The index of the last purged entry, or 0 if none was purged.
     purged: u64,
     /// The size in bytes of the entries after the newest snapshot.
-    behind: u64,
+    bytes_since_snapshot: u64,
     /// The index up to which the log must be purged to fit `log_keep_bytes`, or 0 if it already
     /// fits.
-    leaving: u64,
+    purge_target: u64,
 }
 
 impl LogSize {
     /// Returns the work that is due. A snapshot is due after more than `compact_bytes` of new
     /// entries. A purge never goes beyond the newest snapshot.
     fn due(&self, compact_bytes: u64) -> Compaction {
-        let purge = self.leaving.min(self.snapshot);
+        let purge = self.purge_target.min(self.snapshot);
         Compaction {
-            snapshot: self.behind > compact_bytes,
+            snapshot: self.bytes_since_snapshot > compact_bytes,
             purge: (purge > self.purged).then_some(purge),
         }
     }
@@ -54,8 +54,8 @@ impl Group {
         let size = LogSize {
             snapshot,
             purged: self.log.purged().map_or(0, |purged| purged.index),
-            behind: self.log.bytes_after(snapshot),
-            leaving: self.log.index_leaving(self.config.log_keep_bytes),
+            bytes_since_snapshot: self.log.bytes_after(snapshot),
+            purge_target: self.log.purge_index_to_retain(self.config.log_keep_bytes),
         };
 
         let due = size.due(self.config.log_compact_bytes);
@@ -94,9 +94,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_snapshot_covers_goes_and_nothing_else() {
+    fn only_entries_covered_by_a_snapshot_are_purged() {
         let size = |snapshot, purged, behind, leaving| {
-            LogSize { snapshot, purged, behind, leaving }.due(100)
+            LogSize { snapshot, purged, bytes_since_snapshot: behind, purge_target: leaving }
+                .due(100)
         };
         let nothing = Compaction { snapshot: false, purge: None };
         assert_eq!(size(50, 10, 100, 0), nothing);

@@ -14,14 +14,16 @@
 //! the former cluster can therefore have given this master other entries with the same term and
 //! index.
 
-use super::machine::items;
-use super::types::{Entry, LogId, LogRecord, Logged, Membership, Types, Vote, pack, unpack};
+use super::machine::decode_entries;
+use super::types::{
+    EncodedProposal, Entry, LogId, LogRecord, Membership, Types, Vote, pack, unpack,
+};
 use openraft::EntryPayload;
 use openraft::alias::LeaderIdOf;
 use openraft::entry::RaftEntry;
 use openraft::vote::RaftLeaderId;
 use saltern_store::command::Proposal;
-use saltern_store::log::Done;
+use saltern_store::log::WriteCallback;
 use saltern_store::{Log, Tables};
 use saltern_wire::io::Address;
 use saltern_wire::{LogicalTime, MasterId};
@@ -52,7 +54,7 @@ pub enum ForceNewClusterError {
 
 /// A summary of a stopped master's Raft state: its term, log positions and membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Extent {
+pub struct LogExtent {
     /// The newest term that this master has voted in.
     pub term: u64,
     /// The index of the last entry that this master holds, or 0 if it holds none.
@@ -76,7 +78,7 @@ pub struct Extent {
 ///
 /// Fails with `Store` if the log cannot be read, and with `Unreadable` if stored data cannot be
 /// decoded.
-pub fn extent(log: &Log<LogRecord>, tables: &Tables) -> Result<Extent, ForceNewClusterError> {
+pub fn extent(log: &Log<LogRecord>, tables: &Tables) -> Result<LogExtent, ForceNewClusterError> {
     let unreadable = |what: &str| {
         let what = what.to_owned();
         move |cause: String| ForceNewClusterError::Unreadable { what, cause }
@@ -100,7 +102,7 @@ pub fn extent(log: &Log<LogRecord>, tables: &Tables) -> Result<Extent, ForceNewC
         .map(|applied_membership| applied_membership.membership().clone())
         .unwrap_or_default();
     let mut last_stamp = LogicalTime::ZERO;
-    each(log, tables.applied_index() + 1, |entry| {
+    for_each_entry(log, tables.applied_index() + 1, |entry| {
         match &entry.payload {
             EntryPayload::Membership(newer) => membership = newer.clone(),
             EntryPayload::Normal(logged) => {
@@ -113,9 +115,9 @@ pub fn extent(log: &Log<LogRecord>, tables: &Tables) -> Result<Extent, ForceNewC
         Ok(())
     })?;
 
-    let last = end(log, tables)?;
+    let last = last_log_id(log, tables)?;
     let ids = |ids: Vec<u64>| ids.into_iter().map(MasterId).collect();
-    Ok(Extent {
+    Ok(LogExtent {
         term: vote.map_or(0, |vote| vote.leader_id().term()),
         last: last.as_ref().map_or(0, LogId::index),
         last_term: last.as_ref().map_or(0, |last| last.committed_leader_id().term()),
@@ -129,7 +131,10 @@ pub fn extent(log: &Log<LogRecord>, tables: &Tables) -> Result<Extent, ForceNewC
 
 /// Returns the highest log id among the last log entry, the last purged entry and the last entry
 /// applied to the tables. Returns `None` if there never was an entry.
-fn end(log: &Log<LogRecord>, tables: &Tables) -> Result<Option<LogId>, ForceNewClusterError> {
+fn last_log_id(
+    log: &Log<LogRecord>,
+    tables: &Tables,
+) -> Result<Option<LogId>, ForceNewClusterError> {
     let unreadable =
         |cause| ForceNewClusterError::Unreadable { what: "the log's beginning".into(), cause };
     let last = log.last()?.map(|record| record.0.log_id);
@@ -140,7 +145,7 @@ fn end(log: &Log<LogRecord>, tables: &Tables) -> Result<Option<LogId>, ForceNewC
 }
 
 /// Calls `visit` for every log entry from index `from` on, and stops at the first error.
-fn each(
+fn for_each_entry(
     log: &Log<LogRecord>,
     from: u64,
     mut visit: impl FnMut(&Entry) -> Result<(), ForceNewClusterError>,
@@ -161,8 +166,8 @@ fn each(
 ///
 /// Fails if an entry cannot be read or applied.
 pub fn replay(log: &Log<LogRecord>, copy: &Tables) -> Result<(), ForceNewClusterError> {
-    each(log, copy.applied_index() + 1, |entry| {
-        copy.apply(&items(copy, std::slice::from_ref(entry))?)?;
+    for_each_entry(log, copy.applied_index() + 1, |entry| {
+        copy.apply(&decode_entries(copy, std::slice::from_ref(entry))?)?;
         Ok(())
     })
 }
@@ -172,12 +177,15 @@ pub fn replay(log: &Log<LogRecord>, copy: &Tables) -> Result<(), ForceNewCluster
 ///
 /// Fails with `Unreadable` if the tables have no log position, and with `Write` if the log cannot
 /// be written.
-pub fn begin(log: &Log<LogRecord>, tables: &Tables) -> Result<(), ForceNewClusterError> {
+pub fn start_log_after_tables(
+    log: &Log<LogRecord>,
+    tables: &Tables,
+) -> Result<(), ForceNewClusterError> {
     let position = tables.position().ok_or_else(|| ForceNewClusterError::Unreadable {
         what: "the position of the state".into(),
         cause: "it has none".into(),
     })?;
-    Ok(synced(|done| log.purge(tables.applied_index(), position, done))?)
+    Ok(write_durably(|done| log.purge(tables.applied_index(), position, done))?)
 }
 
 /// Appends a membership in which `sole_voter`, reachable at `mesh`, is the only voter, followed by
@@ -185,7 +193,7 @@ pub fn begin(log: &Log<LogRecord>, tables: &Tables) -> Result<(), ForceNewCluste
 /// last appended entry.
 ///
 /// Fails if the stored Raft state cannot be read or decoded, or if the log cannot be written.
-pub fn carry_on(
+pub fn continue_as_sole_voter(
     log: &Log<LogRecord>,
     tables: &Tables,
     sole_voter: MasterId,
@@ -195,13 +203,13 @@ pub fn carry_on(
     // Move to a term that is higher than any that this master has seen.
     let extent = extent(log, tables)?;
     let term = extent.term.max(extent.last_term) + 1;
-    synced(|done| log.save_vote(pack(&Vote::new(term, sole_voter.0)), done))?;
+    write_durably(|done| log.save_vote(pack(&Vote::new(term, sole_voter.0)), done))?;
 
     let log_end = log.last_index().or(log.purged().map(|purged| purged.index)).unwrap_or(0);
     if log_end < tables.applied_index() {
         // Entries that a majority held were applied before this master had written them to its own
         // log. Continue the log after them, as the Raft core does when it starts.
-        begin(log, tables)?;
+        start_log_after_tables(log, tables)?;
     }
 
     let leader = LeaderIdOf::<Types>::new(term, sole_voter.0).to_committed();
@@ -214,20 +222,21 @@ pub fn carry_on(
 
     // Append everything in one call, so that a crash leaves all new entries or none.
     let log_id_at = |offset| LogId::new(leader.clone(), extent.last + offset);
-    let proposals =
-        force_new_cluster.into_iter().map(|proposal| EntryPayload::Normal(Logged::new(proposal)));
+    let proposals = force_new_cluster
+        .into_iter()
+        .map(|proposal| EntryPayload::Normal(EncodedProposal::new(proposal)));
     let payloads = std::iter::once(EntryPayload::Membership(membership)).chain(proposals);
     let entries: Vec<_> = payloads
         .zip(1_u64..)
         .map(|(payload, offset)| LogRecord(Entry::new(log_id_at(offset), payload)))
         .collect();
     let last = extent.last + entries.len() as u64;
-    synced(|done| log.append(entries, done))?;
+    write_durably(|done| log.append(entries, done))?;
     Ok(last)
 }
 
 /// Starts `write` with a completion callback, and blocks this thread until the write is durable.
-fn synced(write: impl FnOnce(Done)) -> std::io::Result<()> {
+fn write_durably(write: impl FnOnce(WriteCallback)) -> std::io::Result<()> {
     let (sender, receiver) = mpsc::sync_channel(1);
     write(Box::new(move |result| {
         // The send cannot fail, because this function waits on the receiver below.

@@ -5,22 +5,22 @@
 
 use crate::mesh::Mesh;
 use crate::raft::batch::ProposalBatcher;
-use crate::raft::leader_contact::{Heard, LeaderContact};
+use crate::raft::leader_contact::{LeaderContact, LeaderContactTimes};
 use crate::raft::log::RaftLog;
 use crate::raft::machine::Machine;
 use crate::raft::meters::Meters;
-use crate::raft::metrics_view::{Leading, MetricsView};
+use crate::raft::metrics_view::{LeaderSummary, MetricsView};
 use crate::raft::network::NetworkFactory;
 use crate::raft::restart::RestartGuard;
 use crate::raft::service::RaftService;
 use crate::raft::timers;
-use crate::raft::types::{LogRecord, Logged, Raft, Written};
+use crate::raft::types::{EncodedProposal, LogRecord, Raft, Written};
 use openraft::error::{LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy;
 use openraft::{ChangeMembers, Config, SnapshotPolicy};
 use saltern_store::Log;
 use saltern_store::command::Proposal;
-use saltern_store::kv::Pressure;
+use saltern_store::kv::WritePressure;
 use saltern_wire::io::{Address, Clock};
 use saltern_wire::profile::Timing;
 use saltern_wire::testing::planted::{self, Planted};
@@ -45,7 +45,7 @@ const LOG_KEEP_BYTES: u64 = 64 * 1024 * 1024;
 /// The minimum time that [`Group::changed`] waits. Every write that the Raft core rejects also
 /// changes its metrics. Without this delay, a caller that retries on every change would spin while
 /// there is no quorum.
-const REST: Duration = Duration::from_millis(2);
+const CHANGE_WAIT_MIN: Duration = Duration::from_millis(2);
 
 /// The timing and log compaction settings of the Raft group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl Default for GroupConfig {
 
 impl GroupConfig {
     /// Sets the heartbeat interval and the election timeouts from a timing profile.
-    pub fn follow(&mut self, timing: Timing) {
+    pub fn set_timing(&mut self, timing: Timing) {
         let Timing { heartbeat_ms, election_ms_min, election_ms_max } = timing;
         *self = Self { heartbeat_ms, election_ms_min, election_ms_max, ..self.clone() };
     }
@@ -268,15 +268,15 @@ impl Group {
     /// may not be committed, and with `Stopped` if the Raft core has stopped.
     pub async fn write(&self, proposal: Proposal, bulk: bool) -> Result<Written, GroupError> {
         if planted::is(Planted::FanOutBeforeCommit) && self.leading().is_self {
-            self.machine.announce(&proposal);
+            self.machine.announce_uncommitted_job(&proposal);
         }
-        self.batcher.write(Logged::new(proposal), bulk).await
+        self.batcher.write(EncodedProposal::new(proposal), bulk).await
     }
 
     /// Checks that the Raft core responds, by sending it a request that does nothing.
     ///
     /// Fails with `Stopped` if the core has stopped.
-    pub async fn pulse(&self) -> Result<(), GroupError> {
+    pub async fn ping_core(&self) -> Result<(), GroupError> {
         self.raft
             .with_raft_state(|_| ())
             .await
@@ -328,7 +328,7 @@ impl Group {
     /// died between the change's two log entries.
     ///
     /// Fails with `Membership` if the change is refused.
-    pub async fn settle_voters(&self) -> Result<(), GroupError> {
+    pub async fn finish_joint_change(&self) -> Result<(), GroupError> {
         let changed =
             self.raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await;
         changed.map(drop).map_err(|error| GroupError::Membership(error.to_string()))
@@ -378,7 +378,7 @@ impl Group {
 
     /// Returns a short summary of the current leadership. It takes no lock, because it is called
     /// for every proposal and every ping.
-    pub fn leading(&self) -> Leading {
+    pub fn leading(&self) -> LeaderSummary {
         self.metrics_view.leading()
     }
 
@@ -390,7 +390,7 @@ impl Group {
     /// Returns this master's current view of the leader, the membership and log progress.
     pub fn leader_state(&self) -> LeaderState {
         let metrics = self.metrics_view.metrics();
-        let Leading { leader, is_self, term, quorum_age, .. } = Leading::of(&metrics);
+        let LeaderSummary { leader, is_self, term, quorum_age, .. } = LeaderSummary::of(&metrics);
 
         let membership = metrics.membership_config.membership();
         let ids = |ids: Vec<u64>| ids.into_iter().map(MasterId).collect::<BTreeSet<_>>();
@@ -417,7 +417,7 @@ impl Group {
     /// spin.
     pub async fn changed(&self, within: Duration) {
         let changed = self.metrics_view.changed();
-        let min_wait = REST.min(within);
+        let min_wait = CHANGE_WAIT_MIN.min(within);
         tokio::time::sleep(min_wait).await;
         let _ = tokio::time::timeout(within.saturating_sub(min_wait), changed).await;
     }
@@ -430,14 +430,14 @@ impl Group {
 
     /// Returns the time of the last message from a leader, and the start of the current period of
     /// uninterrupted contact.
-    pub fn heard(&self) -> Heard {
-        self.leader_contact.heard()
+    pub fn leader_contact_times(&self) -> LeaderContactTimes {
+        self.leader_contact.times()
     }
 
     /// Returns a receiver for the monotonic time since which contact with a leader has been
     /// uninterrupted. The value is zero before the first contact, and changes whenever contact
     /// resumes after a gap.
-    pub fn heard_since(&self) -> watch::Receiver<Duration> {
+    pub fn watch_contact_since(&self) -> watch::Receiver<Duration> {
         self.leader_contact.since()
     }
 
@@ -445,8 +445,8 @@ impl Group {
     /// date. That is when a leader last reported a commit index that this master has now applied.
     ///
     /// Returns `None` if there has been no such report since the last gap in contact.
-    pub fn current(&self) -> Option<Duration> {
-        self.leader_contact.current(self.machine.tables().applied_index())
+    pub fn up_to_date_at(&self) -> Option<Duration> {
+        self.leader_contact.up_to_date_at(self.machine.tables().applied_index())
     }
 
     /// Returns the metrics of the Raft traffic between this master and its peers.
@@ -460,7 +460,7 @@ impl Group {
     }
 
     /// Returns how well the log and the tables keep up with writes, labelled `log` and `state`.
-    pub fn pressures(&self) -> [(&'static str, Pressure); 2] {
+    pub fn pressures(&self) -> [(&'static str, WritePressure); 2] {
         [("log", self.log.pressure()), ("state", self.machine.tables().pressure())]
     }
 

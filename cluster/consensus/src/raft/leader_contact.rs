@@ -25,7 +25,7 @@ use tokio::sync::watch;
 
 /// The approximate number of commit notes that are retained per lease period. Notes that arrive
 /// more often are merged.
-const NOTES_A_LEASE: u32 = 16;
+const NOTES_PER_LEASE: u32 = 16;
 
 /// The maximum number of commit notes that are retained. An older note matters only to a master
 /// that has applied none of the retained commit indexes.
@@ -38,7 +38,7 @@ const NOTES_MAX: usize = 64;
 /// and a link that was cut delivers what it buffered. Both cause a gap in contact. While there is
 /// no gap, no message is older than the silence that would count as a gap.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Heard {
+pub struct LeaderContactTimes {
     /// The time of the most recent message.
     pub at: Duration,
     /// The time of the first message after the most recent gap in contact.
@@ -48,7 +48,7 @@ pub struct Heard {
 /// The commit index in a message from the leader, with the message's arrival time. The Raft core
 /// may process the message much later if it is waiting for the disk.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Word {
+pub(super) struct CommitReport {
     /// The leader's commit index, or `None` if it has not yet committed an entry of its own term.
     committed: Option<u64>,
     /// The monotonic time at which the message arrived.
@@ -61,11 +61,11 @@ pub(super) struct Word {
 /// never waits for readers, except when contact resumes after a gap.
 pub struct LeaderContact {
     /// The monotonic time of the most recent message from a leader, in nanoseconds.
-    at: AtomicU64,
+    last_contact_nanos: AtomicU64,
     /// The monotonic time of the first message after the most recent gap in contact.
     since: watch::Sender<Duration>,
     /// The commit indexes that the leader has reported since the most recent gap.
-    told: Mutex<CommitNotes>,
+    commit_notes: Mutex<CommitNotes>,
     /// The length of silence from the leader that counts as a gap in contact.
     silence_max: Duration,
     clock: Arc<dyn Clock>,
@@ -75,9 +75,9 @@ impl LeaderContact {
     /// Creates a record with no contact yet. A silence of `silence_max` or longer counts as a gap.
     pub(super) fn new(silence_max: Duration, clock: Arc<dyn Clock>) -> Self {
         Self {
-            at: AtomicU64::new(0),
+            last_contact_nanos: AtomicU64::new(0),
             since: watch::Sender::default(),
-            told: Mutex::default(),
+            commit_notes: Mutex::default(),
             silence_max,
             clock,
         }
@@ -85,53 +85,53 @@ impl LeaderContact {
 
     /// Stamps the commit index of a newly arrived leader message with the current time. The caller
     /// records the result as contact once the Raft core has accepted the message.
-    pub(super) fn word(&self, committed: Option<u64>) -> Word {
-        Word { committed, at: self.clock.monotonic() }
+    pub(super) fn stamp_report(&self, committed: Option<u64>) -> CommitReport {
+        CommitReport { committed, at: self.clock.monotonic() }
     }
 
     /// Records contact with the leader, and notes the commit index in `report`. If the contact ends
     /// a gap, all earlier notes are discarded.
-    pub(super) fn hear(&self, report: Word) {
+    pub(super) fn record(&self, report: CommitReport) {
         let now = self.clock.monotonic();
 
         // Do not wait for a reader that holds the lock. Skipping one note only makes the copy look
         // older for a moment.
-        let mut notes = self.told.try_lock();
+        let mut notes = self.commit_notes.try_lock();
         if self.is_gap(now) {
-            let notes = notes.get_or_insert_with(|| self.told.lock());
+            let notes = notes.get_or_insert_with(|| self.commit_notes.lock());
             // Check again under the lock, because another stream may have ended the gap meanwhile.
             if self.is_gap(now) {
-                notes.forget();
+                notes.clear();
                 // Update `since` before the contact time below. A reader that sees the new contact
                 // time then cannot mistake data from before the gap for fresh data.
                 self.since.send_replace(now);
             }
         }
 
-        self.at.fetch_max(cast::nanos(now), Ordering::AcqRel);
+        self.last_contact_nanos.fetch_max(cast::nanos(now), Ordering::AcqRel);
         if let (Some(mut notes), Some(committed)) = (notes, report.committed) {
-            notes.note(committed, report.at, self.silence_max / NOTES_A_LEASE);
+            notes.note(committed, report.at, self.silence_max / NOTES_PER_LEASE);
         }
     }
 
     /// Returns whether a leader message at `now` is the first ever, or the first after a gap.
     fn is_gap(&self, now: Duration) -> bool {
-        let at = self.at();
+        let at = self.last_contact();
         at.is_zero() || now.saturating_sub(at) >= self.silence_max
     }
 
     /// Returns the monotonic time of the most recent leader message, or zero if there was none.
-    fn at(&self) -> Duration {
-        Duration::from_nanos(self.at.load(Ordering::Acquire))
+    fn last_contact(&self) -> Duration {
+        Duration::from_nanos(self.last_contact_nanos.load(Ordering::Acquire))
     }
 
     /// Returns the time of the last leader message, and the start of the current period of
     /// uninterrupted contact.
-    pub(super) fn heard(&self) -> Heard {
+    pub(super) fn times(&self) -> LeaderContactTimes {
         // Read the contact time first. `since` may then be the newer value, which cannot make any
         // data look fresher than it is.
-        let at = self.at();
-        Heard { at, since: *self.since.borrow() }
+        let at = self.last_contact();
+        LeaderContactTimes { at, since: *self.since.borrow() }
     }
 
     /// Returns a receiver for the start time of the current period of uninterrupted contact.
@@ -141,8 +141,8 @@ impl LeaderContact {
 
     /// Returns the latest monotonic time at which tables that are applied up to index `applied` are
     /// known to have been up to date. Returns `None` if no retained note shows such a time.
-    pub(super) fn current(&self, applied: u64) -> Option<Duration> {
-        self.told.lock().current(applied)
+    pub(super) fn up_to_date_at(&self, applied: u64) -> Option<Duration> {
+        self.commit_notes.lock().up_to_date_at(applied)
     }
 }
 
@@ -178,13 +178,13 @@ impl CommitNotes {
     }
 
     /// Discards all notes. This is called when contact resumes after a gap.
-    fn forget(&mut self) {
+    fn clear(&mut self) {
         self.notes.clear();
     }
 
     /// Returns the time of the newest note whose commit index is at most `applied`, or `None` if
     /// there is no such note. Discards the notes before it.
-    fn current(&mut self, applied: u64) -> Option<Duration> {
+    fn up_to_date_at(&mut self, applied: u64) -> Option<Duration> {
         // The applied index never decreases, so a note is obsolete once the next one is applied.
         while self.notes.get(1).is_some_and(|(committed, _)| *committed <= applied) {
             self.notes.pop_front();
@@ -198,78 +198,82 @@ mod tests {
     use super::*;
     use saltern_pubsub::clock::SystemClock;
 
-    const APART: Duration = Duration::from_millis(20);
+    const MIN_SPACING: Duration = Duration::from_millis(20);
 
     fn at(ms: u64) -> Duration {
         Duration::from_millis(ms)
     }
 
     #[test]
-    fn a_copy_is_as_young_as_the_newest_words_that_it_has_applied() {
+    fn copy_is_up_to_date_as_of_the_newest_applied_report() {
         let mut notes = CommitNotes::default();
-        assert_eq!(notes.current(7), None, "no leader was heard");
-        notes.note(10, at(100), APART);
-        notes.note(20, at(150), APART);
-        notes.note(30, at(200), APART);
-        assert_eq!(notes.current(9), None);
-        assert_eq!(notes.current(10), Some(at(100)));
-        assert_eq!(notes.current(29), Some(at(150)));
+        assert_eq!(notes.up_to_date_at(7), None, "no leader was heard");
+        notes.note(10, at(100), MIN_SPACING);
+        notes.note(20, at(150), MIN_SPACING);
+        notes.note(30, at(200), MIN_SPACING);
+        assert_eq!(notes.up_to_date_at(9), None);
+        assert_eq!(notes.up_to_date_at(10), Some(at(100)));
+        assert_eq!(notes.up_to_date_at(29), Some(at(150)));
 
-        notes.note(30, at(250), APART);
-        assert_eq!(notes.current(30), Some(at(250)), "nothing was committed in between");
-        notes.forget();
-        assert_eq!(notes.current(30), None);
+        notes.note(30, at(250), MIN_SPACING);
+        assert_eq!(notes.up_to_date_at(30), Some(at(250)), "nothing was committed in between");
+        notes.clear();
+        assert_eq!(notes.up_to_date_at(30), None);
     }
 
     #[test]
-    fn replication_that_stands_still_makes_the_copy_old_while_heartbeats_go_on() {
+    fn stalled_replication_ages_the_copy_despite_heartbeats() {
         let mut notes = CommitNotes::default();
-        notes.note(10, at(0), APART);
-        assert_eq!(notes.current(10), Some(at(0)));
+        notes.note(10, at(0), MIN_SPACING);
+        assert_eq!(notes.up_to_date_at(10), Some(at(0)));
 
         for beat in 1..1_000 {
-            notes.note(10 + beat, at(beat * 50), APART);
-            assert_eq!(notes.current(10), (beat < 64).then_some(at(0)));
+            notes.note(10 + beat, at(beat * 50), MIN_SPACING);
+            assert_eq!(notes.up_to_date_at(10), (beat < 64).then_some(at(0)));
         }
-        assert_eq!(notes.current(1_009), Some(at(999 * 50)));
+        assert_eq!(notes.up_to_date_at(1_009), Some(at(999 * 50)));
     }
 
     #[test]
-    fn what_was_overtaken_makes_nothing_younger() {
+    fn reordered_reports_do_not_make_the_copy_look_fresher() {
         let mut notes = CommitNotes::default();
-        notes.note(20, at(150), APART);
-        notes.note(10, at(200), APART);
-        assert_eq!(notes.current(10), None, "20 was committed before");
-        notes.note(30, at(120), APART);
-        assert_eq!(notes.current(20), Some(at(200)), "nothing newer was committed by then");
+        notes.note(20, at(150), MIN_SPACING);
+        notes.note(10, at(200), MIN_SPACING);
+        assert_eq!(notes.up_to_date_at(10), None, "20 was committed before");
+        notes.note(30, at(120), MIN_SPACING);
+        assert_eq!(notes.up_to_date_at(20), Some(at(200)), "nothing newer was committed by then");
     }
 
     #[test]
-    fn words_in_quick_succession_do_not_hide_how_far_it_is() {
+    fn merged_reports_still_show_the_age_of_the_copy() {
         let mut notes = CommitNotes::default();
         for (index, now) in (0..10_000_u64).enumerate() {
-            notes.note(index as u64, at(now), APART);
+            notes.note(index as u64, at(now), MIN_SPACING);
         }
-        let behind = notes.current(9_900).expect("it is within what is kept");
+        let behind = notes.up_to_date_at(9_900).expect("it is within what is kept");
         assert!(behind >= at(9_860) && behind <= at(9_900), "{behind:?}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silence_that_is_too_long_begins_anew_and_readers_do_not_block_the_writer() {
+    async fn gap_resets_contact_and_readers_do_not_block_the_writer() {
         let leader_contact = LeaderContact::new(at(100), Arc::new(SystemClock::new()));
-        assert_eq!(leader_contact.heard(), Heard::default());
+        assert_eq!(leader_contact.times(), LeaderContactTimes::default());
         tokio::time::sleep(at(10)).await;
-        leader_contact.hear(leader_contact.word(Some(5)));
+        leader_contact.record(leader_contact.stamp_report(Some(5)));
         tokio::time::sleep(at(60)).await;
-        let reader = leader_contact.told.lock();
-        leader_contact.hear(leader_contact.word(Some(5)));
+        let reader = leader_contact.commit_notes.lock();
+        leader_contact.record(leader_contact.stamp_report(Some(5)));
         drop(reader);
-        assert_eq!(leader_contact.heard(), Heard { at: at(70), since: at(10) });
-        assert_eq!(leader_contact.current(5), Some(at(10)), "a dropped note makes nothing younger");
+        assert_eq!(leader_contact.times(), LeaderContactTimes { at: at(70), since: at(10) });
+        assert_eq!(
+            leader_contact.up_to_date_at(5),
+            Some(at(10)),
+            "a dropped note makes nothing younger"
+        );
 
         tokio::time::sleep(at(100)).await;
-        leader_contact.hear(leader_contact.word(None));
-        assert_eq!(leader_contact.heard(), Heard { at: at(170), since: at(170) });
-        assert_eq!(leader_contact.current(5), None, "forgotten with the gap");
+        leader_contact.record(leader_contact.stamp_report(None));
+        assert_eq!(leader_contact.times(), LeaderContactTimes { at: at(170), since: at(170) });
+        assert_eq!(leader_contact.up_to_date_at(5), None, "forgotten with the gap");
     }
 }

@@ -1,12 +1,12 @@
 //! Implements openraft's log storage traits on top of [`saltern_store::Log`].
 
-use crate::raft::machine::{DiskWork, logged};
+use crate::raft::machine::{DiskWork, proposal_of};
 use crate::raft::types::{Entry, LogId, LogRecord, Types, Vote, pack, unpack};
 use futures::{Stream, TryStreamExt};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use saltern_store::Log;
-use saltern_store::log::Done;
+use saltern_store::log::WriteCallback;
 use saltern_wire::fault_point;
 use saltern_wire::testing::planted::{self, Planted};
 use std::fmt::Debug;
@@ -34,7 +34,7 @@ impl RaftLog {
     ///
     /// Entries that are not cached are read on another thread, so that the Raft thread remains free
     /// to send heartbeats.
-    async fn read_piece(&self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+    async fn read_chunk(&self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let log = self.clone();
         let read = move || log.read(start..end, Some(READ_BYTES_MAX));
         if self.log.is_cached(start) { read() } else { self.disk_work.run(read).await? }
@@ -45,14 +45,14 @@ impl RaftLog {
         range: impl RangeBounds<u64>,
         bytes_max: Option<usize>,
     ) -> io::Result<Vec<Entry>> {
-        let (start, end) = ends(&range);
+        let (start, end) = half_open_bounds(&range);
         let records = self.log.read(start..end, bytes_max).map_err(fatal)?;
         Ok(records.into_iter().map(|record| record.0).collect())
     }
 }
 
 /// Converts `range` into an inclusive start index and an exclusive end index.
-fn ends(range: &impl RangeBounds<u64>) -> (u64, u64) {
+fn half_open_bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(at) => *at,
         Bound::Excluded(at) => at + 1,
@@ -78,7 +78,7 @@ fn read_packed<T: serde::Serialize + serde::de::DeserializeOwned>(
 }
 
 /// Starts `write` with a completion callback, and waits until the write is durable.
-async fn synced(write: impl FnOnce(Done)) -> io::Result<()> {
+async fn write_durably(write: impl FnOnce(WriteCallback)) -> io::Result<()> {
     let (sender, receiver) = tokio::sync::oneshot::channel();
     write(Box::new(move |result| {
         // The receiver is gone if the Raft core is stopping.
@@ -104,14 +104,14 @@ impl RaftLogReader<Types> for RaftLog {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (start, end) = ends(&range);
+        let (start, end) = half_open_bounds(&range);
         let chunks =
             futures::stream::try_unfold((self.clone(), start), move |(log, start)| async move {
                 if start >= end {
                     return Ok(None);
                 }
 
-                let chunk = log.read_piece(start, end).await?;
+                let chunk = log.read_chunk(start, end).await?;
 
                 // An empty chunk means that the log ends before `end`, so end the stream.
                 let next = chunk.last().map_or(end, |entry| entry.log_id.index() + 1);
@@ -128,7 +128,7 @@ impl RaftLogReader<Types> for RaftLog {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        self.read_piece(start, end).await
+        self.read_chunk(start, end).await
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -158,7 +158,7 @@ impl RaftLogStorage<Types> for RaftLog {
         if planted::is(Planted::VoteNotPersisted) {
             return Ok(());
         }
-        synced(|done| self.log.save_vote(pack(vote), done)).await?;
+        write_durably(|done| self.log.save_vote(pack(vote), done)).await?;
         fault_point!("vote.save.after");
         Ok(())
     }
@@ -180,8 +180,10 @@ impl RaftLogStorage<Types> for RaftLog {
         I::IntoIter: OptionalSend,
     {
         let records: Vec<LogRecord> = entries.into_iter().map(LogRecord).collect();
-        let flush_signals: Vec<_> =
-            records.iter().filter_map(|record| logged(&record.0)?.take_mark()).collect();
+        let flush_signals: Vec<_> = records
+            .iter()
+            .filter_map(|record| proposal_of(&record.0)?.take_flush_signal())
+            .collect();
         let done = move |result| {
             callback.io_completed(result);
             for signal in flush_signals {
@@ -196,7 +198,7 @@ impl RaftLogStorage<Types> for RaftLog {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
-        synced(|done| self.log.truncate_after(last.map(|last| last.index()), done)).await
+        write_durably(|done| self.log.truncate_after(last.map(|last| last.index()), done)).await
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {

@@ -3,9 +3,9 @@
 
 use crate::raft::subscribers::{Filter, LAG_MAX, Observer, Subscribers};
 use crate::raft::types::{
-    Entry, LogId, Logged, Membership, SnapshotMeta, Types, Written, pack, unpack,
+    EncodedProposal, Entry, LogId, Membership, SnapshotMeta, Types, Written, pack, unpack,
 };
-use crate::space::{Level, Space};
+use crate::space::{SpaceLevel, SpaceMonitor};
 use futures::{Stream, StreamExt};
 use openraft::alias::SnapshotOf;
 use openraft::storage::{
@@ -14,7 +14,7 @@ use openraft::storage::{
 use openraft::{EntryPayload, OptionalSend};
 use saltern_store::command::{Command, Effect, JobCommand, Proposal, Reply};
 use saltern_store::{
-    AppliedEntry, Item, Payload, Snapshot as Files, Snapshots, StoreError, Tables,
+    AppliedEntry, CommittedEntry, Payload, Snapshot as Files, Snapshots, StoreError, Tables,
 };
 use saltern_wire::LogIndex;
 use std::io;
@@ -110,10 +110,10 @@ impl DiskWork {
 /// subscribers and manages snapshots.
 #[derive(Clone)]
 pub struct Machine {
-    state: Arc<Tables>,
+    tables: Arc<Tables>,
     snapshots: Arc<Snapshots>,
     disk_work: DiskWork,
-    space: Space,
+    space: SpaceMonitor,
     subscribers: Arc<Subscribers>,
     /// The index of the last applied entry.
     applied: watch::Sender<u64>,
@@ -125,11 +125,11 @@ impl Machine {
         tables: Arc<Tables>,
         snapshots: Arc<Snapshots>,
         disk_work: DiskWork,
-        space: Space,
+        space: SpaceMonitor,
     ) -> Self {
         let applied = watch::Sender::new(tables.applied_index());
         Self {
-            state: tables,
+            tables,
             snapshots,
             disk_work,
             space,
@@ -165,7 +165,7 @@ impl Machine {
 
     /// Returns the replicated tables.
     pub fn tables(&self) -> &Arc<Tables> {
-        &self.state
+        &self.tables
     }
 
     /// Returns the store of snapshots on this master's disk.
@@ -174,7 +174,7 @@ impl Machine {
     }
 
     /// Returns the monitor of free space on this master's disk.
-    pub fn space(&self) -> &Space {
+    pub fn space(&self) -> &SpaceMonitor {
         &self.space
     }
 
@@ -188,15 +188,15 @@ impl Machine {
     ///
     /// Even a tiny batch is never applied on the Raft thread. A reader that holds the tables' lock,
     /// or a storage engine that stalls writes, would delay every heartbeat.
-    async fn apply_elsewhere(&self, entries: Vec<Entry>) -> io::Result<Vec<Written>> {
+    async fn apply_off_thread(&self, entries: Vec<Entry>) -> io::Result<Vec<Written>> {
         let machine = self.clone();
 
         // Decode a small batch here. If it is also quick to apply, skip the apply thread.
-        let bytes: usize = entries.iter().filter_map(logged).map(Logged::len).sum();
+        let bytes: usize = entries.iter().filter_map(proposal_of).map(EncodedProposal::len).sum();
         if bytes <= SHORT_BYTES_MAX {
-            let items = items(&self.state, &entries)?;
-            let is_short = self.state.applies_promptly(&items);
-            let work = move || Ok(machine.tell(&entries, &machine.apply_items(&items)?));
+            let items = decode_entries(&self.tables, &entries)?;
+            let is_short = self.tables.applies_promptly(&items);
+            let work = move || Ok(machine.publish_results(&entries, &machine.apply_items(&items)?));
             return if is_short {
                 self.disk_work.run_short(work).await?
             } else {
@@ -206,34 +206,37 @@ impl Machine {
 
         // Decode and apply a large batch on the apply thread.
         let work = move || {
-            io::Result::Ok((machine.apply_items(&items(&machine.state, &entries)?)?, entries))
+            io::Result::Ok((
+                machine.apply_items(&decode_entries(&machine.tables, &entries)?)?,
+                entries,
+            ))
         };
         let (applied, entries) = self.disk_work.run_apply(work).await??;
 
         // Notify from this thread. The apply thread has a lower priority, and would be preempted by
         // each of the many tasks that it wakes.
-        Ok(self.tell(&entries, &applied))
+        Ok(self.publish_results(&entries, &applied))
     }
 
     /// Applies decoded entries to the tables, and passes the results to the observers.
-    fn apply_items(&self, items: &[Item]) -> io::Result<Vec<Arc<AppliedEntry>>> {
-        Ok(self.subscribers.notify_observers(self.state.apply(items).map_err(io::Error::other)?))
+    fn apply_items(&self, items: &[CommittedEntry]) -> io::Result<Vec<Arc<AppliedEntry>>> {
+        Ok(self.subscribers.notify_observers(self.tables.apply(items).map_err(io::Error::other)?))
     }
 
     /// Sends the results of the applied `entries` to their writers and to subscribers. Returns one
     /// response per entry for the Raft core.
-    fn tell(&self, entries: &[Entry], applied: &[Arc<AppliedEntry>]) -> Vec<Written> {
+    fn publish_results(&self, entries: &[Entry], applied: &[Arc<AppliedEntry>]) -> Vec<Written> {
         // Publish the applied index before any reply, so that a writer never has to wait for its
         // own write to become visible.
-        self.applied.send_replace(self.state.applied_index());
+        self.applied.send_replace(self.tables.applied_index());
         self.subscribers.send(applied);
 
         let mut responses = Vec::with_capacity(entries.len());
         for (entry, applied) in entries.iter().zip(applied) {
-            let outcome = logged(entry).map(|_| applied.applied.clone());
+            let outcome = proposal_of(entry).map(|_| applied.applied.clone());
             let mut written =
                 Written { revision: LogIndex(applied.index), time: applied.time, applied: outcome };
-            if let Some(writer) = logged(entry).and_then(Logged::take_writer) {
+            if let Some(writer) = proposal_of(entry).and_then(EncodedProposal::take_writer) {
                 // Move the outcome to the writer. The send fails if the writer has given up.
                 let _ = writer.send(Ok(Written { applied: written.applied.take(), ..written }));
             }
@@ -245,11 +248,11 @@ impl Machine {
 
     /// Reports to subscribers that the job in `proposal` was opened, before it is committed. Only
     /// tests use this, to inject the bug of publishing a job too early.
-    pub(super) fn announce(&self, proposal: &Proposal) {
+    pub(super) fn announce_uncommitted_job(&self, proposal: &Proposal) {
         let Command::Job(JobCommand::Open { job }) = &proposal.command else { return };
-        let Ok(jid) = job.peek().map(|job| job.jid) else { return };
-        let revision = self.state.revision();
-        let time = self.state.time();
+        let Ok(jid) = job.decode_unverified().map(|job| job.jid) else { return };
+        let revision = self.tables.revision();
+        let time = self.tables.time();
         let effects = vec![Effect::JobOpened { job: job.clone(), jid }];
         let entry =
             AppliedEntry { index: revision.0, revision, time, applied: Ok(Reply::Done), effects };
@@ -257,28 +260,28 @@ impl Machine {
     }
 
     /// Replaces the tables with the snapshot in `files`, and notifies the observers. Returns a
-    /// synthetic entry with `Effect::Replaced`, for the caller to send to subscribers.
+    /// synthetic entry with `Effect::SnapshotInstalled`, for the caller to send to subscribers.
     fn install(&self, files: &Files) -> Result<Vec<Arc<AppliedEntry>>, StoreError> {
-        self.snapshots.install(&self.state, files)?;
-        let revision = self.state.revision();
-        let time = self.state.time();
-        let effects = vec![Effect::Replaced];
+        self.snapshots.install(&self.tables, files)?;
+        let revision = self.tables.revision();
+        let time = self.tables.time();
+        let effects = vec![Effect::SnapshotInstalled];
         let replaced =
             AppliedEntry { index: revision.0, revision, time, applied: Ok(Reply::Done), effects };
         Ok(self.subscribers.notify_observers(vec![replaced]))
     }
 
     /// Returns the id of the last applied entry and the membership, as stored in the tables.
-    fn meta(&self) -> io::Result<(Option<LogId>, Membership)> {
+    fn applied_position_and_membership(&self) -> io::Result<(Option<LogId>, Membership)> {
         let position = self
-            .state
+            .tables
             .position()
             .map(|bytes| unpack(&bytes))
             .transpose()
             .map_err(io::Error::other)?;
 
         let membership = self
-            .state
+            .tables
             .membership()
             .map(|bytes| unpack(&bytes))
             .transpose()
@@ -287,7 +290,7 @@ impl Machine {
     }
 
     /// Wraps snapshot files in openraft's snapshot type, with the metadata from their manifest.
-    fn offer(files: Files) -> io::Result<SnapshotOf<Types, Files>> {
+    fn to_raft_snapshot(files: Files) -> io::Result<SnapshotOf<Types, Files>> {
         let position = files.manifest.position.as_deref().map(unpack).transpose();
         let last_log_id = position.map_err(io::Error::other)?;
         let membership = files.manifest.membership.as_deref().map(unpack).transpose();
@@ -297,7 +300,7 @@ impl Machine {
 }
 
 /// Returns the proposal in `entry`, or `None` for a blank or membership entry.
-pub(super) fn logged(entry: &Entry) -> Option<&Logged> {
+pub(super) fn proposal_of(entry: &Entry) -> Option<&EncodedProposal> {
     match &entry.payload {
         EntryPayload::Normal(logged) => Some(logged),
         EntryPayload::Blank | EntryPayload::Membership(_) => None,
@@ -306,9 +309,12 @@ pub(super) fn logged(entry: &Entry) -> Option<&Logged> {
 
 /// Decodes log entries into the items for one call of [`Tables::apply`]. Only the last item gets a
 /// log position, because the tables store no other.
-pub(super) fn items(tables: &Tables, entries: &[Entry]) -> io::Result<Vec<Item>> {
+pub(super) fn decode_entries(
+    tables: &Tables,
+    entries: &[Entry],
+) -> io::Result<Vec<CommittedEntry>> {
     let mut items =
-        entries.iter().map(|entry| item(tables, entry)).collect::<io::Result<Vec<_>>>()?;
+        entries.iter().map(|entry| decode_entry(tables, entry)).collect::<io::Result<Vec<_>>>()?;
     if let Some((item, entry)) = items.last_mut().zip(entries.last()) {
         item.position = pack(&entry.log_id);
     }
@@ -319,7 +325,7 @@ pub(super) fn items(tables: &Tables, entries: &[Entry]) -> io::Result<Vec<Item>>
 ///
 /// Fails if the entry's command cannot be decoded. The log has already verified the bytes, so such
 /// a command comes from a newer build, and this master stops until it is upgraded.
-fn item(tables: &Tables, entry: &Entry) -> io::Result<Item> {
+fn decode_entry(tables: &Tables, entry: &Entry) -> io::Result<CommittedEntry> {
     let index = entry.log_id.index();
     let payload = match &entry.payload {
         EntryPayload::Blank => Payload::Blank,
@@ -329,21 +335,21 @@ fn item(tables: &Tables, entry: &Entry) -> io::Result<Item> {
         }
         EntryPayload::Normal(logged) => {
             let proposal = logged.proposal();
-            Payload::Proposal(
-                proposal.map_err(|error| io::Error::other(tables.refuse_entry(index, &error)))?,
-            )
+            Payload::Proposal(proposal.map_err(|error| {
+                io::Error::other(tables.report_undecodable_entry(index, &error))
+            })?)
         }
     };
-    Ok(Item { index, position: Vec::new(), payload })
+    Ok(CommittedEntry { index, position: Vec::new(), payload })
 }
 
 /// Splits the `ready` entries into batches of at most [`APPLY_BYTES_MAX`] bytes. A larger entry
 /// gets a batch of its own.
-fn pieces(ready: Vec<EntryResponder<Types>>) -> Vec<Vec<EntryResponder<Types>>> {
+fn split_by_size(ready: Vec<EntryResponder<Types>>) -> Vec<Vec<EntryResponder<Types>>> {
     let mut batches = Vec::<Vec<_>>::new();
     let mut bytes = 0_usize;
     for (entry, responder) in ready {
-        let len = logged(&entry).map_or(0, Logged::len);
+        let len = proposal_of(&entry).map_or(0, EncodedProposal::len);
         bytes += len;
 
         match batches.last_mut() {
@@ -363,7 +369,7 @@ impl RaftStateMachine<Types> for Machine {
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), io::Error> {
-        self.meta()
+        self.applied_position_and_membership()
     }
 
     async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
@@ -372,10 +378,10 @@ impl RaftStateMachine<Types> for Machine {
     {
         let mut batches = entries.ready_chunks(APPLY_BATCH_MAX);
         while let Some(batch) = batches.next().await {
-            for piece in pieces(batch.into_iter().collect::<io::Result<_>>()?) {
+            for piece in split_by_size(batch.into_iter().collect::<io::Result<_>>()?) {
                 let (entries, responders): (_, Vec<Option<ApplyResponder<Types>>>) =
                     piece.into_iter().unzip();
-                let results = self.apply_elsewhere(entries).await?;
+                let results = self.apply_off_thread(entries).await?;
 
                 for (responder, written) in responders.into_iter().zip(results) {
                     if let Some(responder) = responder {
@@ -400,16 +406,16 @@ impl RaftStateMachine<Types> for Machine {
         let machine = self.clone();
         let replaced =
             self.disk_work.run(move || machine.install(&files)).await?.map_err(io::Error::other)?;
-        self.applied.send_replace(self.state.applied_index());
+        self.applied.send_replace(self.tables.applied_index());
         self.subscribers.send(&replaced);
-        tracing::info!(index = self.state.applied_index(), "installed a snapshot");
+        tracing::info!(index = self.tables.applied_index(), "installed a snapshot");
         Ok(())
     }
 
     async fn get_current_snapshot(
         &mut self,
     ) -> Result<Option<SnapshotOf<Types, Files>>, io::Error> {
-        self.snapshots.current().map(Self::offer).transpose()
+        self.snapshots.current().map(Self::to_raft_snapshot).transpose()
     }
 }
 
@@ -419,12 +425,12 @@ impl RaftSnapshotBuilder<Types> for Machine {
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<Types, Files>, io::Error> {
         loop {
             // Wait for free disk space. A snapshot needs space before purging the log frees any.
-            self.space.wait_for(Level::Low).await;
+            self.space.wait_for(SpaceLevel::Low).await;
 
-            let tables = Arc::clone(&self.state);
+            let tables = Arc::clone(&self.tables);
             let snapshots = Arc::clone(&self.snapshots);
             match self.disk_work.run(move || snapshots.create(&tables)).await? {
-                Ok(files) => return Self::offer(files),
+                Ok(files) => return Self::to_raft_snapshot(files),
                 // Retry, because returning an error would stop the Raft core. Nothing is lost
                 // without this snapshot, as the log is retained meanwhile.
                 Err(error @ (StoreError::Full { .. } | StoreError::Descriptors { .. })) => {

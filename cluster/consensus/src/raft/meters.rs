@@ -16,7 +16,7 @@ const WINDOW: Duration = Duration::from_secs(30);
 /// both update them.
 #[derive(Debug, Default)]
 pub struct Meters {
-    longest: Mutex<Longest>,
+    longest: Mutex<WindowedMax>,
     unanswered: AtomicU64,
     sent: AtomicU64,
     received: AtomicU64,
@@ -25,7 +25,7 @@ pub struct Meters {
 
 /// A reading of the Raft traffic counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Metered {
+pub struct MeterReading {
     /// The longest round trip of an answered heartbeat within the last 30 to 60 seconds.
     pub heartbeat_longest: Duration,
     /// The number of heartbeats that a reachable master did not answer in time.
@@ -41,62 +41,62 @@ pub struct Metered {
 
 /// The longest heartbeat round trips of the current and the previous time window.
 #[derive(Debug, Default)]
-struct Longest {
-    began: Duration,
-    now: Duration,
-    before: Duration,
+struct WindowedMax {
+    window_start: Duration,
+    current: Duration,
+    previous: Duration,
 }
 
-impl Longest {
+impl WindowedMax {
     /// Starts a new window if the current one has ended by `now`.
-    fn turn(&mut self, now: Duration) {
-        let passed = now.saturating_sub(self.began);
+    fn rotate(&mut self, now: Duration) {
+        let passed = now.saturating_sub(self.window_start);
         if passed >= WINDOW {
-            self.before = if passed < WINDOW * 2 { self.now } else { Duration::ZERO };
-            self.now = Duration::ZERO;
-            self.began = now;
+            self.previous = if passed < WINDOW * 2 { self.current } else { Duration::ZERO };
+            self.current = Duration::ZERO;
+            self.window_start = now;
         }
     }
 
-    fn note(&mut self, now: Duration, round_trip: Duration) {
-        self.turn(now);
-        self.now = self.now.max(round_trip);
+    fn record(&mut self, now: Duration, round_trip: Duration) {
+        self.rotate(now);
+        self.current = self.current.max(round_trip);
     }
 }
 
 impl Meters {
     /// Records a heartbeat whose response arrived at monotonic time `now`, after `round_trip`.
-    pub(super) fn answered(&self, now: Duration, round_trip: Duration) {
-        self.longest.lock().note(now, round_trip);
+    pub(super) fn record_heartbeat(&self, now: Duration, round_trip: Duration) {
+        self.longest.lock().record(now, round_trip);
     }
 
     /// Counts a heartbeat that was not answered in time.
-    pub(super) fn unanswered(&self) {
+    pub(super) fn count_unanswered_heartbeat(&self) {
         self.unanswered.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Counts `bytes` of snapshot data as sent.
-    pub(super) fn sent(&self, bytes: u64) {
+    pub(super) fn count_snapshot_sent(&self, bytes: u64) {
         self.sent.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Counts `bytes` of snapshot data as received.
-    pub(super) fn received(&self, bytes: u64) {
+    pub(super) fn count_snapshot_received(&self, bytes: u64) {
         self.received.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Counts `bytes` of an incoming snapshot that this master already has and need not receive.
-    pub(super) fn kept(&self, bytes: u64) {
+    pub(super) fn count_snapshot_reused(&self, bytes: u64) {
         self.kept.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Returns the values of all counters at monotonic time `now`.
-    pub fn read(&self, now: Duration) -> Metered {
+    pub fn read(&self, now: Duration) -> MeterReading {
         let mut longest = self.longest.lock();
-        longest.turn(now);
+        longest.rotate(now);
 
-        Metered {
-            heartbeat_longest: longest.now.max(longest.before),
+        MeterReading {
+            heartbeat_longest: longest.current.max(longest.previous),
             heartbeats_unanswered: self.unanswered.load(Ordering::Relaxed),
             snapshot_sent_bytes: self.sent.load(Ordering::Relaxed),
             snapshot_received_bytes: self.received.load(Ordering::Relaxed),
@@ -114,13 +114,13 @@ mod tests {
         let meters = Meters::default();
         let second = Duration::from_secs(1);
         let longest = |at: u32| meters.read(second * at).heartbeat_longest;
-        meters.answered(second, Duration::from_millis(9));
-        meters.answered(second * 2, Duration::from_millis(3));
+        meters.record_heartbeat(second, Duration::from_millis(9));
+        meters.record_heartbeat(second * 2, Duration::from_millis(3));
         assert_eq!((longest(3), longest(29)), (Duration::from_millis(9), Duration::from_millis(9)));
 
-        meters.answered(second * 31, Duration::from_millis(4));
+        meters.record_heartbeat(second * 31, Duration::from_millis(4));
         assert_eq!(longest(32), Duration::from_millis(9), "of the window before");
-        meters.answered(second * 62, Duration::from_millis(2));
+        meters.record_heartbeat(second * 62, Duration::from_millis(2));
         assert_eq!(longest(63), Duration::from_millis(4));
         assert_eq!(longest(200), Duration::ZERO, "nothing was heard for long");
     }

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 
 /// A short summary of the Raft leadership, as seen by this master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Leading {
+pub struct LeaderSummary {
     /// The leader, if one is known.
     pub leader: Option<MasterId>,
     /// The current Raft term.
@@ -100,8 +100,8 @@ impl MetricsView {
     }
 
     /// Returns a short summary of the current leadership.
-    pub(super) fn leading(&self) -> Leading {
-        Leading::of(&self.copied.load())
+    pub(super) fn leading(&self) -> LeaderSummary {
+        LeaderSummary::of(&self.copied.load())
     }
 }
 
@@ -126,7 +126,7 @@ fn warn_of_lost_entries(before: &Metrics, now: &Metrics) {
     }
 }
 
-impl Leading {
+impl LeaderSummary {
     /// Summarizes the leadership in `metrics`.
     pub(super) fn of(metrics: &Metrics) -> Self {
         let is_self = metrics.current_leader == Some(metrics.id) && metrics.state.is_leader();

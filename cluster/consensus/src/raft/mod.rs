@@ -44,5 +44,5 @@ pub const LOG_TARGET: &str = "openraft";
 pub type StoredEntry = types::LogRecord;
 
 pub use group::{Group, GroupConfig, GroupError, LeaderState};
-pub use leader_contact::Heard;
-pub use metrics_view::Leading;
+pub use leader_contact::LeaderContactTimes;
+pub use metrics_view::LeaderSummary;

@@ -4,11 +4,11 @@
 //! snapshots.
 
 use crate::mesh::message::{Channel, RaftCall, Request, Response};
-use crate::mesh::{DIAL_WITHIN, Mesh, MeshError};
+use crate::mesh::{DIAL_TIMEOUT, Mesh, MeshError};
 use crate::raft::machine::Machine;
 use crate::raft::meters::Meters;
 use crate::raft::piggyback::piggyback;
-use crate::raft::shipping::{ShipError, Shipment};
+use crate::raft::shipping::{SnapshotSendError, SnapshotTransfer};
 use crate::raft::types::{Types, Vote, pack, unpack};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -45,7 +45,7 @@ const STREAM_SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// The timeout for a heartbeat's response, in heartbeat intervals. openraft gives up after one
 /// interval, but waiting longer lets slow round trips be measured too.
-const BEAT_INTERVALS: u32 = 4;
+const HEARTBEAT_TIMEOUT_INTERVALS: u32 = 4;
 
 /// A factory that creates a [`Network`] client for each peer master.
 #[derive(Clone)]
@@ -74,7 +74,7 @@ impl RaftNetworkFactory<Types> for NetworkFactory {
     async fn new_client(&mut self, target: u64, node: &openraft::impls::BasicNode) -> Network {
         let to = MasterId(target);
         match node.addr.parse() {
-            Ok(address) => self.mesh.learn_member(to, address),
+            Ok(address) => self.mesh.add_member_address(to, address),
             Err(error) => tracing::warn!(%to, %error, "the group holds an invalid address"),
         }
         let Self { mesh, machine, clock, meters } = self.clone();
@@ -108,7 +108,7 @@ fn unreachable(error: &dyn std::error::Error) -> Unreachable<Types> {
     Unreachable::new(&AnyError::error(error.to_string()))
 }
 
-fn broken(cause: impl std::fmt::Display) -> NetworkError<Types> {
+fn network_error(cause: impl std::fmt::Display) -> NetworkError<Types> {
     NetworkError::new(&AnyError::error(cause.to_string()))
 }
 
@@ -116,10 +116,10 @@ fn broken(cause: impl std::fmt::Display) -> NetworkError<Types> {
 /// that got no response.
 fn call_error(error: &MeshError) -> RPCError<Types> {
     match error {
-        MeshError::Stranger(_) | MeshError::Unreachable { .. } => {
+        MeshError::UnknownMaster(_) | MeshError::Unreachable { .. } => {
             RPCError::Unreachable(unreachable(error))
         }
-        MeshError::Unanswered { .. } => RPCError::Network(broken(error)),
+        MeshError::Unanswered { .. } => RPCError::Network(network_error(error)),
     }
 }
 
@@ -128,7 +128,7 @@ fn stream_error(error: RPCError<Types>) -> StreamingError<Types> {
         RPCError::Timeout(error) => error.into(),
         RPCError::Unreachable(error) => error.into(),
         RPCError::Network(error) => error.into(),
-        RPCError::RemoteError(error) => broken(error).into(),
+        RPCError::RemoteError(error) => network_error(error).into(),
     }
 }
 
@@ -142,12 +142,12 @@ pub(super) async fn call<A: Serialize + DeserializeOwned>(
     within: Duration,
 ) -> Result<A, RPCError<Types>> {
     let response = mesh
-        .ask(to, Channel::Control, &Request::Raft(call), within)
+        .call(to, Channel::Control, &Request::Raft(call), within)
         .await
         .map_err(|e| call_error(&e))?;
     match response {
-        Response::Raft(bytes) => unpack(&bytes).map_err(|cause| broken(cause).into()),
-        other => Err(broken(format!("unexpected reply {other:?}")).into()),
+        Response::Raft(bytes) => unpack(&bytes).map_err(|cause| network_error(cause).into()),
+        other => Err(network_error(format!("unexpected reply {other:?}")).into()),
     }
 }
 
@@ -167,7 +167,7 @@ impl Network {
 
     /// Sends a heartbeat and records its round-trip time. A successful response only confirms that
     /// the peer accepts this master as its leader. It acknowledges no log entries.
-    async fn beat(
+    async fn send_heartbeat(
         &self,
         rpc: AppendEntriesRequest<Types>,
         interval: Duration,
@@ -181,21 +181,26 @@ impl Network {
         // A task of its own, so that the heartbeat is still measured if openraft cancels the call.
         let task = tokio::spawn(async move {
             let sent_at = clock.monotonic();
-            let response =
-                call(&mesh, to, RaftCall::Append(pack(&rpc)), interval * BEAT_INTERVALS).await;
+            let response = call(
+                &mesh,
+                to,
+                RaftCall::Append(pack(&rpc)),
+                interval * HEARTBEAT_TIMEOUT_INTERVALS,
+            )
+            .await;
             let now = clock.monotonic();
             let round_trip = now.saturating_sub(sent_at);
             if response.is_ok() {
-                meters.answered(now, round_trip);
+                meters.record_heartbeat(now, round_trip);
             }
             if round_trip > interval && !matches!(response, Err(RPCError::Unreachable(_))) {
-                meters.unanswered();
+                meters.count_unanswered_heartbeat();
             }
             response
         });
 
         let response: AppendEntriesResponse<Types> = task.await.unwrap_or_else(|error| {
-            Err(broken(format!("a heartbeat ended early: {error}")).into())
+            Err(network_error(format!("a heartbeat ended early: {error}")).into())
         })?;
         Ok(response.into_stream_result(matching.clone(), matching))
     }
@@ -212,14 +217,16 @@ impl Network {
         let files = &snapshot.snapshot;
         let pace = Mutex::default();
         let shipped =
-            Shipment { to: *to, mesh, machine, clock, meters, files, pace }.ship(finish).await;
+            SnapshotTransfer { to: *to, mesh, machine, clock, meters, files, rate_limiter: pace }
+                .send(finish)
+                .await;
         let bytes = shipped.map_err(|error| match error {
-            ShipError::Mesh(error) => stream_error(call_error(&error)),
-            ShipError::Refused(_) | ShipError::Store(_) | ShipError::Thread(_) => {
-                broken(error).into()
-            }
+            SnapshotSendError::Mesh(error) => stream_error(call_error(&error)),
+            SnapshotSendError::Refused(_)
+            | SnapshotSendError::Store(_)
+            | SnapshotSendError::Thread(_) => network_error(error).into(),
         })?;
-        unpack(&bytes).map_err(|cause| broken(cause).into())
+        unpack(&bytes).map_err(|cause| network_error(cause).into())
     }
 }
 
@@ -251,7 +258,7 @@ impl RaftNetworkV2<Types> for Network {
                 let network = &*self;
                 let interval = option.hard_ttl();
                 let beats: BoxStream<'s, _> =
-                    Box::pin(input.then(move |rpc| network.beat(rpc, interval)));
+                    Box::pin(input.then(move |rpc| network.send_heartbeat(rpc, interval)));
                 return Ok(beats);
             }
 
@@ -271,7 +278,7 @@ impl RaftNetworkV2<Types> for Network {
                 return Ok(nothing);
             };
 
-            let dial_timeout = (option.hard_ttl() * 4).max(DIAL_WITHIN);
+            let dial_timeout = (option.hard_ttl() * 4).max(DIAL_TIMEOUT);
             let link = self
                 .mesh
                 .open(self.to, Channel::Replicate, dial_timeout)
@@ -344,7 +351,7 @@ where
     let link = slot.take();
     let state = Pipeline { slot, link, input: Some(input), in_flight: 0 };
     futures::stream::unfold(state, |mut state| async move {
-        let result = state.step().await?;
+        let result = state.next_result().await?;
         Some((result, state))
     })
 }
@@ -367,7 +374,7 @@ where
 {
     /// Sends requests until a response arrives, and returns that response or the connection's
     /// error. Returns `None` when the stream has ended.
-    async fn step(&mut self) -> Option<Result<StreamAppendResult<Types>, RPCError<Types>>> {
+    async fn next_result(&mut self) -> Option<Result<StreamAppendResult<Types>, RPCError<Types>>> {
         loop {
             let may_send = self.input.is_some() && self.in_flight < APPENDS_IN_FLIGHT_MAX;
 
@@ -383,7 +390,7 @@ where
                 biased;
                 response = receive(link), if awaits_response => {
                     self.in_flight -= 1;
-                    return Some(self.take_answer(response));
+                    return Some(self.handle_response(response));
                 }
                 request = next(&mut self.input), if may_send => match request {
                     None => self.input = None,
@@ -402,7 +409,7 @@ where
 
     /// Converts the response to an append into its result. After a rejection, no more requests are
     /// sent. The connection is dropped if it failed, or if a rejection leaves requests in flight.
-    fn take_answer(
+    fn handle_response(
         &mut self,
         response: io::Result<StreamAppendResult<Types>>,
     ) -> Result<StreamAppendResult<Types>, RPCError<Types>> {

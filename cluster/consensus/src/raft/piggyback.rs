@@ -24,7 +24,7 @@ const DELAY_MAX: Duration = Duration::from_millis(1);
 
 /// The threshold for detecting a burst of writes: the number of consecutive empty appends that were
 /// each followed by entries within [`DELAY_MAX`].
-const BURST: u32 = 8;
+const BURST_THRESHOLD: u32 = 8;
 
 /// The number of entries by which the commit index advances during a burst before it is sent to a
 /// follower.
@@ -82,7 +82,7 @@ impl<S: Stream<Item = Append> + Unpin> Piggyback<S> {
         let (sent, sent_at) = self.commit_sent;
         let now = self.clock.monotonic();
         let is_due = commit >= sent + COMMIT_STEP || now >= sent_at + COMMIT_STEP_WITHIN;
-        if self.followed_closely >= BURST && another_follows && !is_due {
+        if self.followed_closely >= BURST_THRESHOLD && another_follows && !is_due {
             append.leader_commit = None;
         } else {
             self.commit_sent = (commit, now);
@@ -101,7 +101,7 @@ impl<S: Stream<Item = Append> + Unpin> Piggyback<S> {
                 self.followed_closely =
                     if now <= sent + DELAY_MAX { self.followed_closely + 1 } else { 0 };
             }
-        } else if self.followed_closely < BURST {
+        } else if self.followed_closely < BURST_THRESHOLD {
             self.empty_sent = Some(now);
         } else if let Ok(Some(later)) = tokio::time::timeout(DELAY_MAX, self.appends.next()).await {
             return Some(later);
@@ -123,7 +123,7 @@ mod tests {
     /// Simulates twenty writes with `pause` before each, and returns one letter per append that is
     /// sent. `E` is entries with a commit index, `e` is entries without, and `c` is a commit index
     /// alone.
-    async fn sent(pause: Duration) -> String {
+    async fn sent_appends(pause: Duration) -> String {
         let appends = futures::stream::iter(0..40_u64).then(move |number| async move {
             let mut entries = Vec::new();
             if number % 2 == 0 {
@@ -150,8 +150,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_burst_sends_only_its_last_commit_alone_and_single_writes_send_each() {
-        assert_eq!(sent(Duration::ZERO).await, "Ec".repeat(8) + "eeeeeeeeEeeec");
-        assert_eq!(sent(DELAY_MAX * 5).await, "Ec".repeat(20));
+    async fn empty_appends_are_omitted_only_during_a_burst() {
+        assert_eq!(sent_appends(Duration::ZERO).await, "Ec".repeat(8) + "eeeeeeeeEeeec");
+        assert_eq!(sent_appends(DELAY_MAX * 5).await, "Ec".repeat(20));
     }
 }

@@ -36,17 +36,17 @@ use std::time::Duration;
 
 /// The timeout for querying a voter's last log id, including the time to connect. A frozen voter
 /// delays this master's return to the cluster by at most this long.
-const ASK_WITHIN: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The delay between two queries to the same voter. It is shorter than any election timeout.
-const ASK_EVERY: Duration = Duration::from_millis(100);
+const QUERY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The delay between two checks of whether this master has caught up.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The time for which a voter counts as responsive after its last response. It is long enough to
 /// outlast one lost query.
-const HEARD_FOR: Duration = Duration::from_secs(4);
+const RESPONSIVE_FOR: Duration = Duration::from_secs(4);
 
 /// The time that a voter with a longer log is given to win an election, before other candidates get
 /// this master's vote. It covers several elections of the slowest timing profile.
@@ -67,7 +67,7 @@ struct PeerLogs {
     /// The voters whose first query has neither been answered nor failed yet.
     pending: BTreeSet<MasterId>,
     /// The end of the log of each voter that has responded.
-    answers: BTreeMap<MasterId, LogEnd>,
+    log_ends: BTreeMap<MasterId, LogEnd>,
     /// The newest entry that a leader has reported as committed.
     committed: Option<LogId>,
 }
@@ -78,8 +78,8 @@ struct PeerLogs {
 #[derive(Debug)]
 struct LogEnd {
     last: Option<LogId>,
-    first_heard: Duration,
-    last_heard: Duration,
+    first_response_at: Duration,
+    last_response_at: Duration,
 }
 
 impl RestartGuard {
@@ -117,7 +117,7 @@ impl RestartGuard {
             // Use a pre-vote as the query. It changes nothing, and every version responds with its
             // last log id.
             let query = VoteRequest::new(Vote::new(0, own_id), None);
-            let queries = voters.iter().map(|voter| task_guard.ask(&mesh, *voter, &query));
+            let queries = voters.iter().map(|voter| task_guard.poll_voter(&mesh, *voter, &query));
             tokio::select! {
                 _ = futures::future::join_all(queries) => {}
                 () = task_guard.catch_up(&raft, &metrics_view, &leader_contact, &query) => {}
@@ -153,26 +153,26 @@ impl RestartGuard {
 
     /// Queries `voter` for its last log id in an endless loop, and records each response or
     /// failure.
-    async fn ask(&self, mesh: &Arc<Mesh>, voter: MasterId, query: &VoteRequest<Types>) {
+    async fn poll_voter(&self, mesh: &Arc<Mesh>, voter: MasterId, query: &VoteRequest<Types>) {
         loop {
             let response = call::<VoteResponse<Types>>(
                 mesh,
                 voter,
                 RaftCall::PreVote(pack(query)),
-                ASK_WITHIN,
+                QUERY_TIMEOUT,
             )
             .await;
 
             if let Some(peers) = self.peers.lock().as_mut() {
                 match response {
                     Ok(response) => {
-                        peers.handle_answer(voter, response.last_log_id, self.clock.monotonic())
+                        peers.handle_response(voter, response.last_log_id, self.clock.monotonic())
                     }
-                    Err(_) => peers.handle_silence(voter),
+                    Err(_) => peers.handle_failure(voter),
                 }
             }
 
-            tokio::time::sleep(ASK_EVERY).await;
+            tokio::time::sleep(QUERY_INTERVAL).await;
         }
     }
 
@@ -189,30 +189,31 @@ impl RestartGuard {
         while let Ok(own) = raft.pre_vote(query.clone()).await {
             let applied =
                 metrics_view.metrics().last_applied.as_ref().map_or(0, |last| last.index());
-            if metrics_view.leading().is_settled || leader_contact.current(applied).is_some() {
+            if metrics_view.leading().is_settled || leader_contact.up_to_date_at(applied).is_some()
+            {
                 *self.peers.lock() = None;
                 raft.runtime_config().elect(true);
                 return;
             }
 
             raft.runtime_config().elect(self.may_elect(own.last_log_id.as_ref()));
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(CATCH_UP_CHECK_INTERVAL).await;
         }
     }
 }
 
 impl PeerLogs {
     /// Records a response from `voter`. Only the first response sets the end of its log.
-    fn handle_answer(&mut self, voter: MasterId, last: Option<LogId>, now: Duration) {
+    fn handle_response(&mut self, voter: MasterId, last: Option<LogId>, now: Duration) {
         self.pending.remove(&voter);
-        self.answers
+        self.log_ends
             .entry(voter)
-            .or_insert(LogEnd { last, first_heard: now, last_heard: now })
-            .last_heard = now;
+            .or_insert(LogEnd { last, first_response_at: now, last_response_at: now })
+            .last_response_at = now;
     }
 
     /// Records that a query to `voter` failed, so that this master no longer waits for that voter.
-    fn handle_silence(&mut self, voter: MasterId) {
+    fn handle_failure(&mut self, voter: MasterId) {
         self.pending.remove(&voter);
     }
 
@@ -223,7 +224,7 @@ impl PeerLogs {
     /// Returns whether every voter was queried, and none holds an entry from a leader newer than
     /// the one identified by `vote`.
     fn may_follow(&self, vote: &Vote) -> bool {
-        let mut entries = self.answers.values().filter_map(|end| end.last.as_ref());
+        let mut entries = self.log_ends.values().filter_map(|end| end.last.as_ref());
         self.pending.is_empty()
             && entries.all(|entry| entry.committed_leader_id() <= vote.leader_id())
     }
@@ -233,11 +234,12 @@ impl PeerLogs {
     /// not be behind a responsive voter that is still preferred.
     fn may_elect(&self, last: Option<&LogId>, now: Duration) -> bool {
         let is_preferred = |end: &&LogEnd| {
-            now < end.last_heard + HEARD_FOR && now < end.first_heard + PREFERRED_FOR
+            now < end.last_response_at + RESPONSIVE_FOR
+                && now < end.first_response_at + PREFERRED_FOR
         };
         self.pending.is_empty()
             && last >= self.committed.as_ref()
-            && self.answers.values().filter(is_preferred).all(|end| last >= end.last.as_ref())
+            && self.log_ends.values().filter(is_preferred).all(|end| last >= end.last.as_ref())
     }
 }
 
@@ -252,47 +254,47 @@ mod tests {
     }
 
     /// Returns peer logs in which master 1 has reported a last entry with term 5 and index 90.
-    fn answered() -> PeerLogs {
+    fn peers_with_one_response() -> PeerLogs {
         let mut peers = PeerLogs::default();
-        peers.handle_answer(MasterId(1), Some(entry(5, 90)), START);
+        peers.handle_response(MasterId(1), Some(entry(5, 90)), START);
         peers
     }
 
     #[test]
     fn a_master_neither_follows_nor_votes_before_it_has_asked_every_voter() {
-        let mut peers = PeerLogs { pending: [MasterId(3)].into(), ..answered() };
+        let mut peers = PeerLogs { pending: [MasterId(3)].into(), ..peers_with_one_response() };
         assert!(
             !peers.may_follow(&Vote::new(5, 1)) && !peers.may_elect(Some(&entry(5, 90)), START)
         );
-        peers.handle_silence(MasterId(3));
+        peers.handle_failure(MasterId(3));
         assert!(peers.may_follow(&Vote::new(5, 1)) && peers.may_elect(Some(&entry(5, 90)), START));
     }
 
     #[test]
     fn a_deposed_leader_is_not_followed() {
-        assert!(!answered().may_follow(&Vote::new_committed(4, 3)));
-        assert!(answered().may_follow(&Vote::new_committed(6, 3)));
+        assert!(!peers_with_one_response().may_follow(&Vote::new_committed(4, 3)));
+        assert!(peers_with_one_response().may_follow(&Vote::new_committed(6, 3)));
     }
 
     #[test]
-    fn a_longer_log_is_preferred_while_its_voter_is_heard_but_not_for_ever() {
-        let mut peers = answered();
+    fn responsive_voter_with_a_longer_log_is_preferred_for_a_limited_time() {
+        let mut peers = peers_with_one_response();
         let shorter = entry(5, 89);
         assert!(
             !peers.may_elect(Some(&shorter), START)
                 && !peers.may_elect(Some(&entry(4, 200)), START)
         );
-        assert!(peers.may_elect(Some(&shorter), HEARD_FOR), "the voter has died");
+        assert!(peers.may_elect(Some(&shorter), RESPONSIVE_FOR), "the voter has died");
 
-        peers.handle_answer(MasterId(1), Some(entry(5, 90)), HEARD_FOR);
-        assert!(!peers.may_elect(Some(&shorter), HEARD_FOR));
-        peers.handle_answer(MasterId(1), Some(entry(5, 90)), PREFERRED_FOR);
+        peers.handle_response(MasterId(1), Some(entry(5, 90)), RESPONSIVE_FOR);
+        assert!(!peers.may_elect(Some(&shorter), RESPONSIVE_FOR));
+        peers.handle_response(MasterId(1), Some(entry(5, 90)), PREFERRED_FOR);
         assert!(peers.may_elect(Some(&shorter), PREFERRED_FOR), "the voter cannot win");
     }
 
     #[test]
     fn a_candidate_without_a_committed_entry_is_never_elected() {
-        let mut peers = answered();
+        let mut peers = peers_with_one_response();
         peers.handle_committed(Some(&entry(5, 80)));
         peers.handle_committed(None);
         assert!(!peers.may_elect(Some(&entry(5, 79)), PREFERRED_FOR));

@@ -8,7 +8,7 @@ use crate::raft::meters::Meters;
 use crate::raft::metrics_view::MetricsView;
 use crate::raft::restart::RestartGuard;
 use crate::raft::types::{Raft, SnapshotMeta, Types, Vote, pack, unpack};
-use crate::space::{Level, Space};
+use crate::space::{SpaceLevel, SpaceMonitor};
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
 use openraft::error::Fatal;
@@ -18,7 +18,7 @@ use openraft::raft::{
 };
 use openraft::storage::Snapshot;
 use parking_lot::Mutex;
-use saltern_store::{Manifest, Receiving, Snapshots, StoreError};
+use saltern_store::{IncomingSnapshot, Manifest, Snapshots, StoreError};
 use saltern_wire::MasterId;
 use saltern_wire::io::{Link, LinkReceiver};
 use serde::Serialize;
@@ -34,7 +34,7 @@ const APPENDS_QUEUED_MAX: usize = 64;
 
 /// The delay before a master whose disk is full closes an append stream. The leader reconnects at
 /// once, so this sets its retry interval.
-const SPENT_PAUSE: Duration = Duration::from_secs(1);
+const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
 
 /// The handler of Raft messages from other masters.
 pub struct RaftService {
@@ -42,10 +42,10 @@ pub struct RaftService {
     metrics_view: MetricsView,
     snapshots: Arc<Snapshots>,
     disk_work: DiskWork,
-    space: Space,
+    space: SpaceMonitor,
     meters: Arc<Meters>,
     /// The snapshots that are being received, by sending master. A leader sends one at a time.
-    receiving: Mutex<BTreeMap<MasterId, Arc<Receiving>>>,
+    receiving: Mutex<BTreeMap<MasterId, Arc<IncomingSnapshot>>>,
     /// The record of contact with the leader, updated for every accepted leader message.
     leader_contact: Arc<LeaderContact>,
     guard: Arc<RestartGuard>,
@@ -80,9 +80,9 @@ impl RaftService {
 
     /// Fails with a description of the free space if this master's disk is full. Only streams of
     /// log entries are subject to this check, so heartbeats still get through.
-    fn require_room(&self) -> Result<(), String> {
-        let usage = self.space.room();
-        if usage.level() == Level::Exhausted { Err(usage.to_string()) } else { Ok(()) }
+    fn require_free_space(&self) -> Result<(), String> {
+        let usage = self.space.disk_space();
+        if usage.level() == SpaceLevel::Exhausted { Err(usage.to_string()) } else { Ok(()) }
     }
 
     /// Returns whether `master` is in the Raft membership according to this master's log. The log
@@ -92,8 +92,8 @@ impl RaftService {
     }
 
     /// Handles one Raft message from the master `from`. An error becomes `Response::Failed`.
-    pub async fn answer(&self, from: MasterId, call: RaftCall) -> Response {
-        match self.try_answer(from, call).await {
+    pub async fn handle(&self, from: MasterId, call: RaftCall) -> Response {
+        match self.try_handle(from, call).await {
             Ok(response) => response,
             Err(reason) => Response::Failed(reason),
         }
@@ -101,7 +101,7 @@ impl RaftService {
 
     /// Decodes a Raft message and passes it to the Raft core or to the snapshot receiver. The
     /// restart guard may reject a leader or a candidate first.
-    async fn try_answer(&self, from: MasterId, call: RaftCall) -> Result<Response, String> {
+    async fn try_handle(&self, from: MasterId, call: RaftCall) -> Result<Response, String> {
         match call {
             RaftCall::Append(bytes) => {
                 // A single append must be a heartbeat, because entries arrive through `replicate`.
@@ -111,10 +111,10 @@ impl RaftService {
                 }
 
                 self.guard.admit_leader(&rpc.vote, rpc.leader_commit.as_ref())?;
-                let report = self.leader_contact.word(committed_of_its_own(&rpc));
-                let response = self.take_heartbeat(rpc).await?;
+                let report = self.leader_contact.stamp_report(own_term_commit_index(&rpc));
+                let response = self.handle_heartbeat(rpc).await?;
                 if response.is_success() {
-                    self.leader_contact.hear(report);
+                    self.leader_contact.record(report);
                 }
                 reply(&response)
             }
@@ -123,32 +123,37 @@ impl RaftService {
                 if !self.guard.may_elect(rpc.last_log_id.as_ref()) {
                     return self.deny_vote(rpc).await;
                 }
-                reply(&self.raft.vote(rpc).await.map_err(text)?)
+                reply(&self.raft.vote(rpc).await.map_err(error_text)?)
             }
             RaftCall::PreVote(bytes) => {
                 let rpc: VoteRequest<Types> = unpack(&bytes)?;
                 if !self.guard.may_elect(rpc.last_log_id.as_ref()) {
                     return self.deny_vote(rpc).await;
                 }
-                reply(&self.raft.pre_vote(rpc).await.map_err(text)?)
+                reply(&self.raft.pre_vote(rpc).await.map_err(error_text)?)
             }
             RaftCall::TransferLeader(bytes) => {
                 let rpc: TransferLeaderRequest<Types> = unpack(&bytes)?;
                 self.guard.admit_leader(rpc.from_leader(), None)?;
-                reply(&self.raft.handle_transfer_leader(rpc).await.map_err(text)?)
+                reply(&self.raft.handle_transfer_leader(rpc).await.map_err(error_text)?)
             }
-            RaftCall::SnapshotBegin(manifest) => self.begin(from, manifest).await,
+            RaftCall::SnapshotBegin(manifest) => self.begin_snapshot(from, manifest).await,
             RaftCall::SnapshotChunk { file, offset, data } => {
-                self.chunk(from, file, offset, data).await
+                self.write_snapshot_chunk(from, file, offset, data).await
             }
-            RaftCall::SnapshotFinish { vote, meta } => self.finish(from, &vote, &meta).await,
+            RaftCall::SnapshotFinish { vote, meta } => {
+                self.finish_snapshot(from, &vote, &meta).await
+            }
         }
     }
 
     /// Denies a vote request. The response carries this master's vote and last log id, which a
     /// pre-vote reads without changing anything.
     async fn deny_vote(&self, rpc: VoteRequest<Types>) -> Result<Response, String> {
-        reply(&VoteResponse { vote_granted: false, ..self.raft.pre_vote(rpc).await.map_err(text)? })
+        reply(&VoteResponse {
+            vote_granted: false,
+            ..self.raft.pre_vote(rpc).await.map_err(error_text)?
+        })
     }
 
     /// Passes a heartbeat to the Raft core, and responds as soon as the core has accepted its
@@ -156,7 +161,7 @@ impl RaftService {
     ///
     /// The core's own response arrives only after all earlier entries are on disk. If heartbeats
     /// waited for that, slow disks on a majority would make a healthy leader lose its quorum.
-    async fn take_heartbeat(
+    async fn handle_heartbeat(
         &self,
         rpc: AppendEntriesRequest<Types>,
     ) -> Result<AppendEntriesResponse<Types>, String> {
@@ -175,18 +180,18 @@ impl RaftService {
         // handles anything else, so a matching vote is durable.
         let follows = tokio::select! {
             biased;
-            response = &mut response => return response.map_err(text),
+            response = &mut response => return response.map_err(error_text),
             follows = async {
-                vote_check.await.map_err(text)?;
-                vote_matches.await.map_err(text)
+                vote_check.await.map_err(error_text)?;
+                vote_matches.await.map_err(error_text)
             } => follows?,
         };
 
         // A rejection does not wait for the disk, so it would be ready by now.
         match response.as_mut().now_or_never() {
-            Some(response) => response.map_err(text),
+            Some(response) => response.map_err(error_text),
             None if follows => Ok(AppendEntriesResponse::Success),
-            None => response.await.map_err(text),
+            None => response.await.map_err(error_text),
         }
     }
 
@@ -194,9 +199,9 @@ impl RaftService {
     /// with the files that are missing here, and the offset from which each is needed.
     ///
     /// Fails if the snapshot would leave less than half of the disk's reserve free.
-    async fn begin(&self, from: MasterId, manifest: Vec<u8>) -> Result<Response, String> {
-        let manifest = Manifest::decode(&manifest).map_err(text)?;
-        let room = self.space.room();
+    async fn begin_snapshot(&self, from: MasterId, manifest: Vec<u8>) -> Result<Response, String> {
+        let manifest = Manifest::decode(&manifest).map_err(error_text)?;
+        let room = self.space.disk_space();
         let bytes = manifest.files.iter().map(|file| file.len).sum::<u64>();
         if room.free_bytes.saturating_sub(bytes) < room.reserve_bytes / 2 {
             return Err(format!("a snapshot of {bytes} bytes does not fit: {room}"));
@@ -211,11 +216,12 @@ impl RaftService {
             let missing = receiving.missing()?;
             Ok::<_, StoreError>((receiving, missing))
         };
-        let (receiving, missing) = self.disk_work.run(begin).await.map_err(text)?.map_err(text)?;
+        let (receiving, missing) =
+            self.disk_work.run(begin).await.map_err(error_text)?.map_err(error_text)?;
 
         let missing_bytes = missing.iter().map(|piece| piece.len).sum::<u64>();
         let present_bytes = total_bytes.saturating_sub(missing_bytes);
-        self.meters.kept(present_bytes);
+        self.meters.count_snapshot_reused(present_bytes);
         tracing::info!(
             %from,
             id,
@@ -233,7 +239,7 @@ impl RaftService {
 
     /// Writes one chunk of the snapshot that `from` is sending. This counts as contact with the
     /// leader.
-    async fn chunk(
+    async fn write_snapshot_chunk(
         &self,
         from: MasterId,
         file: String,
@@ -244,31 +250,40 @@ impl RaftService {
             self.receiving.lock().get(&from).cloned().ok_or("no snapshot was announced")?;
         let len = data.len() as u64;
         let write = move || receiving.write_chunk(&file, offset, &data);
-        self.disk_work.run(write).await.map_err(text)?.map_err(text)?;
-        self.meters.received(len);
-        self.leader_contact.hear(self.leader_contact.word(None));
+        self.disk_work.run(write).await.map_err(error_text)?.map_err(error_text)?;
+        self.meters.count_snapshot_received(len);
+        self.leader_contact.record(self.leader_contact.stamp_report(None));
         Ok(Response::Done)
     }
 
     /// Completes the snapshot received from `from`, installs it, and responds with this master's
     /// vote.
-    async fn finish(&self, from: MasterId, vote: &[u8], meta: &[u8]) -> Result<Response, String> {
+    async fn finish_snapshot(
+        &self,
+        from: MasterId,
+        vote: &[u8],
+        meta: &[u8],
+    ) -> Result<Response, String> {
         let vote: Vote = unpack(vote)?;
         self.guard.admit_leader(&vote, None)?;
         let meta: SnapshotMeta = unpack(meta)?;
 
         let receiving = self.receiving.lock().remove(&from).ok_or("no snapshot was announced")?;
-        let _held = self.snapshots.hold(&receiving.manifest().id);
-        let snapshot =
-            self.disk_work.run(move || receiving.finish()).await.map_err(text)?.map_err(text)?;
+        let _held = self.snapshots.pin(&receiving.manifest().id);
+        let snapshot = self
+            .disk_work
+            .run(move || receiving.finish())
+            .await
+            .map_err(error_text)?
+            .map_err(error_text)?;
 
         let response = self
             .raft
             .install_full_snapshot(vote, Snapshot { meta, snapshot })
             .await
-            .map_err(text)?;
+            .map_err(error_text)?;
 
-        self.leader_contact.hear(self.leader_contact.word(None));
+        self.leader_contact.record(self.leader_contact.stamp_report(None));
         reply(&response.vote)
     }
 
@@ -280,16 +295,16 @@ impl RaftService {
     pub async fn replicate(&self, from: MasterId, link: Link) {
         let Link { mut sender, mut receiver, .. } = link;
         loop {
-            if let Err(reason) = self.require_room() {
+            if let Err(reason) = self.require_free_space() {
                 // The leader reconnects at once, so pause before closing the connection.
                 tracing::debug!(%from, cause = reason, "entries are not taken");
-                tokio::time::sleep(SPENT_PAUSE).await;
+                tokio::time::sleep(DISK_FULL_PAUSE).await;
                 return;
             }
 
             // Open a new stream of appends to the Raft core.
             let (queue, requests) = mpsc::channel(APPENDS_QUEUED_MAX);
-            let requests = tokio_stream(requests);
+            let requests = into_stream(requests);
             let results = self.raft.stream_append(requests);
             tokio::pin!(results);
 
@@ -304,7 +319,7 @@ impl RaftService {
                             if let Some(report) = commit_reports.pop_front()
                                 && !rejected
                             {
-                                self.leader_contact.hear(report);
+                                self.leader_contact.record(report);
                             }
 
                             let message = Bytes::from(pack::<StreamAppendResult<Types>>(&result));
@@ -324,11 +339,11 @@ impl RaftService {
                         None => return,
                     },
                     request = next_request(&mut receiver, &queue, &self.guard) => match request {
-                        Ok(_) if self.space.level() == Level::Exhausted => {
-                            tokio::time::sleep(SPENT_PAUSE).await;
+                        Ok(_) if self.space.level() == SpaceLevel::Exhausted => {
+                            tokio::time::sleep(DISK_FULL_PAUSE).await;
                             return;
                         }
-                        Ok(committed) => commit_reports.push_back(self.leader_contact.word(committed)),
+                        Ok(committed) => commit_reports.push_back(self.leader_contact.stamp_report(committed)),
                         Err(reason) => {
                             tracing::debug!(%from, cause = reason, "an append stream ended");
                             return;
@@ -350,16 +365,16 @@ async fn next_request(
     queue: &mpsc::Sender<AppendEntriesRequest<Types>>,
     guard: &RestartGuard,
 ) -> Result<Option<u64>, String> {
-    let permit = queue.reserve().await.map_err(text)?;
-    let message = receiver.recv().await.map_err(text)?;
+    let permit = queue.reserve().await.map_err(error_text)?;
+    let message = receiver.recv().await.map_err(error_text)?;
     let rpc: AppendEntriesRequest<Types> = unpack(&message)?;
     guard.admit_leader(&rpc.vote, rpc.leader_commit.as_ref())?;
-    let committed = committed_of_its_own(&rpc);
+    let committed = own_term_commit_index(&rpc);
     permit.send(rpc);
     Ok(committed)
 }
 
-fn tokio_stream<T: Send + 'static>(
+fn into_stream<T: Send + 'static>(
     receiver: mpsc::Receiver<T>,
 ) -> impl futures::Stream<Item = T> + Send + 'static {
     futures::stream::unfold(receiver, |mut receiver| async move {
@@ -369,7 +384,7 @@ fn tokio_stream<T: Send + 'static>(
 
 /// Returns the commit index in an append request, or `None` if the sending leader has not yet
 /// committed an entry of its own term.
-fn committed_of_its_own(rpc: &AppendEntriesRequest<Types>) -> Option<u64> {
+fn own_term_commit_index(rpc: &AppendEntriesRequest<Types>) -> Option<u64> {
     let committed = rpc.leader_commit.as_ref()?;
     (committed.committed_leader_id().term == rpc.vote.leader_id().term).then(|| committed.index())
 }
@@ -378,6 +393,6 @@ fn reply<T: Serialize + DeserializeOwned + Clone>(value: &T) -> Result<Response,
     Ok(Response::Raft(pack(value)))
 }
 
-fn text(error: impl std::fmt::Display) -> String {
+fn error_text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 /// The timeout for sending one chunk of a snapshot. It is sized for a slow disk on the receiver
 /// rather than for a slow network.
-const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The timeout for the receiver to list the files that it lacks. The receiver may first have to put
 /// reusable files of an earlier snapshot into place.
@@ -49,7 +49,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The reason why a snapshot transfer failed. The transfer is retried.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ShipError {
+pub(super) enum SnapshotSendError {
     /// The connection to the other master failed.
     #[error(transparent)]
     Mesh(#[from] MeshError),
@@ -65,30 +65,32 @@ pub(super) enum ShipError {
 }
 
 /// The transfer of one snapshot to one other master.
-pub(super) struct Shipment<'a> {
+pub(super) struct SnapshotTransfer<'a> {
     pub(super) to: MasterId,
     pub(super) mesh: &'a Arc<Mesh>,
     pub(super) machine: &'a Machine,
     pub(super) clock: &'a Arc<dyn Clock>,
     pub(super) meters: &'a Meters,
     pub(super) files: &'a Files,
-    pub(super) pace: Mutex<Pace>,
+    pub(super) rate_limiter: Mutex<TransferRateLimiter>,
 }
 
-impl Shipment<'_> {
+impl SnapshotTransfer<'_> {
     /// Sends the parts of the snapshot that the receiver lacks, and then the `finish` request,
     /// which installs it. Returns the encoded response to `finish`.
     ///
     /// Fails if a file cannot be read, the connection fails, or the receiver rejects a request.
-    pub(super) async fn ship(&self, finish: RaftCall) -> Result<Vec<u8>, ShipError> {
+    pub(super) async fn send(&self, finish: RaftCall) -> Result<Vec<u8>, SnapshotSendError> {
         let manifest = &self.files.manifest;
-        let _held = self.machine.snapshots().hold(&manifest.id);
+        let _held = self.machine.snapshots().pin(&manifest.id);
 
-        let missing =
-            match self.ask(RaftCall::SnapshotBegin(manifest.encode()), BEGIN_TIMEOUT).await? {
-                Response::SnapshotMissing(missing) => missing,
-                other => return Err(ShipError::Refused(format!("unexpected reply {other:?}"))),
-            };
+        let missing = match self
+            .request(RaftCall::SnapshotBegin(manifest.encode()), BEGIN_TIMEOUT)
+            .await?
+        {
+            Response::SnapshotMissing(missing) => missing,
+            other => return Err(SnapshotSendError::Refused(format!("unexpected reply {other:?}"))),
+        };
         tracing::info!(
             to = %self.to,
             id = manifest.id,
@@ -101,14 +103,14 @@ impl Shipment<'_> {
             futures::stream::iter(missing).map(|(file, offset)| self.send_file(file, offset));
         sending.buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
 
-        match self.ask(finish, INSTALL_TIMEOUT).await? {
+        match self.request(finish, INSTALL_TIMEOUT).await? {
             Response::Raft(bytes) => Ok(bytes),
-            other => Err(ShipError::Refused(format!("unexpected reply {other:?}"))),
+            other => Err(SnapshotSendError::Refused(format!("unexpected reply {other:?}"))),
         }
     }
 
     /// Sends one snapshot file in chunks, from `offset` to its end.
-    async fn send_file(&self, file: String, mut offset: u64) -> Result<(), ShipError> {
+    async fn send_file(&self, file: String, mut offset: u64) -> Result<(), SnapshotSendError> {
         loop {
             let snapshots = Arc::clone(self.machine.snapshots());
             let id = self.files.manifest.id.clone();
@@ -117,10 +119,13 @@ impl Shipment<'_> {
             let data = self.machine.disk_work().run(read).await??;
             let len = data.len();
 
-            self.keep_pace(len as u64).await;
-            self.ask(RaftCall::SnapshotChunk { file: file.clone(), offset, data }, PIECE_TIMEOUT)
-                .await?;
-            self.meters.sent(len as u64);
+            self.throttle(len as u64).await;
+            self.request(
+                RaftCall::SnapshotChunk { file: file.clone(), offset, data },
+                CHUNK_TIMEOUT,
+            )
+            .await?;
+            self.meters.count_snapshot_sent(len as u64);
 
             offset += len as u64;
             if len < SNAPSHOT_CHUNK_BYTES_MAX {
@@ -130,20 +135,24 @@ impl Shipment<'_> {
     }
 
     /// Waits until the rate limit allows `bytes` more bytes to be sent.
-    async fn keep_pace(&self, bytes: u64) {
+    async fn throttle(&self, bytes: u64) {
         loop {
             let rate = self.machine.tables().settings().snapshot_mib_per_second.saturating_mul(MIB);
             let now = self.clock.monotonic();
-            let pause = self.pace.lock().take(now, rate, bytes);
+            let pause = self.rate_limiter.lock().take(now, rate, bytes);
             let Some(pause) = pause else { return };
             tokio::time::sleep(pause.min(PAUSE_MAX)).await;
         }
     }
 
     /// Sends `call` on the snapshot connection. A `Failed` response becomes an error.
-    async fn ask(&self, call: RaftCall, within: Duration) -> Result<Response, ShipError> {
-        match self.mesh.ask(self.to, Channel::Snapshot, &Request::Raft(call), within).await? {
-            Response::Failed(cause) => Err(ShipError::Refused(cause)),
+    async fn request(
+        &self,
+        call: RaftCall,
+        within: Duration,
+    ) -> Result<Response, SnapshotSendError> {
+        match self.mesh.call(self.to, Channel::Snapshot, &Request::Raft(call), within).await? {
+            Response::Failed(cause) => Err(SnapshotSendError::Refused(cause)),
             response => Ok(response),
         }
     }
@@ -151,26 +160,26 @@ impl Shipment<'_> {
 
 /// A token bucket that limits the rate of a snapshot transfer. It allows a burst of one second.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct TransferRateLimiter {
     /// The monotonic time at which the bytes sent so far will have been paid for at the allowed
     /// rate.
-    paid: Duration,
+    paid_until: Duration,
 }
 
-impl Pace {
+impl TransferRateLimiter {
     /// Tries to reserve `bytes` at a limit of `rate` bytes per second, where 0 means unlimited.
     /// Returns `None` if the bytes may be sent now, or else the time to wait before trying again.
     fn take(&mut self, now: Duration, rate: u64, bytes: u64) -> Option<Duration> {
         if rate == 0 {
             return None;
         }
-        if self.paid > now {
-            return Some(self.paid - now);
+        if self.paid_until > now {
+            return Some(self.paid_until - now);
         }
 
         // Unused allowance expires after one second, which limits the size of a burst.
-        let from = self.paid.max(now.saturating_sub(Duration::from_secs(1)));
-        self.paid = from + Duration::from_secs_f64(bytes as f64 / rate as f64);
+        let from = self.paid_until.max(now.saturating_sub(Duration::from_secs(1)));
+        self.paid_until = from + Duration::from_secs_f64(bytes as f64 / rate as f64);
         None
     }
 }
@@ -180,8 +189,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_more_goes_than_the_rate_allows() {
-        let mut pace = Pace::default();
+    fn transfer_stays_within_the_rate_limit() {
+        let mut pace = TransferRateLimiter::default();
         let mut now = Duration::from_secs(100);
         let mut sent = 0;
         while now < Duration::from_secs(110) {

@@ -48,7 +48,7 @@ pub(super) async fn run(
 
         // Resume ticking half a timeout before an election can be due. The margin is needed because
         // the core processes a leader's message before `contact` records it.
-        let until_election = (contact.heard().at + leader_lease + election_timeout / 2)
+        let until_election = (contact.times().at + leader_lease + election_timeout / 2)
             .saturating_sub(clock.monotonic());
         let is_healthy_follower =
             !leading.is_self && leading.leader.is_some() && !until_election.is_zero();
@@ -70,7 +70,7 @@ pub(super) async fn run(
             if idle_beats >= IDLE_AFTER_BEATS
                 && heartbeat * (IDLE_INTERVALS + 1) <= election_timeout
             {
-                idle_pause(heartbeat, answered_within(&metrics, heartbeat)).await;
+                idle_pause(heartbeat, wait_for_quorum_ack(&metrics, heartbeat)).await;
             } else {
                 tokio::time::sleep(if is_healthy_follower { until_election } else { heartbeat })
                     .await;
@@ -86,7 +86,7 @@ pub(super) async fn run(
 }
 
 /// Waits until a majority has acknowledged a message that was sent less than `age_max` ago.
-async fn answered_within(metrics: &MetricsView, age_max: Duration) {
+async fn wait_for_quorum_ack(metrics: &MetricsView, age_max: Duration) {
     loop {
         let changed = metrics.changed();
         if metrics.leading().quorum_age.is_some_and(|age| age < age_max) {

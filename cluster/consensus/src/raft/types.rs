@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 openraft::declare_raft_types!(
     /// Saltern's type configuration for openraft.
     pub Types:
-        D = Logged,
+        D = EncodedProposal,
         R = Written,
         NodeId = u64,
         Node = openraft::impls::BasicNode,
@@ -42,13 +42,13 @@ pub type Raft = openraft::Raft<Types, crate::raft::machine::Machine>;
 /// The leader encodes a proposal once. It is then copied as bytes, and each replica decodes it
 /// once.
 #[derive(Clone)]
-pub struct Logged(Arc<LoggedInner>);
+pub struct EncodedProposal(Arc<EncodedProposalInner>);
 
 /// The channel on which the writer of a proposal waits for its result.
-pub(super) type Writer = oneshot::Sender<Result<Written, GroupError>>;
+pub(super) type WriteReplySender = oneshot::Sender<Result<Written, GroupError>>;
 
 #[derive(Default)]
-struct LoggedInner {
+struct EncodedProposalInner {
     bytes: Vec<u8>,
     /// The original proposal, which the leader retains until it is applied to avoid decoding it.
     /// The log caches entries much longer than that, but needs only their bytes.
@@ -57,22 +57,22 @@ struct LoggedInner {
     synced: Mutex<Option<oneshot::Sender<()>>>,
     /// The reply channel of a writer that is still waiting. The state machine replies when it
     /// applies the entry, and the proposal batcher replies if the entry is not applied.
-    writer: Mutex<Option<Writer>>,
+    writer: Mutex<Option<WriteReplySender>>,
 }
 
-impl Logged {
+impl EncodedProposal {
     /// Encodes `proposal`.
     pub fn new(proposal: Proposal) -> Self {
         let bytes = saltern_wire::encode(&proposal);
-        Self(Arc::new(LoggedInner {
+        Self(Arc::new(EncodedProposalInner {
             bytes,
             proposal: Mutex::new(Some(Arc::new(proposal))),
-            ..LoggedInner::default()
+            ..EncodedProposalInner::default()
         }))
     }
 
     pub(super) fn from_bytes(bytes: Vec<u8>) -> Self {
-        Self(Arc::new(LoggedInner { bytes, ..LoggedInner::default() }))
+        Self(Arc::new(EncodedProposalInner { bytes, ..EncodedProposalInner::default() }))
     }
 
     /// Returns the decoded proposal. On the leader, the first call takes the retained original
@@ -86,7 +86,7 @@ impl Logged {
 
     /// Returns a receiver that completes when this entry is on this master's disk. The receiver
     /// gets an error if the entry is dropped first, or if this method is called again.
-    pub(super) fn mark(&self) -> oneshot::Receiver<()> {
+    pub(super) fn on_flushed(&self) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
         *self.0.synced.lock() = Some(sender);
         receiver
@@ -94,24 +94,24 @@ impl Logged {
 
     /// Takes the sender that must be notified when this entry is on disk, if a caller is waiting
     /// for that.
-    pub(super) fn take_mark(&self) -> Option<oneshot::Sender<()>> {
+    pub(super) fn take_flush_signal(&self) -> Option<oneshot::Sender<()>> {
         self.0.synced.lock().take()
     }
 
     /// Attaches the channel on which the proposal's writer waits for the result.
-    pub(super) fn for_writer(self, writer: Writer) -> Self {
+    pub(super) fn with_writer(self, writer: WriteReplySender) -> Self {
         *self.0.writer.lock() = Some(writer);
         self
     }
 
     /// Takes the reply channel of the proposal's writer. Returns `None` if no writer waits on this
     /// master, or if it already has its reply.
-    pub(super) fn take_writer(&self) -> Option<Writer> {
+    pub(super) fn take_writer(&self) -> Option<WriteReplySender> {
         self.0.writer.lock().take()
     }
 
     /// Sends `outcome` to the proposal's writer, if one is still waiting for a reply.
-    pub(super) fn answer(&self, outcome: Result<Written, GroupError>) {
+    pub(super) fn reply(&self, outcome: Result<Written, GroupError>) {
         if let Some(writer) = self.take_writer() {
             // The send fails if the writer has given up.
             let _ = writer.send(outcome);
@@ -130,31 +130,31 @@ impl Logged {
     }
 }
 
-impl fmt::Debug for Logged {
+impl fmt::Debug for EncodedProposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Logged({} bytes)", self.len())
     }
 }
 
-impl fmt::Display for Logged {
+impl fmt::Display for EncodedProposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
     }
 }
 
-impl PartialEq for Logged {
+impl PartialEq for EncodedProposal {
     fn eq(&self, other: &Self) -> bool {
         self.0.bytes == other.0.bytes
     }
 }
 
-impl Serialize for Logged {
+impl Serialize for EncodedProposal {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(&self.0.bytes)
     }
 }
 
-impl<'de> Deserialize<'de> for Logged {
+impl<'de> Deserialize<'de> for EncodedProposal {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         serde_bytes::ByteBuf::deserialize(deserializer)
             .map(|bytes| Self::from_bytes(bytes.into_vec()))
@@ -184,7 +184,7 @@ impl LogEntry for LogRecord {
     fn encode(&self) -> Vec<u8> {
         pack(&self.0)
     }
-    fn newer(bytes: &[u8]) -> Option<(u8, u8)> {
+    fn newer_format(bytes: &[u8]) -> Option<(u8, u8)> {
         let known = <Packed<Entry> as Encoded>::VERSION;
         bytes.first().filter(|found| **found > known).map(|found| (*found, known))
     }

@@ -4,7 +4,7 @@
 //! and fails only when a test makes it fail.
 
 use super::Replica;
-use crate::ca::Unsigned;
+use crate::ca::CaSigningError;
 use crate::handle::{Committed, ProposeError, ProposeRequest, Quorum};
 use crate::pki::signer::Signable;
 use crate::raft::subscribers::{Observer, Subscribers};
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use saltern_pubsub::clock::SystemClock;
 use saltern_store::command::{Applied, Command, KeyCommand, MasterCommand, Proposal};
 use saltern_store::kv::memory::MemoryEngine;
-use saltern_store::{AppliedEntry, Item, Payload, StoreHealth, Tables};
+use saltern_store::{AppliedEntry, CommittedEntry, Payload, StoreHealth, Tables};
 use saltern_wire::access::Actor;
 use saltern_wire::crypto::{Fingerprint, Identity, Signature, Signed};
 use saltern_wire::io::{Address, Clock};
@@ -92,27 +92,27 @@ pub(crate) fn master_list(version: u64, masters: u64) -> Signed<MasterList> {
 }
 
 /// The state that all masters of a test cluster share: the log and the injected faults.
-struct Shared {
+struct MemoryCluster {
     members: Vec<(Arc<Tables>, Arc<Subscribers>)>,
-    log: Vec<Item>,
+    log: Vec<CommittedEntry>,
     /// The error with which every proposal fails, if a test has set one.
     fail: Option<ProposeError>,
     /// Whether proposals are blocked until the test resumes them.
     stalled: watch::Sender<bool>,
     /// Every command that was proposed, whether it succeeded or not.
-    asked: Vec<Command>,
+    proposed: Vec<Command>,
     /// The unapplied entries of each lagging master, by its index in `members`. Such a master
     /// applies nothing until `confirm` is called on it.
-    held: BTreeMap<usize, Vec<Item>>,
+    backlogs: BTreeMap<usize, Vec<CommittedEntry>>,
 }
 
 /// One master of an in-memory test cluster that runs without Raft.
 #[derive(Clone)]
 pub struct MemoryReplica {
     id: MasterId,
-    state: Arc<Tables>,
-    effects: Arc<Subscribers>,
-    shared: Arc<Mutex<Shared>>,
+    tables: Arc<Tables>,
+    subscribers: Arc<Subscribers>,
+    shared: Arc<Mutex<MemoryCluster>>,
     clock: SystemClock,
     quorum: Arc<Mutex<Quorum>>,
 }
@@ -139,21 +139,21 @@ impl MemoryReplica {
             members.push((tables, Arc::new(Subscribers::new(1024))));
         }
 
-        let shared = Shared {
+        let shared = MemoryCluster {
             members: members.clone(),
             log: Vec::new(),
             fail: None,
             stalled: watch::Sender::new(false),
-            asked: Vec::new(),
-            held: BTreeMap::new(),
+            proposed: Vec::new(),
+            backlogs: BTreeMap::new(),
         };
 
         // Give each master a handle that starts with a quorum and with master 1 as the leader.
         let shared = Arc::new(Mutex::new(shared));
         let member = |(id, (tables, effects)): (u64, (Arc<Tables>, Arc<Subscribers>))| Self {
             id: MasterId(id),
-            state: tables,
-            effects,
+            tables,
+            subscribers: effects,
             shared: Arc::clone(&shared),
             clock: clock.clone(),
             quorum: Arc::new(Mutex::new(Quorum {
@@ -209,7 +209,7 @@ impl MemoryReplica {
         let mut shared = self.shared.lock();
         let index = u64::try_from(shared.log.len()).expect("a short log") + 1;
         let proposal = Proposal { request, by: self.id, stamp: self.now(), command, actor };
-        let item = Item {
+        let item = CommittedEntry {
             index,
             position: index.to_be_bytes().to_vec(),
             payload: Payload::Proposal(Arc::new(proposal)),
@@ -218,7 +218,7 @@ impl MemoryReplica {
 
         // A lagging master only adds the entry to its backlog.
         let mut committed = None;
-        let Shared { members, held, .. } = &mut *shared;
+        let MemoryCluster { members, backlogs: held, .. } = &mut *shared;
         for (position, (tables, effects)) in members.iter().enumerate() {
             if let Some(backlog) = held.get_mut(&position) {
                 backlog.push(item.clone());
@@ -239,11 +239,11 @@ impl MemoryReplica {
     }
 
     /// Makes this master lag. It applies no new entries until `confirm` is called on it.
-    pub fn hold(&self) {
-        self.shared.lock().held.insert(self.place(), Vec::new());
+    pub fn start_lagging(&self) {
+        self.shared.lock().backlogs.insert(self.member_index(), Vec::new());
     }
 
-    fn place(&self) -> usize {
+    fn member_index(&self) -> usize {
         usize::try_from(self.id.0).expect("a small number") - 1
     }
 
@@ -255,7 +255,7 @@ impl MemoryReplica {
         self.apply(Command::Key(submit), None).applied.expect("a new key");
         self.decide(|keys| KeyCommand::Accept { keys, by: "root".into() }, minion, key)
             .expect("it is pending");
-        self.state.ordinal_of(minion).expect("just accepted")
+        self.tables.ordinal_of(minion).expect("just accepted")
     }
 
     /// Applies a key command, such as accept or reject, to one key of `minion`, and returns the
@@ -284,13 +284,13 @@ impl MemoryReplica {
     }
 
     /// Resumes the proposals that [`Self::stall`] blocked.
-    pub fn flow(&self) {
+    pub fn resume(&self) {
         self.shared.lock().stalled.send_replace(false);
     }
 
     /// Returns every command that was proposed so far, including those that failed.
-    pub fn asked(&self) -> Vec<Command> {
-        self.shared.lock().asked.clone()
+    pub fn proposed_commands(&self) -> Vec<Command> {
+        self.shared.lock().proposed.clone()
     }
 
     /// Sets whether this master is in contact with a majority. If `fresh` is false, the master
@@ -325,19 +325,19 @@ impl Replica for MemoryReplica {
     }
 
     fn tables(&self) -> &Arc<Tables> {
-        &self.state
+        &self.tables
     }
 
     fn subscribe(&self) -> broadcast::Receiver<Arc<AppliedEntry>> {
-        self.effects.subscribe()
+        self.subscribers.subscribe()
     }
 
     fn observe(&self, observer: Observer) {
-        self.effects.observe(observer);
+        self.subscribers.observe(observer);
     }
 
     fn revision(&self) -> LogIndex {
-        self.state.revision()
+        self.tables.revision()
     }
 
     fn quorum(&self) -> Quorum {
@@ -348,10 +348,10 @@ impl Replica for MemoryReplica {
         LogicalTime::from_unix_micros(BEGIN_MICROS).plus(self.clock.monotonic())
     }
 
-    async fn sign(&self, subject: &Signable) -> Result<Signature, Unsigned> {
+    async fn sign(&self, subject: &Signable) -> Result<Signature, CaSigningError> {
         // As in a real cluster, signing needs a majority.
-        self.confirm(Duration::ZERO).await.map_err(|error| Unsigned(error.to_string()))?;
-        Ok(ca().sign_message(&subject.message(&self.state)?))
+        self.confirm(Duration::ZERO).await.map_err(|error| CaSigningError(error.to_string()))?;
+        Ok(ca().sign_message(&subject.message(&self.tables)?))
     }
 
     async fn confirm(&self, _within: Duration) -> Result<LogIndex, ProposeError> {
@@ -359,15 +359,17 @@ impl Replica for MemoryReplica {
             return Err(ProposeError::NoQuorum);
         }
 
-        let backlog = self.shared.lock().held.remove(&self.place()).unwrap_or_default();
-        self.effects.send(
-            &self.effects.notify_observers(self.state.apply(&backlog).expect("the log is whole")),
+        let backlog = self.shared.lock().backlogs.remove(&self.member_index()).unwrap_or_default();
+        self.subscribers.send(
+            &self
+                .subscribers
+                .notify_observers(self.tables.apply(&backlog).expect("the log is whole")),
         );
         Ok(self.revision())
     }
 
     async fn propose(&self, request: ProposeRequest) -> Result<Committed, ProposeError> {
-        let write = self.carry(request.actor, request.command, request.id);
+        let write = self.write(request.actor, request.command, request.id);
         match request.timeout {
             Some(timeout) => {
                 tokio::time::timeout(timeout, write).await.unwrap_or(Err(ProposeError::Unknown))
@@ -380,7 +382,7 @@ impl Replica for MemoryReplica {
 impl MemoryReplica {
     /// Records `command` as proposed and waits while proposals are stalled. Then applies the
     /// command, or returns the injected failure.
-    async fn carry(
+    async fn write(
         &self,
         actor: Option<Actor>,
         command: Command,
@@ -390,7 +392,7 @@ impl MemoryReplica {
         tokio::task::yield_now().await;
         let (fail, mut stalled) = {
             let mut shared = self.shared.lock();
-            shared.asked.push(command.clone());
+            shared.proposed.push(command.clone());
             (shared.fail.clone(), shared.stalled.subscribe())
         };
         stalled.wait_for(|stalled| !stalled).await.expect("the sender lives as long as the log");
@@ -402,13 +404,13 @@ impl MemoryReplica {
 }
 
 #[test]
-fn a_write_at_one_master_is_there_at_all() {
+fn write_on_one_master_is_visible_on_all() {
     let masters = MemoryReplica::bootstrap(3);
     let minion = MinionId::new("web-1").expect("an id");
     let ordinal = masters[1].enrol(&minion, &Identity::from_seed([50; 32]));
     for master in &masters {
-        assert_eq!(master.state.ordinal_of(&minion), Some(ordinal));
-        assert_eq!(master.state.cluster(), Some(CLUSTER));
+        assert_eq!(master.tables.ordinal_of(&minion), Some(ordinal));
+        assert_eq!(master.tables.cluster(), Some(CLUSTER));
     }
 
     let applied = masters[2].apply(Command::Tick, None).applied;

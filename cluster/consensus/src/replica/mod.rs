@@ -7,7 +7,7 @@
 #[cfg(feature = "testing")]
 pub mod memory;
 
-use crate::ca::Unsigned;
+use crate::ca::CaSigningError;
 use crate::handle::{Committed, Consensus, ProposeError, ProposeRequest, Quorum};
 use crate::pki::signer::Signable;
 use crate::raft::subscribers::{Filter, Observer};
@@ -63,7 +63,7 @@ pub trait Replica: Send + Sync + 'static {
     /// Signs `subject` with the cluster CA's key, which takes a majority of the masters.
     ///
     /// Fails if no majority is reachable or the masters refuse to sign.
-    async fn sign(&self, subject: &Signable) -> Result<Signature, Unsigned>;
+    async fn sign(&self, subject: &Signable) -> Result<Signature, CaSigningError>;
     /// Waits until this master has applied every write that any master acknowledged before this
     /// call. Returns a log index that covers those writes.
     ///
@@ -121,7 +121,7 @@ impl Replica for Consensus {
         self.group().machine().disk_work().runtime().cloned()
     }
 
-    async fn sign(&self, subject: &Signable) -> Result<Signature, Unsigned> {
+    async fn sign(&self, subject: &Signable) -> Result<Signature, CaSigningError> {
         crate::ca::signing::sign(self, subject).await
     }
 

@@ -23,7 +23,7 @@ const QUANTUM_BYTES: usize = 16 * 1024;
 
 /// The limits on the size of a batch and on the number of batches in flight.
 #[derive(Debug, Clone, Copy)]
-pub struct Bounds {
+pub struct BatchLimits {
     /// The maximum number of items in one batch.
     pub items_max: usize,
     /// The maximum size of one batch in bytes.
@@ -38,12 +38,12 @@ pub struct Bounds {
 /// A queue that groups items into batches, sharing each batch fairly among the senders.
 #[derive(Debug)]
 pub struct BatchQueue<T> {
-    bounds: Bounds,
-    lines: BTreeMap<u32, Line<T>>,
+    bounds: BatchLimits,
+    queues: BTreeMap<u32, SenderQueue<T>>,
     /// The senders that have queued items, in the order in which they will be served.
-    turns: VecDeque<u32>,
+    rotation: VecDeque<u32>,
     /// Whether the first sender in the rotation has received its quantum for this round.
-    given: bool,
+    quantum_granted: bool,
     len: usize,
     /// The total size of the queued items in bytes.
     bytes: usize,
@@ -52,7 +52,7 @@ pub struct BatchQueue<T> {
 
 /// The queued items of one sender, each with its size in bytes.
 #[derive(Debug)]
-struct Line<T> {
+struct SenderQueue<T> {
     items: VecDeque<(T, usize)>,
     /// The number of bytes that the sender may still add to batches.
     credit: usize,
@@ -60,12 +60,12 @@ struct Line<T> {
 
 impl<T> BatchQueue<T> {
     /// Creates an empty queue with the given limits.
-    pub fn new(bounds: Bounds) -> Self {
+    pub fn new(bounds: BatchLimits) -> Self {
         Self {
             bounds,
-            lines: BTreeMap::new(),
-            turns: VecDeque::new(),
-            given: false,
+            queues: BTreeMap::new(),
+            rotation: VecDeque::new(),
+            quantum_granted: false,
             len: 0,
             bytes: 0,
             in_flight: 0,
@@ -74,9 +74,9 @@ impl<T> BatchQueue<T> {
 
     /// Adds `item`, whose size is `bytes`, to the end of the queue of `sender`.
     pub fn push(&mut self, sender: u32, item: T, bytes: usize) {
-        let queue = self.lines.entry(sender).or_insert_with(|| {
-            self.turns.push_back(sender);
-            Line { items: VecDeque::new(), credit: 0 }
+        let queue = self.queues.entry(sender).or_insert_with(|| {
+            self.rotation.push_back(sender);
+            SenderQueue { items: VecDeque::new(), credit: 0 }
         });
         queue.items.push_back((item, bytes));
         self.len += 1;
@@ -94,15 +94,15 @@ impl<T> BatchQueue<T> {
 
         let mut batch = Vec::new();
         let mut batch_bytes = 0;
-        while let Some(sender) = self.turns.front().copied() {
-            let Some(queue) = self.lines.get_mut(&sender) else {
-                self.turns.pop_front();
+        while let Some(sender) = self.rotation.front().copied() {
+            let Some(queue) = self.queues.get_mut(&sender) else {
+                self.rotation.pop_front();
                 continue;
             };
 
             // A sender gets one quantum per round, even if its turn spans several batches.
-            if !self.given {
-                self.given = true;
+            if !self.quantum_granted {
+                self.quantum_granted = true;
                 queue.credit += QUANTUM_BYTES;
             }
 
@@ -131,14 +131,14 @@ impl<T> BatchQueue<T> {
             }
 
             // Move on to the next sender.
-            self.turns.pop_front();
-            self.given = false;
+            self.rotation.pop_front();
+            self.quantum_granted = false;
 
             if queue.items.is_empty() {
                 // A sender with no more items loses its unused credit.
-                self.lines.remove(&sender);
+                self.queues.remove(&sender);
             } else {
-                self.turns.push_back(sender);
+                self.rotation.push_back(sender);
             }
         }
 
@@ -155,7 +155,7 @@ impl<T> BatchQueue<T> {
     }
 
     /// Records that a batch is no longer in flight, whether it succeeded or failed.
-    pub fn handle_landed(&mut self) {
+    pub fn handle_completed(&mut self) {
         self.in_flight = self.in_flight.saturating_sub(1);
     }
 
@@ -174,10 +174,11 @@ impl<T> BatchQueue<T> {
 mod tests {
     use super::*;
 
-    const BOUNDS: Bounds = Bounds { items_max: 3, bytes_max: 10, in_flight_max: 2, eager_max: 2 };
+    const BOUNDS: BatchLimits =
+        BatchLimits { items_max: 3, bytes_max: 10, in_flight_max: 2, eager_max: 2 };
 
     #[test]
-    fn a_lone_item_goes_at_once_and_a_burst_piles_up() {
+    fn lone_item_is_sent_at_once_and_a_burst_is_batched() {
         let mut batch_queue = BatchQueue::new(BOUNDS);
         batch_queue.push(1, 'a', 1);
         assert_eq!(batch_queue.poll_batch(), Some(vec!['a']));
@@ -189,16 +190,16 @@ mod tests {
             assert_eq!(batch_queue.poll_batch(), None, "two are under way");
         }
 
-        batch_queue.handle_landed();
+        batch_queue.handle_completed();
         assert_eq!(batch_queue.poll_batch(), Some(vec!['c', 'd', 'e']));
-        batch_queue.handle_landed();
+        batch_queue.handle_completed();
         assert_eq!(batch_queue.poll_batch(), Some(vec!['f']));
         assert!(batch_queue.is_empty());
     }
 
     #[test]
-    fn what_trickles_in_waits_behind_two_entries_until_it_is_half_of_one() {
-        let mut batch_queue = BatchQueue::new(Bounds {
+    fn small_batch_waits_while_two_are_in_flight_unless_half_full() {
+        let mut batch_queue = BatchQueue::new(BatchLimits {
             items_max: 8,
             bytes_max: 100,
             in_flight_max: 4,
@@ -224,11 +225,11 @@ mod tests {
 
         // A small batch starts only when fewer than two are in flight.
         batch_queue.push(1, 7, 1);
-        batch_queue.handle_landed();
-        batch_queue.handle_landed();
+        batch_queue.handle_completed();
+        batch_queue.handle_completed();
         assert_eq!(batch_queue.poll_batch(), None, "two are under way");
 
-        batch_queue.handle_landed();
+        batch_queue.handle_completed();
         assert_eq!(
             batch_queue.poll_batch(),
             Some(vec![7]),
@@ -247,15 +248,15 @@ mod tests {
         let mut batches = Vec::new();
         while let Some(batch) = batch_queue.poll_batch() {
             batches.push(batch);
-            batch_queue.handle_landed();
+            batch_queue.handle_completed();
         }
         assert_eq!(batches, [vec!['a'], vec!['b'], vec!['c'], vec!['d']]);
     }
 
     #[test]
-    fn a_flood_waits_behind_itself() {
+    fn flooding_senders_do_not_delay_others() {
         const LARGE: usize = 256 * 1024;
-        let mut batch_queue = BatchQueue::new(Bounds {
+        let mut batch_queue = BatchQueue::new(BatchLimits {
             items_max: 512,
             bytes_max: LARGE,
             in_flight_max: usize::MAX,
@@ -304,8 +305,8 @@ mod tests {
     }
 
     #[test]
-    fn a_line_stays_in_order_whatever_comes_between() {
-        let mut batch_queue = BatchQueue::new(Bounds {
+    fn items_of_each_sender_stay_in_order() {
+        let mut batch_queue = BatchQueue::new(BatchLimits {
             items_max: 7,
             bytes_max: 3000,
             in_flight_max: usize::MAX,

@@ -1,10 +1,10 @@
 //! The two kinds of items that the inbox writes to the log in batches. One is job acceptances
 //! together with parts of returns. The other is new stamps for unchanged mine values.
 
-use super::batch_queue::Bounds;
+use super::batch_queue::BatchLimits;
 use super::{EAGER_ENTRIES_MAX, ENTRIES_IN_FLIGHT_MAX, ITEM_OVERHEAD_BYTES};
 use saltern_store::command::{Command, JobCommand, MineAffirmation, MineCommand, Reply};
-use saltern_wire::job::{Recorded, ReturnPart};
+use saltern_wire::job::{ReturnPart, ReturnVerdict};
 use saltern_wire::limits::{RETURN_BATCH_BYTES_MAX, RETURNS_PER_ENTRY_MAX};
 use saltern_wire::{JobId, Ordinal, fault_point};
 use std::collections::BTreeSet;
@@ -18,17 +18,17 @@ const ACCEPTS_PER_ENTRY_MAX: usize = 4096;
 const AFFIRMS_PER_ENTRY_MAX: usize = 1024;
 
 /// A kind of item that the inbox writes to the log in batches.
-pub(super) trait Kind: Send + 'static {
+pub(super) trait BatchKind: Send + 'static {
     /// The type of one item.
     type Item: Clone + Send + 'static;
     /// The result for one item, which is returned to its sender.
     type Verdict: Send + 'static;
     /// The limits on the size and number of batches.
-    const BOUNDS: Bounds;
+    const BOUNDS: BatchLimits;
     /// Returns the number of bytes that `item` counts towards the size of a batch.
     fn weight(item: &Self::Item) -> usize;
     /// Returns whether the state machine's reply contains a separate result for this item.
-    fn is_judged(_: &Self::Item) -> bool {
+    fn has_own_verdict(_: &Self::Item) -> bool {
         false
     }
     /// Builds the command that writes a batch of items to the log.
@@ -58,7 +58,7 @@ pub(super) enum Delivered {
     /// The acceptance was recorded, or was superseded by a complete return in the same batch.
     Accepted,
     /// The state machine's result for a part of a return.
-    Recorded(Recorded),
+    Recorded(ReturnVerdict),
 }
 
 /// The minimum size in bytes that a part of a return counts towards a batch. With it, the byte
@@ -69,10 +69,10 @@ const PART_WEIGHT_MIN: usize = RETURN_BATCH_BYTES_MAX / RETURNS_PER_ENTRY_MAX;
 /// entry that is full of them.
 const ACCEPT_WEIGHT: usize = RETURN_BATCH_BYTES_MAX / ACCEPTS_PER_ENTRY_MAX;
 
-impl Kind for Deliveries {
+impl BatchKind for Deliveries {
     type Item = Delivery;
     type Verdict = Delivered;
-    const BOUNDS: Bounds = Bounds {
+    const BOUNDS: BatchLimits = BatchLimits {
         items_max: ACCEPTS_PER_ENTRY_MAX,
         bytes_max: RETURN_BATCH_BYTES_MAX,
         in_flight_max: ENTRIES_IN_FLIGHT_MAX,
@@ -86,7 +86,7 @@ impl Kind for Deliveries {
         }
     }
 
-    fn is_judged(item: &Delivery) -> bool {
+    fn has_own_verdict(item: &Delivery) -> bool {
         matches!(item, Delivery::Part(..))
     }
 
@@ -155,10 +155,10 @@ impl Kind for Deliveries {
 /// because applying the new stamp rewrites the stored value.
 pub(super) enum Affirms {}
 
-impl Kind for Affirms {
+impl BatchKind for Affirms {
     type Item = (MineAffirmation, usize);
     type Verdict = ();
-    const BOUNDS: Bounds = Bounds {
+    const BOUNDS: BatchLimits = BatchLimits {
         items_max: AFFIRMS_PER_ENTRY_MAX,
         bytes_max: RETURN_BATCH_BYTES_MAX,
         in_flight_max: 1,

@@ -22,10 +22,10 @@
 pub mod batch_queue;
 mod kind;
 
-use batch_queue::{BatchQueue, Bounds};
+use batch_queue::{BatchLimits, BatchQueue};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use kind::{Affirms, Delivered, Deliveries, Delivery, Kind};
+use kind::{Affirms, BatchKind, Delivered, Deliveries, Delivery};
 use roaring::RoaringBitmap;
 use saltern_consensus::admission::budget::{FairBudget, Reservation};
 use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
@@ -34,7 +34,7 @@ use saltern_consensus::replica::Replica;
 use saltern_store::StoreError;
 use saltern_store::command::{Command, CommandError, MineAffirmation, MineCommand, Reply};
 use saltern_wire::io::Clock;
-use saltern_wire::job::{Recorded, ReturnPart};
+use saltern_wire::job::{ReturnPart, ReturnVerdict};
 use saltern_wire::limits::RETURN_BATCH_BYTES_MAX;
 use saltern_wire::mine::MineReport;
 use saltern_wire::session::CallError;
@@ -49,7 +49,7 @@ use tokio_util::task::TaskTracker;
 
 /// The maximum total size in bytes of the returns, acceptances and mine values that are queued or
 /// being written. It fits four of the largest returns, and is more than the log writes in a second.
-pub const ROOM_BYTES: usize = 64 * 1024 * 1024;
+pub const CAPACITY_BYTES: usize = 64 * 1024 * 1024;
 
 /// The capacity, in items, of the channel to each batching task. The task queues every item that it
 /// receives, because [`CAPACITY_BYTES`] already limits their total size.
@@ -72,7 +72,7 @@ const RETRY_AFTER_MS: u64 = 250;
 
 /// The time in milliseconds after which a minion should retry when the cluster is out of disk
 /// space. It is long because an operator has to free some space first.
-const NO_ROOM_RETRY_AFTER_MS: u64 = 5_000;
+const DISK_FULL_RETRY_AFTER_MS: u64 = 5_000;
 /// The maximum number of attempts to update only the stamp of an unchanged mine value. An attempt
 /// fails if another master writes the value meanwhile. After the last attempt, the full value is
 /// written.
@@ -85,17 +85,17 @@ pub struct Inbox {
     replica: Arc<dyn Replica>,
     clock: Arc<dyn Clock>,
     rejections: Arc<RejectionLog>,
-    deliveries: mpsc::Sender<Waiting<Deliveries>>,
-    affirms: mpsc::Sender<Waiting<Affirms>>,
+    deliveries: mpsc::Sender<QueuedItem<Deliveries>>,
+    affirms: mpsc::Sender<QueuedItem<Affirms>>,
     /// The permits that limit concurrent proposals of changed mine values.
     reports: Arc<Semaphore>,
     /// The memory budget, shared fairly among minions by ordinal.
-    room: FairBudget<u32>,
+    budget: FairBudget<u32>,
 }
 
 /// The minion on whose behalf an inbox call is made, and the call's deadline.
 #[derive(Debug, Clone, Copy)]
-pub struct Asker {
+pub struct InboxCaller {
     /// The minion's ordinal.
     pub ordinal: Ordinal,
     /// The time at which the minion stops waiting, on this master's monotonic clock.
@@ -125,7 +125,7 @@ impl Inbox {
             deliveries,
             affirms,
             reports,
-            room: FairBudget::new(ROOM_BYTES),
+            budget: FairBudget::new(CAPACITY_BYTES),
         }
     }
 
@@ -137,12 +137,12 @@ impl Inbox {
     /// command is rejected.
     pub async fn record(
         &self,
-        caller: Asker,
+        caller: InboxCaller,
         parts: Vec<ReturnPart>,
-    ) -> Result<(Vec<Recorded>, LogIndex), CallError> {
+    ) -> Result<(Vec<ReturnVerdict>, LogIndex), CallError> {
         if planted::is(Planted::ReturnAckedBeforeCommit) {
             let inbox = self.clone();
-            let early = vec![Recorded::Committed; parts.len()];
+            let early = vec![ReturnVerdict::Committed; parts.len()];
             tokio::spawn(async move { inbox.commit(caller, parts).await });
             return Ok((early, self.replica.revision()));
         }
@@ -152,14 +152,14 @@ impl Inbox {
     /// Queues the parts of returns and waits until they are committed and applied.
     async fn commit(
         &self,
-        caller: Asker,
+        caller: InboxCaller,
         parts: Vec<ReturnPart>,
-    ) -> Result<(Vec<Recorded>, LogIndex), CallError> {
+    ) -> Result<(Vec<ReturnVerdict>, LogIndex), CallError> {
         let weight = parts.iter().map(|part| part.body.len() + ITEM_OVERHEAD_BYTES).sum();
-        let reservation = self.make_room(caller, weight)?;
+        let reservation = self.reserve(caller, weight)?;
         let items = parts.into_iter().map(|part| Delivery::Part(caller.ordinal, part));
         let (verdicts, revision) =
-            self.through(&self.deliveries, caller, reservation, items).await?;
+            self.enqueue_and_wait(&self.deliveries, caller, reservation, items).await?;
         let recorded = verdicts.into_iter().filter_map(|verdict| match verdict {
             Delivered::Recorded(recorded) => Some(recorded),
             Delivered::Accepted => None,
@@ -173,10 +173,14 @@ impl Inbox {
     /// Fails with `Busy` if the inbox is full or the deadline passes before anything is proposed,
     /// and with `Unknown` if the record may have been written. Also fails without a quorum or if
     /// the command is rejected.
-    pub async fn accept(&self, caller: Asker, jobs: Vec<JobId>) -> Result<LogIndex, CallError> {
-        let reservation = self.make_room(caller, jobs.len() * ITEM_OVERHEAD_BYTES)?;
+    pub async fn accept(
+        &self,
+        caller: InboxCaller,
+        jobs: Vec<JobId>,
+    ) -> Result<LogIndex, CallError> {
+        let reservation = self.reserve(caller, jobs.len() * ITEM_OVERHEAD_BYTES)?;
         let items = jobs.into_iter().map(|jid| Delivery::Accepted(jid, caller.ordinal));
-        self.through(&self.deliveries, caller, reservation, items)
+        self.enqueue_and_wait(&self.deliveries, caller, reservation, items)
             .await
             .map(|(_, revision)| revision)
     }
@@ -191,10 +195,10 @@ impl Inbox {
     /// command is rejected.
     pub async fn report(
         &self,
-        caller: Asker,
+        caller: InboxCaller,
         reports: Vec<MineReport>,
     ) -> Result<LogIndex, CallError> {
-        let reservation = self.make_room(caller, reports.iter().map(weight_of).sum())?;
+        let reservation = self.reserve(caller, reports.iter().map(weight_of).sum())?;
         let mut revision = self.replica.revision();
         let mut remaining = reports;
         for attempt in 0..=AFFIRM_ATTEMPTS {
@@ -203,15 +207,15 @@ impl Inbox {
             let mut changed = Vec::new();
             for report in remaining {
                 match self.compare(caller.ordinal, &report)? {
-                    Compared::Old => {}
-                    Compared::Same(affirmation) if attempt < AFFIRM_ATTEMPTS => {
+                    MineComparison::Outdated => {}
+                    MineComparison::Unchanged(affirmation) if attempt < AFFIRM_ATTEMPTS => {
                         unchanged.push((affirmation, report))
                     }
-                    Compared::Same(_) | Compared::News => changed.push(report),
+                    MineComparison::Unchanged(_) | MineComparison::Changed => changed.push(report),
                 }
             }
 
-            revision = revision.max(self.propose_news(caller, changed).await?);
+            revision = revision.max(self.propose_changed(caller, changed).await?);
             if unchanged.is_empty() {
                 break;
             }
@@ -222,7 +226,12 @@ impl Inbox {
                 .map(|(affirmation, report)| (affirmation.clone(), weight_of(report)))
                 .collect();
             let (_, affirmed_at) = self
-                .through(&self.affirms, caller, Arc::clone(&reservation), affirmations.into_iter())
+                .enqueue_and_wait(
+                    &self.affirms,
+                    caller,
+                    Arc::clone(&reservation),
+                    affirmations.into_iter(),
+                )
                 .await?;
             revision = revision.max(affirmed_at);
 
@@ -236,9 +245,9 @@ impl Inbox {
 
     /// Writes a minion's changed mine values to the log, split into entries of bounded size.
     /// Returns the index of the last entry, or 0 if `reports` is empty.
-    async fn propose_news(
+    async fn propose_changed(
         &self,
-        caller: Asker,
+        caller: InboxCaller,
         reports: Vec<MineReport>,
     ) -> Result<LogIndex, CallError> {
         let mut batch_queue = BatchQueue::new(REPORT_BOUNDS);
@@ -249,41 +258,44 @@ impl Inbox {
 
         let mut revision = LogIndex(0);
         while let Some(reports) = batch_queue.poll_batch() {
-            let Ok(permit) = tokio::time::timeout(self.left(caller), self.reports.acquire()).await
+            let Ok(permit) =
+                tokio::time::timeout(self.time_left(caller), self.reports.acquire()).await
             else {
-                return Err(late(&self.rejections));
+                return Err(deadline_expired(&self.rejections));
             };
 
             let _permit = permit.map_err(|_| CallError::Unknown)?;
             let command = Command::Mine(MineCommand::Report { minion: caller.ordinal, reports });
-            let proposed =
-                self.replica.propose(ProposeRequest::bulk(command).within(self.left(caller))).await;
-            revision = settle(proposed)?.1;
-            batch_queue.handle_landed();
+            let proposed = self
+                .replica
+                .propose(ProposeRequest::bulk(command).within(self.time_left(caller)))
+                .await;
+            revision = to_call_result(proposed)?.1;
+            batch_queue.handle_completed();
         }
 
         Ok(revision)
     }
 
     /// Compares a minion's reported mine value with the one in this master's tables.
-    fn compare(&self, ordinal: Ordinal, report: &MineReport) -> Result<Compared, CallError> {
+    fn compare(&self, ordinal: Ordinal, report: &MineReport) -> Result<MineComparison, CallError> {
         let minions = RoaringBitmap::from_iter([ordinal.0]);
         let held = self
             .replica
             .tables()
             .mine(&minions, &report.function)
-            .map_err(|error| unreadable(&error))?;
+            .map_err(|error| unreadable_table_error(&error))?;
 
         // A deleted value is not listed, so deleting it again writes a harmless extra entry.
-        let Some(held) = held.first() else { return Ok(Compared::News) };
+        let Some(held) = held.first() else { return Ok(MineComparison::Changed) };
         if held.stamp >= report.stamp {
-            return Ok(Compared::Old);
+            return Ok(MineComparison::Outdated);
         }
         if Some(&held.value) != report.value.as_ref() {
-            return Ok(Compared::News);
+            return Ok(MineComparison::Changed);
         }
 
-        Ok(Compared::Same(MineAffirmation {
+        Ok(MineComparison::Unchanged(MineAffirmation {
             minion: ordinal,
             function: report.function.clone(),
             held: held.stamp,
@@ -293,20 +305,24 @@ impl Inbox {
 
     /// Reserves `bytes` of the inbox's memory budget for a minion. Fails with `Busy` if the
     /// minion's share is used up.
-    fn make_room(&self, caller: Asker, bytes: usize) -> Result<Arc<Reservation<u32>>, CallError> {
-        self.room.take(caller.ordinal.0, bytes).map(Arc::new).ok_or_else(|| {
-            self.rejections.refuse(Reason::InboxRoom);
+    fn reserve(
+        &self,
+        caller: InboxCaller,
+        bytes: usize,
+    ) -> Result<Arc<Reservation<u32>>, CallError> {
+        self.budget.take(caller.ordinal.0, bytes).map(Arc::new).ok_or_else(|| {
+            self.rejections.count_rejection(Reason::InboxFull);
             CallError::Busy { retry_after_ms: RETRY_AFTER_MS }
         })
     }
 
     /// Returns the number of bytes that the inbox currently holds, out of its fixed capacity.
     pub fn held_bytes(&self) -> usize {
-        ROOM_BYTES.saturating_sub(self.room.free())
+        CAPACITY_BYTES.saturating_sub(self.budget.free())
     }
 
     /// Returns the time that remains until the caller's deadline.
-    fn left(&self, caller: Asker) -> Duration {
+    fn time_left(&self, caller: InboxCaller) -> Duration {
         caller.deadline.saturating_sub(self.clock.monotonic())
     }
 
@@ -315,10 +331,10 @@ impl Inbox {
     ///
     /// At the deadline, fails with `Busy` if no item was proposed yet, and with `Unknown`
     /// otherwise.
-    async fn through<K: Kind>(
+    async fn enqueue_and_wait<K: BatchKind>(
         &self,
-        queue: &mpsc::Sender<Waiting<K>>,
-        caller: Asker,
+        queue: &mpsc::Sender<QueuedItem<K>>,
+        caller: InboxCaller,
         reservation: Arc<Reservation<u32>>,
         items: impl Iterator<Item = K::Item>,
     ) -> Result<(Vec<K::Verdict>, LogIndex), CallError> {
@@ -328,12 +344,12 @@ impl Inbox {
             let mut receivers = Vec::new();
             for item in items {
                 let (answer, receiver) = oneshot::channel();
-                let waiting = Waiting {
+                let waiting = QueuedItem {
                     item,
-                    asker: caller,
+                    caller,
                     claim: claim.share(),
-                    _place: Arc::clone(&reservation),
-                    answer,
+                    _reservation: Arc::clone(&reservation),
+                    reply: answer,
                 };
 
                 queue.send(waiting).await.map_err(|_| CallError::Unknown)?;
@@ -353,9 +369,9 @@ impl Inbox {
         };
 
         // The claim shows whether the items can still be withdrawn after a timeout.
-        match tokio::time::timeout(self.left(caller), verdicts).await {
+        match tokio::time::timeout(self.time_left(caller), verdicts).await {
             Ok(outcome) => outcome,
-            Err(_) if claim.give_up() => Err(late(&self.rejections)),
+            Err(_) if claim.give_up() => Err(deadline_expired(&self.rejections)),
             Err(_) => Err(CallError::Unknown),
         }
     }
@@ -363,23 +379,23 @@ impl Inbox {
 
 /// Counts a call whose deadline passed before anything was written, and returns the `Busy` error
 /// that makes the minion retry.
-pub fn late(rejections: &RejectionLog) -> CallError {
-    rejections.expire(Queue::Inbox);
+pub fn deadline_expired(rejections: &RejectionLog) -> CallError {
+    rejections.count_expired(Queue::Inbox);
     CallError::Busy { retry_after_ms: RETRY_AFTER_MS }
 }
 
 /// The result of comparing a reported mine value with the stored one.
-enum Compared {
+enum MineComparison {
     /// The stored value has the same stamp or a newer one, so nothing needs to be written.
-    Old,
+    Outdated,
     /// The same value is stored with an older stamp, so only the stamp needs to be written.
-    Same(MineAffirmation),
+    Unchanged(MineAffirmation),
     /// A different value is stored, or none.
-    News,
+    Changed,
 }
 
 /// The limits for splitting one minion's changed mine values into log entries.
-const REPORT_BOUNDS: Bounds = Bounds {
+const REPORT_BOUNDS: BatchLimits = BatchLimits {
     items_max: usize::MAX,
     bytes_max: RETURN_BATCH_BYTES_MAX,
     in_flight_max: 1,
@@ -438,14 +454,14 @@ impl SharedClaim {
 }
 
 /// An item that waits to be written to the log, with the channel for its result.
-struct Waiting<K: Kind> {
+struct QueuedItem<K: BatchKind> {
     item: K::Item,
-    asker: Asker,
+    caller: InboxCaller,
     claim: SharedClaim,
     /// The call's share of the memory budget. It is held until the item is written or dropped, even
     /// if the caller has given up.
-    _place: Arc<Reservation<u32>>,
-    answer: oneshot::Sender<Result<(K::Verdict, LogIndex), CallError>>,
+    _reservation: Arc<Reservation<u32>>,
+    reply: oneshot::Sender<Result<(K::Verdict, LogIndex), CallError>>,
 }
 
 /// The handles that a batching task needs to propose its batches to the log.
@@ -457,12 +473,12 @@ struct Proposer {
 
 /// Runs the batching task for one kind of item. It collects items from `queue`, proposes them in
 /// batches and replies to their callers, until it is cancelled or the channel closes.
-async fn run<K: Kind>(
+async fn run<K: BatchKind>(
     proposer: Proposer,
-    mut queue: mpsc::Receiver<Waiting<K>>,
+    mut queue: mpsc::Receiver<QueuedItem<K>>,
     cancel: CancellationToken,
 ) {
-    let mut batch_queue: BatchQueue<Waiting<K>> = BatchQueue::new(K::BOUNDS);
+    let mut batch_queue: BatchQueue<QueuedItem<K>> = BatchQueue::new(K::BOUNDS);
     let mut in_flight = FuturesUnordered::new();
     let mut received = Vec::new();
     loop {
@@ -477,20 +493,20 @@ async fn run<K: Kind>(
                 }
                 for waiting in received.drain(..) {
                     let weight = K::weight(&waiting.item);
-                    batch_queue.push(waiting.asker.ordinal.0, waiting, weight);
+                    batch_queue.push(waiting.caller.ordinal.0, waiting, weight);
                 }
             }
-            Some(()) = in_flight.next() => batch_queue.handle_landed(),
+            Some(()) = in_flight.next() => batch_queue.handle_completed(),
         }
 
         // Propose the batches that are due, without the items whose callers gave up.
         while let Some(mut batch) = batch_queue.poll_batch() {
             batch.retain(|waiting| waiting.claim.take());
             if batch.is_empty() {
-                batch_queue.handle_landed();
+                batch_queue.handle_completed();
                 continue;
             }
-            in_flight.push(proposer.carry(batch));
+            in_flight.push(proposer.write_batch(batch));
         }
     }
 }
@@ -498,17 +514,18 @@ async fn run<K: Kind>(
 impl Proposer {
     /// Writes one batch to the log and sends each caller its result. If a batch of several items is
     /// rejected as invalid, each item is retried on its own.
-    async fn carry<K: Kind>(&self, batch: Vec<Waiting<K>>) {
+    async fn write_batch<K: BatchKind>(&self, batch: Vec<QueuedItem<K>>) {
         let items: Vec<K::Item> = batch.iter().map(|waiting| waiting.item.clone()).collect();
         let is_single_item = items.len() == 1;
 
         // Use the latest deadline in the batch, because all callers share the outcome.
-        let deadline = batch.iter().map(|waiting| waiting.asker.deadline).max().unwrap_or_default();
+        let deadline =
+            batch.iter().map(|waiting| waiting.caller.deadline).max().unwrap_or_default();
         match self.propose::<K>(items, deadline).await {
             Ok((verdicts, revision)) => {
                 for (waiting, verdict) in batch.into_iter().zip(verdicts) {
                     // A caller whose deadline has passed is gone, but its item stays written.
-                    let _ = waiting.answer.send(Ok((verdict, revision)));
+                    let _ = waiting.reply.send(Ok((verdict, revision)));
                 }
             }
             Err(CallError::Invalid(cause)) if !is_single_item => {
@@ -520,33 +537,33 @@ impl Proposer {
 
                 for waiting in batch {
                     let proposed =
-                        self.propose::<K>(vec![waiting.item], waiting.asker.deadline).await;
+                        self.propose::<K>(vec![waiting.item], waiting.caller.deadline).await;
                     let result = proposed.and_then(|(verdicts, revision)| {
                         let verdict = verdicts.into_iter().next().ok_or(CallError::Unknown)?;
                         Ok((verdict, revision))
                     });
-                    let _ = waiting.answer.send(result);
+                    let _ = waiting.reply.send(result);
                 }
             }
             Err(error) => {
                 for waiting in batch {
-                    let _ = waiting.answer.send(Err(error.clone()));
+                    let _ = waiting.reply.send(Err(error.clone()));
                 }
             }
         }
     }
 
     /// Proposes `items` as one log entry, and returns one result per item and the entry's index.
-    async fn propose<K: Kind>(
+    async fn propose<K: BatchKind>(
         &self,
         items: Vec<K::Item>,
         deadline: Duration,
     ) -> Result<(Vec<K::Verdict>, LogIndex), CallError> {
-        let has_own_verdict: Vec<bool> = items.iter().map(K::is_judged).collect();
+        let has_own_verdict: Vec<bool> = items.iter().map(K::has_own_verdict).collect();
         let within = deadline.saturating_sub(self.clock.monotonic());
         let proposed =
             self.replica.propose(ProposeRequest::bulk(K::command(items)).within(within)).await;
-        let (reply, revision) = settle(proposed)?;
+        let (reply, revision) = to_call_result(proposed)?;
         let Some(verdicts) = K::verdicts(reply, &has_own_verdict) else {
             tracing::error!(
                 %revision,
@@ -564,8 +581,10 @@ impl Proposer {
 ///
 /// Fails with `NotAccepted` if the minion's key was not found, and with `Invalid` if the command
 /// was rejected for another reason. A failed proposal becomes `NoQuorum`, `Unknown` or `Busy`.
-pub fn settle(outcome: Result<Committed, ProposeError>) -> Result<(Reply, LogIndex), CallError> {
-    let committed = outcome.map_err(|error| refusal_of(&error))?;
+pub fn to_call_result(
+    outcome: Result<Committed, ProposeError>,
+) -> Result<(Reply, LogIndex), CallError> {
+    let committed = outcome.map_err(|error| to_call_error(&error))?;
     match committed.applied {
         Ok(reply) => Ok((reply, committed.revision)),
         // A minion's proposal refers only to its own key, so the key must be what is missing.
@@ -584,18 +603,20 @@ pub fn settle(outcome: Result<Committed, ProposeError>) -> Result<(Reply, LogInd
 
 /// Logs that a table cannot be read, and returns `Busy`. The fault is this master's, so the minion
 /// should keep its data and retry.
-pub(crate) fn unreadable(error: &StoreError) -> CallError {
+pub(crate) fn unreadable_table_error(error: &StoreError) -> CallError {
     tracing::error!(%error, "cannot read a table of the replicated state");
     CallError::Busy { retry_after_ms: RETRY_AFTER_MS }
 }
 
 /// Converts a failed proposal into the error that is sent to the minion.
-pub fn refusal_of(error: &ProposeError) -> CallError {
+pub fn to_call_error(error: &ProposeError) -> CallError {
     match error {
         ProposeError::NoQuorum => CallError::NoQuorum,
         ProposeError::Unknown | ProposeError::Stopped => CallError::Unknown,
         ProposeError::Busy => CallError::Busy { retry_after_ms: RETRY_AFTER_MS },
-        ProposeError::NoRoom(_) => CallError::Busy { retry_after_ms: NO_ROOM_RETRY_AFTER_MS },
+        ProposeError::NoDiskSpace(_) => {
+            CallError::Busy { retry_after_ms: DISK_FULL_RETRY_AFTER_MS }
+        }
     }
 }
 

@@ -12,24 +12,24 @@ use saltern_wire::target::Target;
 use saltern_wire::{LogicalTime, Map, MasterId, MinionId, RequestId, Value};
 
 /// An inbox that writes to an in-memory cluster of one master.
-struct Scene {
+struct InboxFixture {
     master: MemoryReplica,
     inbox: Inbox,
     rejections: Arc<RejectionLog>,
     _stop: tokio_util::sync::DropGuard,
 }
 
-fn scene() -> Scene {
+fn start_inbox() -> InboxFixture {
     let master = MemoryReplica::bootstrap(1).remove(0);
     let stop = CancellationToken::new();
     let clock: Arc<dyn Clock> = Arc::new(master.clock());
     let rejections = RejectionLog::new(Arc::clone(&clock));
     let inbox =
         Inbox::start(master.replica(), clock, Arc::clone(&rejections), &TaskTracker::new(), &stop);
-    Scene { master, inbox, rejections, _stop: stop.drop_guard() }
+    InboxFixture { master, inbox, rejections, _stop: stop.drop_guard() }
 }
 
-impl Scene {
+impl InboxFixture {
     /// Accepts a key for the minion `minion-<number>`, and returns its ordinal.
     fn enrol(&self, number: u8) -> Ordinal {
         let id = MinionId::new(format!("minion-{number}")).expect("an id");
@@ -38,7 +38,7 @@ impl Scene {
 
     /// Opens a `test.ping` job for `targets` and returns its jid. Each `number` gives a distinct
     /// job.
-    fn open(&self, number: u64, targets: &[Ordinal]) -> JobId {
+    fn open_job(&self, number: u64, targets: &[Ordinal]) -> JobId {
         let opened = LogicalTime::from_unix_micros(1_795_392_390_000_000 + number * 100);
         let job = Job {
             cluster: CLUSTER,
@@ -71,25 +71,26 @@ impl Scene {
 
     /// Returns the number of parts and their total bytes for each proposed log entry that holds
     /// returns.
-    fn entries(&self) -> Vec<(usize, usize)> {
-        let returns = self.master.asked().into_iter().filter_map(|command| match command {
-            Command::Job(JobCommand::Record { returns } | JobCommand::Deliver { returns, .. }) => {
-                Some(returns)
-            }
-            Command::Tick
-            | Command::Key(_)
-            | Command::Minion(_)
-            | Command::Job(_)
-            | Command::Mine(_)
-            | Command::Master(_)
-            | Command::Settings(_)
-            | Command::Level { .. }
-            | Command::Secret(_)
-            | Command::Access(_)
-            | Command::Files(_)
-            | Command::Pillar(_)
-            | Command::Audit(_) => None,
-        });
+    fn return_entry_sizes(&self) -> Vec<(usize, usize)> {
+        let returns =
+            self.master.proposed_commands().into_iter().filter_map(|command| match command {
+                Command::Job(
+                    JobCommand::Record { returns } | JobCommand::Deliver { returns, .. },
+                ) => Some(returns),
+                Command::Tick
+                | Command::Key(_)
+                | Command::Minion(_)
+                | Command::Job(_)
+                | Command::Mine(_)
+                | Command::Master(_)
+                | Command::Settings(_)
+                | Command::Level { .. }
+                | Command::Secret(_)
+                | Command::Access(_)
+                | Command::Files(_)
+                | Command::Pillar(_)
+                | Command::Audit(_) => None,
+            });
 
         returns
             .map(|returns| (returns.len(), returns.iter().map(|(_, part)| part.body.len()).sum()))
@@ -98,12 +99,12 @@ impl Scene {
 }
 
 /// Returns a caller without a deadline for the minion `ordinal`.
-fn asker(ordinal: Ordinal) -> Asker {
-    Asker { ordinal, deadline: Duration::MAX }
+fn caller(ordinal: Ordinal) -> InboxCaller {
+    InboxCaller { ordinal, deadline: Duration::MAX }
 }
 
 /// Builds a successful return of `text` for the job `jid`, split into parts.
-fn returned(jid: JobId, text: &str) -> Vec<ReturnPart> {
+fn return_parts(jid: JobId, text: &str) -> Vec<ReturnPart> {
     let value = Value::String(text.into());
     let outcome =
         Outcome { kind: OutcomeKind::Finished, success: true, retcode: 0, value, duration_ms: 1 };
@@ -111,10 +112,10 @@ fn returned(jid: JobId, text: &str) -> Vec<ReturnPart> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn everyone_gets_its_own_verdict_and_entries_keep_their_bounds() {
-    let fixture = scene();
+async fn each_caller_gets_its_own_result_and_entries_respect_their_limits() {
+    let fixture = start_inbox();
     let minions: Vec<Ordinal> = (0..8).map(|number| fixture.enrol(number)).collect();
-    let jobs: Vec<JobId> = (0..40).map(|number| fixture.open(number, &minions)).collect();
+    let jobs: Vec<JobId> = (0..40).map(|number| fixture.open_job(number, &minions)).collect();
 
     // Prepare two copies of each minion's return for each job. Most are small, and some have many
     // parts.
@@ -125,19 +126,19 @@ async fn everyone_gets_its_own_verdict_and_entries_keep_their_bounds() {
             let text =
                 "x".repeat(if long { 600_000 } else { (round * 131 + position * 977) % 3000 });
             for _ in 0..2 {
-                submissions.push((*ordinal, returned(*jid, &text)));
+                submissions.push((*ordinal, return_parts(*jid, &text)));
             }
         }
     }
 
-    let mut verdicts: std::collections::BTreeMap<(Ordinal, JobId), Vec<Recorded>> =
+    let mut verdicts: std::collections::BTreeMap<(Ordinal, JobId), Vec<ReturnVerdict>> =
         Default::default();
 
     // Submit 80 returns at a time, which fit within the inbox's capacity.
     for batch in submissions.chunks(80) {
         let calls = batch
             .iter()
-            .map(|(ordinal, parts)| fixture.inbox.record(asker(*ordinal), parts.clone()));
+            .map(|(ordinal, parts)| fixture.inbox.record(caller(*ordinal), parts.clone()));
         for ((ordinal, parts), outcome) in batch.iter().zip(futures::future::join_all(calls).await)
         {
             let (recorded, revision) = outcome.expect("there is room");
@@ -152,17 +153,19 @@ async fn everyone_gets_its_own_verdict_and_entries_keep_their_bounds() {
     for ((ordinal, jid), recorded) in &verdicts {
         // Entries can overtake each other, so any part may be the one that completes a return.
         let count = |expected| recorded.iter().filter(|found| **found == expected).count();
-        assert_eq!(count(Recorded::Committed), 1, "{ordinal} {jid}: {recorded:?}");
+        assert_eq!(count(ReturnVerdict::Committed), 1, "{ordinal} {jid}: {recorded:?}");
         assert_eq!(
-            count(Recorded::Conflict) + count(Recorded::Orphan) + count(Recorded::Untargeted),
+            count(ReturnVerdict::Conflict)
+                + count(ReturnVerdict::Orphan)
+                + count(ReturnVerdict::Untargeted),
             0,
             "{recorded:?}"
         );
-        assert!(count(Recorded::Duplicate) >= 1, "{ordinal} {jid}: {recorded:?}");
+        assert!(count(ReturnVerdict::Duplicate) >= 1, "{ordinal} {jid}: {recorded:?}");
     }
 
     // Each part was proposed once, in batches that respect the limits.
-    let entries = fixture.entries();
+    let entries = fixture.return_entry_sizes();
     let total: usize = entries.iter().map(|(items, _)| items).sum();
     assert_eq!(
         total,
@@ -200,10 +203,10 @@ async fn everyone_gets_its_own_verdict_and_entries_keep_their_bounds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failure_reaches_everyone_in_the_entry_and_the_next_one_works() {
-    let fixture = scene();
+async fn failed_proposal_fails_all_its_callers_and_later_calls_succeed() {
+    let fixture = start_inbox();
     let ordinal = fixture.enrol(1);
-    let jid = fixture.open(1, &[ordinal]);
+    let jid = fixture.open_job(1, &[ordinal]);
 
     // Each kind of failure reaches all twenty callers, and an acceptance too.
     for (injected, expected) in [
@@ -212,16 +215,16 @@ async fn a_failure_reaches_everyone_in_the_entry_and_the_next_one_works() {
         (ProposeError::Busy, CallError::Busy { retry_after_ms: RETRY_AFTER_MS }),
     ] {
         fixture.master.fail(Some(injected));
-        let calls = (0..20).map(|_| fixture.inbox.record(asker(ordinal), returned(jid, "x")));
+        let calls = (0..20).map(|_| fixture.inbox.record(caller(ordinal), return_parts(jid, "x")));
         for outcome in futures::future::join_all(calls).await {
             assert_eq!(outcome.err(), Some(expected.clone()));
         }
-        assert_eq!(fixture.inbox.accept(asker(ordinal), vec![jid]).await.err(), Some(expected));
+        assert_eq!(fixture.inbox.accept(caller(ordinal), vec![jid]).await.err(), Some(expected));
     }
 
     // Once the fault is removed, the same calls succeed.
     fixture.master.fail(None);
-    fixture.inbox.accept(asker(ordinal), vec![jid]).await.expect("accepted");
+    fixture.inbox.accept(caller(ordinal), vec![jid]).await.expect("accepted");
     assert!(
         fixture
             .master
@@ -235,23 +238,23 @@ async fn a_failure_reaches_everyone_in_the_entry_and_the_next_one_works() {
     );
 
     let (recorded, _) =
-        fixture.inbox.record(asker(ordinal), returned(jid, "x")).await.expect("recorded");
-    assert_eq!(recorded, [Recorded::Committed]);
+        fixture.inbox.record(caller(ordinal), return_parts(jid, "x")).await.expect("recorded");
+    assert_eq!(recorded, [ReturnVerdict::Committed]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_than_there_is_room_for_is_refused_and_room_comes_back() {
-    let fixture = scene();
+async fn call_over_capacity_is_rejected_until_capacity_is_freed() {
+    let fixture = start_inbox();
     let ordinal = fixture.enrol(1);
-    let jid = fixture.open(1, &[ordinal]);
+    let jid = fixture.open_job(1, &[ordinal]);
     let part =
         |body: usize| ReturnPart { jid, part: 0, parts: 1, digest: [0; 32], body: vec![0; body] };
 
     // One minion may use half of the inbox, so only the first of these two calls fits.
-    let large = ROOM_BYTES / 2 - ITEM_OVERHEAD_BYTES;
+    let large = CAPACITY_BYTES / 2 - ITEM_OVERHEAD_BYTES;
     let two = [
-        fixture.inbox.record(asker(ordinal), vec![part(large)]),
-        fixture.inbox.record(asker(ordinal), vec![part(large)]),
+        fixture.inbox.record(caller(ordinal), vec![part(large)]),
+        fixture.inbox.record(caller(ordinal), vec![part(large)]),
     ];
     let outcomes = futures::future::join_all(two).await;
     assert!(
@@ -261,18 +264,18 @@ async fn more_than_there_is_room_for_is_refused_and_room_comes_back() {
     );
     assert!(matches!(outcomes[1], Err(CallError::Busy { .. })), "{:?}", outcomes[1]);
 
-    let next = fixture.open(2, &[ordinal]);
+    let next = fixture.open_job(2, &[ordinal]);
     let (recorded, _) = fixture
         .inbox
-        .record(asker(ordinal), returned(next, "x"))
+        .record(caller(ordinal), return_parts(next, "x"))
         .await
         .expect("there is room again");
-    assert_eq!(recorded, [Recorded::Committed]);
+    assert_eq!(recorded, [ReturnVerdict::Committed]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_mine_values_that_did_not_change_only_the_stamp_is_proposed() {
-    let fixture = scene();
+async fn only_the_stamp_of_an_unchanged_mine_value_is_proposed() {
+    let fixture = start_inbox();
     let ordinal = fixture.enrol(1);
     let report = |counter, value: Option<&str>| MineReport {
         function: "network.ip_addrs".into(),
@@ -292,10 +295,15 @@ async fn of_mine_values_that_did_not_change_only_the_stamp_is_proposed() {
         (report(5, Some("b")), 5, Some("b")),
     ] {
         let case = format!("{reported:?}");
-        fixture.inbox.report(asker(ordinal), vec![reported]).await.expect("taken");
+        fixture.inbox.report(caller(ordinal), vec![reported]).await.expect("taken");
         let is_mine_command = |command: &Command| matches!(command, Command::Mine(_));
         assert_eq!(
-            fixture.master.asked().iter().filter(|command| is_mine_command(command)).count(),
+            fixture
+                .master
+                .proposed_commands()
+                .iter()
+                .filter(|command| is_mine_command(command))
+                .count(),
             proposals,
             "{case}"
         );
@@ -315,7 +323,7 @@ async fn of_mine_values_that_did_not_change_only_the_stamp_is_proposed() {
 /// value of which only the stamp was raised. Second, raising a stamp must not preserve a different
 /// value that another master wrote meanwhile.
 #[tokio::test(start_paused = true)]
-async fn an_old_mine_value_never_takes_the_place_of_a_newer_one_that_was_reported_again() {
+async fn older_mine_value_never_overwrites_one_that_was_reported_again() {
     let masters = MemoryReplica::bootstrap(2);
     let stop = CancellationToken::new();
     let inboxes: Vec<Inbox> = masters
@@ -344,7 +352,7 @@ async fn an_old_mine_value_never_takes_the_place_of_a_newer_one_that_was_reporte
     };
 
     let report_via = async |master_index: usize, reported: MineReport| {
-        inboxes[master_index].report(asker(ordinal), vec![reported]).await.expect("taken");
+        inboxes[master_index].report(caller(ordinal), vec![reported]).await.expect("taken");
     };
     report_via(0, report(5, "new")).await;
 
@@ -357,12 +365,12 @@ async fn an_old_mine_value_never_takes_the_place_of_a_newer_one_that_was_reporte
 
     // The second master lags and misses a change, so it will wrongly consider the next report
     // unchanged.
-    masters[1].hold();
+    masters[1].start_lagging();
     report_via(0, report(11, "other")).await;
     assert_eq!(stored(1), (9, "new".into()), "it is behind");
 
     let (result, ()) =
-        tokio::join!(inboxes[1].report(asker(ordinal), vec![report(13, "new")]), async {
+        tokio::join!(inboxes[1].report(caller(ordinal), vec![report(13, "new")]), async {
             // The second master catches up after its comparison, but before its proposal is
             // applied.
             tokio::task::yield_now().await;
@@ -378,16 +386,18 @@ async fn an_old_mine_value_never_takes_the_place_of_a_newer_one_that_was_reporte
 }
 
 #[tokio::test(start_paused = true)]
-async fn abandoned_work_is_not_proposed_and_is_refused_not_unknown() {
-    let fixture = scene();
+async fn expired_queued_calls_fail_as_busy_and_are_never_proposed() {
+    let fixture = start_inbox();
     let ordinal = fixture.enrol(1);
-    let jobs: Vec<JobId> = (0..20).map(|number| fixture.open(number, &[ordinal])).collect();
+    let jobs: Vec<JobId> = (0..20).map(|number| fixture.open_job(number, &[ordinal])).collect();
 
     // Stall the log, and submit twenty returns with a deadline of 50 ms.
     fixture.master.stall();
-    let impatient =
-        Asker { ordinal, deadline: fixture.master.clock().monotonic() + Duration::from_millis(50) };
-    let calls = jobs.iter().map(|jid| fixture.inbox.record(impatient, returned(*jid, "x")));
+    let impatient = InboxCaller {
+        ordinal,
+        deadline: fixture.master.clock().monotonic() + Duration::from_millis(50),
+    };
+    let calls = jobs.iter().map(|jid| fixture.inbox.record(impatient, return_parts(*jid, "x")));
 
     let outcomes = futures::future::join_all(calls).await;
     let mut unknown = 0;
@@ -404,18 +414,18 @@ async fn abandoned_work_is_not_proposed_and_is_refused_not_unknown() {
 
     // Returns that were already proposed may be in the log, so their outcome is unknown. Those that
     // were still queued are rejected as busy.
-    let in_flight: usize = fixture.entries().iter().map(|(items, _)| items).sum();
+    let in_flight: usize = fixture.return_entry_sizes().iter().map(|(items, _)| items).sum();
     assert!(in_flight > 0 && unknown == in_flight, "{unknown} unknown, {in_flight} under way");
     assert_eq!(refused, jobs.len() - in_flight);
     assert_eq!(fixture.rejections.expired(Queue::Inbox), u64::try_from(refused).expect("few"));
 
     // Resume the log and submit all returns again. The expired calls must add no entries.
-    fixture.master.flow();
+    fixture.master.resume();
     for jid in &jobs {
-        fixture.inbox.record(asker(ordinal), returned(*jid, "x")).await.expect("recorded now");
+        fixture.inbox.record(caller(ordinal), return_parts(*jid, "x")).await.expect("recorded now");
     }
 
-    let after: usize = fixture.entries().iter().map(|(items, _)| items).sum();
+    let after: usize = fixture.return_entry_sizes().iter().map(|(items, _)| items).sum();
     assert_eq!(after, in_flight + jobs.len(), "what was refused was never proposed");
 }
 
@@ -423,9 +433,9 @@ async fn abandoned_work_is_not_proposed_and_is_refused_not_unknown() {
 /// ones.
 #[tokio::test(start_paused = true)]
 async fn a_flood_of_one_minion_does_not_hold_up_the_others() {
-    let fixture = scene();
+    let fixture = start_inbox();
     let minions: Vec<Ordinal> = (0..10).map(|number| fixture.enrol(number)).collect();
-    let jid = fixture.open(1, &minions);
+    let jid = fixture.open_job(1, &minions);
     fixture.master.stall();
 
     // While the log is stalled, the first minion sends more than its half of the inbox.
@@ -434,7 +444,7 @@ async fn a_flood_of_one_minion_does_not_hold_up_the_others() {
     let mut flood = Vec::new();
     let mut refused = 0;
     for _ in 0..400 {
-        let mut call = Box::pin(fixture.inbox.record(asker(minions[0]), vec![part(256 * 1024)]));
+        let mut call = Box::pin(fixture.inbox.record(caller(minions[0]), vec![part(256 * 1024)]));
         match futures::poll!(&mut call) {
             std::task::Poll::Ready(Err(CallError::Busy { .. })) => refused += 1,
             std::task::Poll::Ready(other) => panic!("{other:?}"),
@@ -443,29 +453,29 @@ async fn a_flood_of_one_minion_does_not_hold_up_the_others() {
     }
 
     assert!(
-        fixture.inbox.held_bytes() <= ROOM_BYTES / 2 && refused > 0,
+        fixture.inbox.held_bytes() <= CAPACITY_BYTES / 2 && refused > 0,
         "{} bytes held",
         fixture.inbox.held_bytes()
     );
-    assert_eq!(fixture.rejections.refused(Reason::InboxRoom), refused);
+    assert_eq!(fixture.rejections.refused(Reason::InboxFull), refused);
 
     // The other minions can still queue their returns, which commit once the log resumes.
     let others = minions[1..]
         .iter()
-        .map(|ordinal| fixture.inbox.record(asker(*ordinal), returned(jid, "x")));
+        .map(|ordinal| fixture.inbox.record(caller(*ordinal), return_parts(jid, "x")));
     let others = futures::future::join_all(others);
     let mut others = std::pin::pin!(others);
     assert!(futures::poll!(&mut others).is_pending());
 
     tokio::task::yield_now().await;
-    fixture.master.flow();
+    fixture.master.resume();
     for outcome in others.await {
-        assert_eq!(outcome.expect("recorded").0, [Recorded::Committed]);
+        assert_eq!(outcome.expect("recorded").0, [ReturnVerdict::Committed]);
     }
 
     // Their entry follows only the entries that were already in flight and the flooding minion's
     // current share. It does not wait for the hundred or so queued large returns.
-    let entries = fixture.entries();
+    let entries = fixture.return_entry_sizes();
     let small = |(items, bytes): &(usize, usize)| *items > 1 && *bytes < 256 * 1024 * 2;
     let position = entries.iter().position(small).expect("an entry with the others in it");
     assert!(
@@ -476,28 +486,28 @@ async fn a_flood_of_one_minion_does_not_hold_up_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_master_that_stops_answers_unknown() {
-    let Scene { master, inbox, rejections: _, _stop } = scene();
+async fn call_to_a_stopped_inbox_fails_as_unknown() {
+    let InboxFixture { master, inbox, rejections: _, _stop } = start_inbox();
     let ordinal =
         master.enrol(&MinionId::new("web-1").expect("an id"), &Identity::from_seed([50; 32]));
     drop(_stop);
     let jid = JobId::mint(LogicalTime::ZERO, 0);
     assert_eq!(
-        inbox.record(asker(ordinal), returned(jid, "x")).await.err(),
+        inbox.record(caller(ordinal), return_parts(jid, "x")).await.err(),
         Some(CallError::Unknown)
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn acceptances_travel_with_returns_and_not_beside_their_own() {
-    let fixture = scene();
+async fn acceptances_are_batched_with_returns_and_omitted_if_implied() {
+    let fixture = start_inbox();
     let minions: Vec<Ordinal> = (0..100).map(|number| fixture.enrol(number)).collect();
-    let job = fixture.open(1, &minions);
+    let job = fixture.open_job(1, &minions);
     fixture.master.stall();
 
     // Put two acceptances in flight on the stalled log, so that later items form one batch.
     let accept_one =
-        async |index: usize| fixture.inbox.accept(asker(minions[index]), vec![job]).await;
+        async |index: usize| fixture.inbox.accept(caller(minions[index]), vec![job]).await;
     let early = async {
         let (one, other) = tokio::join!(accept_one(0), accept_one(1));
         one.and(other).expect("accepted");
@@ -507,13 +517,13 @@ async fn acceptances_travel_with_returns_and_not_beside_their_own() {
     let late = async {
         tokio::time::sleep(Duration::from_millis(10)).await;
         let accepts =
-            minions[2..60].iter().map(|ordinal| fixture.inbox.accept(asker(*ordinal), vec![job]));
+            minions[2..60].iter().map(|ordinal| fixture.inbox.accept(caller(*ordinal), vec![job]));
         let returns = minions[30..]
             .iter()
-            .map(|ordinal| fixture.inbox.record(asker(*ordinal), returned(job, "x")));
+            .map(|ordinal| fixture.inbox.record(caller(*ordinal), return_parts(job, "x")));
         let resume = async {
             tokio::time::sleep(Duration::from_millis(10)).await;
-            fixture.master.flow();
+            fixture.master.resume();
         };
         let (accepted, recorded, ()) = tokio::join!(
             futures::future::join_all(accepts),
@@ -524,7 +534,7 @@ async fn acceptances_travel_with_returns_and_not_beside_their_own() {
         assert!(
             recorded
                 .into_iter()
-                .all(|outcome| outcome.expect("there is room").0 == [Recorded::Committed])
+                .all(|outcome| outcome.expect("there is room").0 == [ReturnVerdict::Committed])
         );
     };
 
@@ -534,7 +544,8 @@ async fn acceptances_travel_with_returns_and_not_beside_their_own() {
     assert_eq!((stored.accepted.len(), stored.answered.len()), (30, 70));
 
     // The acceptances of minions 30 to 59 were omitted, because their returns imply them.
-    let carried: Vec<(usize, usize)> = fixture.master.asked().iter().filter_map(carried).collect();
+    let carried: Vec<(usize, usize)> =
+        fixture.master.proposed_commands().iter().filter_map(count_deliveries).collect();
     assert_eq!(carried.iter().map(|(_, returns)| returns).sum::<usize>(), 70);
     assert_eq!(
         carried.iter().map(|(accepted, _)| accepted).sum::<usize>(),
@@ -546,7 +557,7 @@ async fn acceptances_travel_with_returns_and_not_beside_their_own() {
 
 /// Returns the numbers of acceptances and of return parts in `command`, or `None` for a command of
 /// another kind.
-fn carried(command: &Command) -> Option<(usize, usize)> {
+fn count_deliveries(command: &Command) -> Option<(usize, usize)> {
     let Command::Job(command) = command else { return None };
     match command {
         JobCommand::Accept { accepted } => Some((accepted.len(), 0)),

@@ -4,7 +4,7 @@
 //! The history is not complete. It is built from presence, which is in memory, and it may miss
 //! changes. A client that needs a full record should store the event stream.
 
-use super::{Change, Presence, Step};
+use super::{Presence, PresenceChange, PresenceTransition};
 use parking_lot::{Mutex, MutexGuard};
 use saltern_consensus::replica::Replica;
 use saltern_wire::{LogicalTime, MinionId};
@@ -20,25 +20,25 @@ const STEPS_MAX: usize = 12;
 
 /// One change in a minion's presence, with the time at which this master observed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Past {
+pub struct PresenceRecord {
     /// The cluster time at which the change was observed.
     pub at: LogicalTime,
     /// The masters that the minion was attached to before and after the change.
-    pub step: Step,
+    pub step: PresenceTransition,
 }
 
 /// The most recent presence transitions of every minion, oldest first.
 #[derive(Debug, Default)]
-struct Steps(BTreeMap<MinionId, VecDeque<Past>>);
+struct RecentTransitions(BTreeMap<MinionId, VecDeque<PresenceRecord>>);
 
-impl Steps {
-    fn note(&mut self, change: &Change, at: LogicalTime) {
+impl RecentTransitions {
+    fn note(&mut self, change: &PresenceChange, at: LogicalTime) {
         for (minion, step) in change.steps() {
             let records = self.0.entry(minion.clone()).or_default();
             if records.len() == STEPS_MAX {
                 records.pop_front();
             }
-            records.push_back(Past { at, step: *step });
+            records.push_back(PresenceRecord { at, step: *step });
         }
     }
 
@@ -50,11 +50,11 @@ impl Steps {
 /// A shared record of each minion's most recent arrivals, departures and moves. It is cheap to
 /// clone.
 #[derive(Debug, Clone, Default)]
-pub struct History(Arc<Mutex<Steps>>);
+pub struct History(Arc<Mutex<RecentTransitions>>);
 
 impl History {
     /// Returns the most recent presence transitions of `minion`, oldest first.
-    pub fn of(&self, minion: &MinionId) -> Vec<Past> {
+    pub fn of(&self, minion: &MinionId) -> Vec<PresenceRecord> {
         self.lock().0.get(minion).into_iter().flatten().copied().collect()
     }
 
@@ -92,7 +92,7 @@ impl History {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Steps> {
+    fn lock(&self) -> MutexGuard<'_, RecentTransitions> {
         self.0.lock()
     }
 }
@@ -103,11 +103,11 @@ mod tests {
     use saltern_wire::MasterId;
 
     #[test]
-    fn the_newest_steps_of_those_who_are_minions_are_kept() {
-        let mut steps = Steps::default();
+    fn newest_transitions_of_known_minions_are_retained() {
+        let mut steps = RecentTransitions::default();
         let id = |name: &str| MinionId::new(name).expect("an id");
         for round in 0..20 {
-            let mut change = Change::default();
+            let mut change = PresenceChange::default();
             change.note(id("web-1"), Some(MasterId(round)), Some(MasterId(round + 1)));
             if round == 3 {
                 change.note(id("web-2"), None, Some(MasterId(1)));
@@ -118,7 +118,10 @@ mod tests {
         let held: Vec<u64> =
             steps.0[&id("web-1")].iter().map(|past| past.at.unix_micros()).collect();
         assert_eq!(held, (20 - STEPS_MAX as u64..20).collect::<Vec<_>>());
-        assert_eq!(steps.0[&id("web-2")][0].step, Step { from: None, to: Some(MasterId(1)) });
+        assert_eq!(
+            steps.0[&id("web-2")][0].step,
+            PresenceTransition { from: None, to: Some(MasterId(1)) }
+        );
 
         steps.forget(|minion| *minion == id("web-2"));
         assert_eq!(steps.0.len(), 1);

@@ -17,14 +17,16 @@
 pub mod history;
 pub mod table;
 
-pub use table::{Change, Coverage, Step, Whereabouts};
+pub use table::{Coverage, MinionPresence, PresenceChange, PresenceTransition};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
-use saltern_consensus::mesh::presence::{AttachRoom, Heard, PresenceUpdate, Seat};
+use saltern_consensus::mesh::presence::{
+    AttachCapacity, AttachedMinion, PresenceAck, PresenceUpdate,
+};
 use saltern_consensus::replica::Replica;
 use saltern_wire::agent::AgentReport;
 use saltern_wire::io::{Io, draw};
@@ -34,14 +36,14 @@ use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-use table::Table;
+use table::PresenceTable;
 use tokio::sync::{Notify, broadcast};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// The time for which presence changes are collected before they are sent to the other masters.
 /// People do not notice this delay, and a mass reconnect costs only ten messages a second.
-const GATHER: Duration = Duration::from_millis(100);
+const DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// The interval at which a master sends a presence update even if nothing has changed. It is a
 /// third of [`table::SILENT_AFTER`].
@@ -49,7 +51,7 @@ pub const UPDATE_IDLE: Duration = Duration::from_secs(2);
 
 /// The number of idle intervals between two full lists of sessions, which is about a minute. Full
 /// lists repair errors that deltas cannot.
-const WHOLE_EVERY: u32 = 30;
+const FULL_SYNC_EVERY: u32 = 30;
 
 /// The timeout for sending a presence update to another master and receiving its response.
 pub const SEND_WITHIN: Duration = Duration::from_secs(2);
@@ -62,46 +64,46 @@ const CHANGES_WAITING_MAX: usize = 256;
 pub trait PeerChannel: Send + Sync + 'static {
     /// Sends `update` to the master `to` and returns its response, waiting at most [`SEND_WITHIN`].
     /// Returns `None` if the update is not known to have arrived.
-    async fn send_presence(&self, to: MasterId, update: PresenceUpdate) -> Option<Heard>;
+    async fn send_presence(&self, to: MasterId, update: PresenceUpdate) -> Option<PresenceAck>;
 }
 
 /// A handle to this master's view of which minion is attached to which master. It is cheap to
 /// clone.
 #[derive(Clone)]
 pub struct Presence {
-    shared: Arc<Shared>,
+    shared: Arc<PresenceInner>,
 }
 
-struct Shared {
-    table: Mutex<Table>,
+struct PresenceInner {
+    table: Mutex<PresenceTable>,
     io: Io,
     replica: Arc<dyn Replica>,
     /// The signal that wakes the background task when there are changes to send.
     wake: Notify,
     /// The net changes that subscribers have not received yet. A mass reconnect is merged into one
     /// change, and a minion that was only briefly offline does not appear at all.
-    untold: Mutex<Change>,
-    changes: broadcast::Sender<Change>,
+    unpublished: Mutex<PresenceChange>,
+    changes: broadcast::Sender<PresenceChange>,
 }
 
 impl Presence {
     /// Creates an empty presence table for the master that `replica` belongs to.
     pub fn new(replica: Arc<dyn Replica>, io: Io) -> Self {
         let boot = u64::from_be_bytes(draw(io.entropy.as_ref()));
-        let table = Mutex::new(Table::new(replica.id(), boot));
+        let table = Mutex::new(PresenceTable::new(replica.id(), boot));
         let changes = broadcast::Sender::new(CHANGES_WAITING_MAX);
         let unpublished = Mutex::default();
         let presence = Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(PresenceInner {
                 table,
                 io,
                 replica,
                 wake: Notify::new(),
-                untold: unpublished,
+                unpublished,
                 changes,
             }),
         };
-        presence.learn_peers();
+        presence.refresh_peers();
         presence
     }
 
@@ -118,7 +120,7 @@ impl Presence {
     }
 
     /// Returns whether `minion` is connected, to which master, and the details of its session.
-    pub fn where_is(&self, minion: &MinionId) -> Whereabouts {
+    pub fn where_is(&self, minion: &MinionId) -> MinionPresence {
         let now = self.now();
         self.shared.table.lock().where_is(minion, now)
     }
@@ -143,22 +145,22 @@ impl Presence {
     }
 
     /// Returns whether `master` is this master or has recently sent a presence update.
-    pub fn hears(&self, master: MasterId) -> bool {
+    pub fn is_responsive(&self, master: MasterId) -> bool {
         let now = self.now();
-        self.shared.table.lock().hears(master, now)
+        self.shared.table.lock().is_responsive(master, now)
     }
 
     /// Sets the rate and burst at which this master can accept more minions. The other masters
     /// receive the values with the next presence update.
-    pub fn set_room(&self, capacity: AttachRoom) {
-        self.shared.table.lock().set_room(capacity);
+    pub fn set_attach_capacity(&self, capacity: AttachCapacity) {
+        self.shared.table.lock().set_attach_capacity(capacity);
     }
 
     /// Returns the total rate and burst at which the other responsive masters can accept more
     /// minions.
-    pub fn room_of_others(&self) -> AttachRoom {
+    pub fn attach_capacity_of_peers(&self) -> AttachCapacity {
         let now = self.now();
-        self.shared.table.lock().room_of_others(now)
+        self.shared.table.lock().attach_capacity_of_peers(now)
     }
 
     /// Returns why the kernel of `master` refuses the configured `tcp_congestion`, if that master
@@ -168,30 +170,30 @@ impl Presence {
     }
 
     /// Subscribes to future arrivals, departures and moves of minions anywhere in the cluster.
-    pub fn subscribe(&self) -> broadcast::Receiver<Change> {
+    pub fn subscribe(&self) -> broadcast::Receiver<PresenceChange> {
         self.shared.changes.subscribe()
     }
 
     /// Applies a presence update that the mesh received from the master `from`, and returns the
     /// response for that master.
-    pub fn handle_update(&self, from: MasterId, update: PresenceUpdate) -> Heard {
+    pub fn handle_update(&self, from: MasterId, update: PresenceUpdate) -> PresenceAck {
         let now = self.now();
         let (ack, change) = self.shared.table.lock().handle_update(from, update, now);
-        self.announce(change);
+        self.queue_change(change);
         ack
     }
 
     /// Records that a minion has attached to this master.
-    pub fn attach(&self, seat: Seat) {
+    pub fn attach(&self, seat: AttachedMinion) {
         let change = self.shared.table.lock().attach(seat);
-        self.announce(change);
+        self.queue_change(change);
         self.shared.wake.notify_one();
     }
 
     /// Records that `minion` detached from this master at cluster time `at`.
     pub fn detach(&self, minion: &MinionId, at: LogicalTime) {
         let change = self.shared.table.lock().detach(minion, at);
-        self.announce(change);
+        self.queue_change(change);
         self.shared.wake.notify_one();
     }
 
@@ -241,29 +243,29 @@ impl Presence {
                 () = cancel.cancelled() => return,
                 _ = idle.tick() => {
                     rounds = rounds.wrapping_add(1);
-                    self.tidy(rounds.is_multiple_of(WHOLE_EVERY));
-                    self.tell_changes();
+                    self.maintain(rounds.is_multiple_of(FULL_SYNC_EVERY));
+                    self.publish_changes();
                     self.shared.table.lock().peers()
                 }
                 () = debounce_elapsed => {
                     debounce = None;
-                    self.tell_changes();
+                    self.publish_changes();
                     // Refresh the peers, so that a master that has just joined gets this change now
                     // and not after an idle interval.
-                    self.learn_peers();
-                    self.shared.table.lock().owing()
+                    self.refresh_peers();
+                    self.shared.table.lock().peers_with_unsent_changes()
                 }
                 () = self.shared.wake.notified() => {
-                    debounce.get_or_insert_with(|| Box::pin(tokio::time::sleep(GATHER)));
+                    debounce.get_or_insert_with(|| Box::pin(tokio::time::sleep(DEBOUNCE)));
                     continue;
                 }
                 Some((to, heard)) = outcomes.next() => {
                     sending.remove(&to);
                     let mut table = self.shared.table.lock();
-                    table.handle_heard(to, heard);
+                    table.handle_ack(to, heard);
                     // Send the changes that arrived meanwhile. A master that did not respond waits
                     // for the next idle interval instead.
-                    if heard.is_some() && table.owing().contains(&to) {
+                    if heard.is_some() && table.peers_with_unsent_changes().contains(&to) {
                         self.shared.wake.notify_one();
                     }
                     continue;
@@ -285,8 +287,8 @@ impl Presence {
     /// Performs periodic maintenance. It refreshes the list of peers, drops the sessions of masters
     /// that have long been silent, and forgets minions that are no longer accepted. If `full_sync`
     /// is set, the next update to each peer lists all sessions.
-    fn tidy(&self, full_sync: bool) {
-        self.learn_peers();
+    fn maintain(&self, full_sync: bool) {
+        self.refresh_peers();
         let now = self.now();
         let at = self.shared.replica.now();
         let change = {
@@ -298,15 +300,17 @@ impl Presence {
             table.poll_lost(now, at)
         };
 
-        self.announce(change);
+        self.queue_change(change);
         let tables = self.shared.replica.tables();
         self.shared.table.lock().forget(|minion| tables.ordinal_of(minion).is_some());
     }
 
     /// Updates the table's peers from the master list, leaving out masters that are still joining.
-    fn learn_peers(&self) {
+    fn refresh_peers(&self) {
         let signed = self.shared.replica.tables().master_list();
-        let Some(master_list) = signed.and_then(|signed| signed.peek().ok()) else { return };
+        let Some(master_list) = signed.and_then(|signed| signed.decode_unverified().ok()) else {
+            return;
+        };
         let serving =
             master_list.masters.iter().filter(|master| master.state != MasterState::Joining);
         let masters = serving.map(|master| master.id).collect();
@@ -315,16 +319,16 @@ impl Presence {
     }
 
     /// Queues `change` for subscribers and wakes the background task.
-    fn announce(&self, change: Change) {
+    fn queue_change(&self, change: PresenceChange) {
         if !change.is_empty() {
-            self.shared.untold.lock().amend(change);
+            self.shared.unpublished.lock().merge(change);
             self.shared.wake.notify_one();
         }
     }
 
     /// Sends the queued changes to subscribers as one net change.
-    fn tell_changes(&self) {
-        let change = std::mem::take(&mut *self.shared.untold.lock());
+    fn publish_changes(&self) {
+        let change = std::mem::take(&mut *self.shared.unpublished.lock());
         if !change.is_empty() {
             // Having no subscribers is not an error.
             let _ = self.shared.changes.send(change);
@@ -341,8 +345,8 @@ pub struct PresenceOverMesh(pub Arc<Mesh>);
 
 #[async_trait::async_trait]
 impl PeerChannel for PresenceOverMesh {
-    async fn send_presence(&self, to: MasterId, update: PresenceUpdate) -> Option<Heard> {
-        match self.0.ask(to, Channel::Work, &Request::Presence(update), SEND_WITHIN).await {
+    async fn send_presence(&self, to: MasterId, update: PresenceUpdate) -> Option<PresenceAck> {
+        match self.0.call(to, Channel::Work, &Request::Presence(update), SEND_WITHIN).await {
             Ok(Response::Presence(ack)) => Some(ack),
             _ => None,
         }

@@ -21,9 +21,9 @@
 
 pub mod ledger;
 
-use crate::sessions::session::last_words;
+use crate::sessions::session::closing_messages;
 use crate::sessions::{Sessions, SharedPublisher};
-use ledger::{Due, Ledger, Round, Route, route};
+use ledger::{DueOffer, Ledger, OfferRound, Route, route};
 use roaring::RoaringBitmap;
 use saltern_consensus::period;
 use saltern_consensus::raft::subscribers::LAG_MAX;
@@ -73,7 +73,7 @@ const REKEY_EVERY: Duration = Duration::from_secs(3600);
 
 /// The time that a newly admitted minion may need to subscribe to the fan-out. During this time,
 /// jobs that are broadcast are also sent through its session.
-const SUBSCRIBING: Duration = Duration::from_secs(3);
+const SUBSCRIBE_GRACE: Duration = Duration::from_secs(3);
 
 /// Spawns the task that publishes jobs and keepalives to the minions in `sessions`. The task is
 /// tracked by `tasks`, and runs until `cancel` is triggered. A second call only logs an error.
@@ -85,16 +85,16 @@ pub fn start(
     tasks: &TaskTracker,
     cancel: CancellationToken,
 ) {
-    let Some(admitted) = sessions.take_seated() else {
+    let Some(admitted) = sessions.take_admitted() else {
         tracing::error!("publishing was started twice: the first one goes on");
         return;
     };
-    let publishing = Publishing::new(replica, io, publisher, sessions);
+    let publishing = PublishTask::new(replica, io, publisher, sessions);
     tasks.spawn(publishing.run(admitted, cancel));
 }
 
 /// The state of the task that publishes jobs, keepalives and key changes to attached minions.
-struct Publishing {
+struct PublishTask {
     replica: Arc<dyn Replica>,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
@@ -102,17 +102,17 @@ struct Publishing {
     sessions: Sessions,
     ledger: Ledger,
     /// The ordinals of the attached minions that the ledger has already registered as new arrivals.
-    known: RoaringBitmap,
+    registered: RoaringBitmap,
     newest_job: Option<JobId>,
     /// The sequence number of the last keepalive that was broadcast.
     sequence: u64,
     /// Whether this master had a quorum at the last check.
-    quorum: bool,
+    has_quorum: bool,
     /// Whether the fan-out key must be replaced once the pending log entries are handled.
     rekey_due: bool,
 }
 
-impl Publishing {
+impl PublishTask {
     fn new(
         replica: Arc<dyn Replica>,
         io: Io,
@@ -127,10 +127,10 @@ impl Publishing {
             publisher,
             sessions,
             ledger: Ledger::default(),
-            known: RoaringBitmap::new(),
+            registered: RoaringBitmap::new(),
             newest_job: None,
             sequence: 0,
-            quorum,
+            has_quorum: quorum,
             rekey_due: false,
         }
     }
@@ -141,7 +141,7 @@ impl Publishing {
         // Subscribe before reading the tables, so that no change is missed in between.
         let mut effects =
             self.replica.subscribe_to(|effect| !matches!(effect, Effect::Mine { .. }), LAG_MAX);
-        self.repair();
+        self.reload_from_tables();
 
         let mut sweep = pin!(period::next(&*self.clock, SWEEP_EVERY));
 
@@ -157,14 +157,14 @@ impl Publishing {
                         return;
                     }
                 }
-                Some(ordinal) = admitted.recv() => self.handle_seated(ordinal, &mut admitted),
+                Some(ordinal) = admitted.recv() => self.handle_admitted(ordinal, &mut admitted),
                 () = &mut keepalive => keepalive.set(tokio::time::sleep(self.keepalive())),
                 () = &mut quorum_check => {
-                    if self.quorum_changed() {
+                    if self.poll_quorum_change() {
                         keepalive.set(tokio::time::sleep(self.keepalive()));
                     }
 
-                    let interval = if self.quorum { period::IDLE } else { QUORUM_EVERY };
+                    let interval = if self.has_quorum { period::IDLE } else { QUORUM_EVERY };
                     quorum_check.set(period::next(&*self.clock, interval));
                 }
                 () = &mut sweep => {
@@ -194,7 +194,7 @@ impl Publishing {
                 Ok(entry) => self.handle_entry(&entry),
                 Err(RecvError::Lagged(missed)) => {
                     tracing::warn!(missed, "publishing fell behind: reading the tables anew");
-                    self.repair();
+                    self.reload_from_tables();
 
                     // A missed entry may have revoked a minion's key.
                     self.rekey_due = true;
@@ -237,13 +237,13 @@ impl Publishing {
                     let message = Arc::new(ToMinion::MasterList(master_list.clone()));
                     // Include standby sessions, because the minion's primary master may be the one
                     // that was removed.
-                    for send_queue in self.sessions.roster().everyone() {
+                    for send_queue in self.sessions.roster().all_send_queues() {
                         send_queue.push(Arc::clone(&message));
                     }
                 }
-                Effect::Replaced => {
+                Effect::SnapshotInstalled => {
                     tracing::info!("a snapshot took the place of the tables: reading them anew");
-                    self.repair();
+                    self.reload_from_tables();
 
                     // The snapshot may include the revocation of a minion's key.
                     self.rekey_due = true;
@@ -252,10 +252,11 @@ impl Publishing {
                 Effect::Released { jid, ordinals } => self.handle_released(*jid, ordinals),
                 Effect::Facts { minion } => {
                     if let Some(ordinal) = self.replica.tables().ordinal_of(minion) {
-                        self.tell_labels(ordinal);
+                        self.send_labels(ordinal);
                     }
                 }
-                Effect::Mine { .. } | Effect::Settings { .. } | Effect::JobStands { .. } => {}
+                Effect::Mine { .. } | Effect::Settings { .. } | Effect::JobStatusChanged { .. } => {
+                }
             }
         }
     }
@@ -275,7 +276,7 @@ impl Publishing {
             }
         };
 
-        if self.sessions.evict(&record.public_key, last_words(status)) {
+        if self.sessions.evict(&record.public_key, closing_messages(status)) {
             tracing::info!(
                 minion = %record.minion,
                 standing = ?status,
@@ -296,7 +297,7 @@ impl Publishing {
         // minions that have already accepted through another master. The fallback is an injected
         // test bug.
         let uncommitted_job =
-            || signed.peek().ok().filter(|_| planted::is(Planted::FanOutBeforeCommit));
+            || signed.decode_unverified().ok().filter(|_| planted::is(Planted::FanOutBeforeCommit));
         let waiting = self
             .replica
             .tables()
@@ -304,7 +305,7 @@ impl Publishing {
             .or_else(|| uncommitted_job().map(|job| job.targets.clone()));
         let Some(waiting) = waiting else { return };
 
-        let job = match signed.peek() {
+        let job = match signed.decode_unverified() {
             Ok(job) => job,
             Err(error) => {
                 tracing::error!(%jid, %error, "a job in the log cannot be read");
@@ -322,7 +323,7 @@ impl Publishing {
         }
 
         let now = self.clock.monotonic();
-        self.ledger.open(jid, waiting.clone(), opened, job.expires(), now + self.patience());
+        self.ledger.open(jid, waiting.clone(), opened, job.expires(), now + self.reoffer_delay());
         let Some(offer) = self.offer_of(signed, job.expires()) else { return };
 
         // Use the fan-out if the job targets enough of the attached minions.
@@ -335,7 +336,7 @@ impl Publishing {
         // A broadcast reaches all subscribers. After one, only minions that cannot subscribe, or
         // may not have done so yet, need an offer through their session.
         let unsubscribed =
-            || roster.without_fanout() | roster.seated_since(now.saturating_sub(SUBSCRIBING));
+            || roster.without_fanout() | roster.admitted_since(now.saturating_sub(SUBSCRIBE_GRACE));
         let minions = if was_broadcast { waiting & unsubscribed() } else { waiting };
         let message = Arc::new(ToMinion::Offer(offer));
         for (seat, send_queue) in roster.targeted(&minions) {
@@ -355,9 +356,9 @@ impl Publishing {
         let waiting =
             offers.groups.iter().fold(RoaringBitmap::new(), |all, (_, group)| all | group);
         let minions = ordinals & waiting;
-        let due = self.clock.monotonic() + self.patience();
+        let due = self.clock.monotonic() + self.reoffer_delay();
         self.ledger.release(jid, &minions, offers.opened, offers.expires, due);
-        self.offer(&Due { jid, opened: offers.opened, whom: minions });
+        self.offer(&DueOffer { jid, opened: offers.opened, minions });
     }
 
     /// Builds an offer of the job that is valid until the cluster time `until`. Returns `None` if
@@ -370,7 +371,7 @@ impl Publishing {
 
     /// Offers an open job to the minions in `due` through their sessions. The fan-out is not used,
     /// because these minions are few or have already missed a broadcast.
-    fn offer(&self, due: &Due) {
+    fn offer(&self, due: &DueOffer) {
         let signed = match self.replica.tables().signed_job(&due.jid) {
             Ok(Some(signed)) => signed,
             Ok(None) => return,
@@ -387,7 +388,7 @@ impl Publishing {
         for (until, group) in offers.groups {
             let Some(offer) = self.offer_of(&signed, until) else { continue };
             let message = Arc::new(ToMinion::Offer(offer));
-            for (seat, send_queue) in self.sessions.roster().targeted(&(group & &due.whom)) {
+            for (seat, send_queue) in self.sessions.roster().targeted(&(group & &due.minions)) {
                 if seat.enrolled <= due.opened {
                     send_queue.offer(Arc::clone(&message), now);
                 }
@@ -397,14 +398,14 @@ impl Publishing {
 
     /// Sends labels and open jobs to the newly admitted minion `first`, and to all others queued in
     /// `admitted`. Handling them together means that a mass reconnect examines each job only once.
-    fn handle_seated(&mut self, first: Ordinal, admitted: &mut mpsc::Receiver<Ordinal>) {
+    fn handle_admitted(&mut self, first: Ordinal, admitted: &mut mpsc::Receiver<Ordinal>) {
         let mut newcomers = RoaringBitmap::new();
         let mut next = Some(first);
         while let Some(ordinal) = next {
             newcomers.insert(ordinal.0);
-            self.known.insert(ordinal.0);
-            self.ledger.seat(ordinal);
-            self.tell_labels(ordinal);
+            self.registered.insert(ordinal.0);
+            self.ledger.add_newcomer(ordinal);
+            self.send_labels(ordinal);
             next = admitted.try_recv().ok();
         }
 
@@ -418,40 +419,40 @@ impl Publishing {
         }
 
         let attached = self.sessions.roster().ordinals();
-        self.offer_seated(&attached);
+        self.offer_to_newcomers(&attached);
     }
 
     /// Sends a minion its labels, if it has any and is attached. The minion needs them only for the
     /// `grains.*` functions, because a state run gets its labels together with its pillar.
-    fn tell_labels(&self, ordinal: Ordinal) {
+    fn send_labels(&self, ordinal: Ordinal) {
         if let Ok(Some(labels)) = self.replica.tables().labels_if_any(ordinal)
-            && let Some(session) = self.sessions.roster().seated(ordinal)
+            && let Some(session) = self.sessions.roster().by_ordinal(ordinal)
         {
             session.send_queue.push(Arc::new(ToMinion::Labels(labels)));
         }
     }
 
     /// Offers the next open jobs to the newly admitted minions among `attached`.
-    fn offer_seated(&mut self, attached: &RoaringBitmap) {
+    fn offer_to_newcomers(&mut self, attached: &RoaringBitmap) {
         let round = self.round();
-        for due in self.ledger.poll_seated(attached, &round) {
+        for due in self.ledger.poll_newcomers(attached, &round) {
             self.offer(&due);
         }
     }
 
     /// Returns the time that a minion has to accept a job before the job is offered again.
-    fn patience(&self) -> Duration {
+    fn reoffer_delay(&self) -> Duration {
         Duration::from_millis(
             self.replica.tables().settings().offer_again_ms.max(OFFER_AGAIN_MS_MIN),
         )
     }
 
     /// Returns the current time and the limits for one pass over the ledger.
-    fn round(&self) -> Round {
-        Round {
+    fn round(&self) -> OfferRound {
+        OfferRound {
             time: self.replica.now(),
             now: self.clock.monotonic(),
-            patience: self.patience(),
+            reoffer_delay: self.reoffer_delay(),
             offers_max: OFFERS_PER_ROUND_MAX,
             jobs_max: JOBS_PER_ROUND_MAX,
             random: u64::from_be_bytes(draw(self.entropy.as_ref())),
@@ -464,27 +465,27 @@ impl Publishing {
         let attached = self.sessions.roster().ordinals();
 
         // Register minions whose admission was not reported because the channel was full.
-        for ordinal in &attached - &self.known {
-            self.ledger.seat(Ordinal(ordinal));
+        for ordinal in &attached - &self.registered {
+            self.ledger.add_newcomer(Ordinal(ordinal));
         }
 
-        self.known.clone_from(&attached);
-        self.offer_seated(&attached);
+        self.registered.clone_from(&attached);
+        self.offer_to_newcomers(&attached);
         let round = self.round();
         for due in self.ledger.poll_overdue(&attached, &round) {
-            tracing::debug!(jid = %due.jid, minions = due.whom.len(), "offering a job again");
+            tracing::debug!(jid = %due.jid, minions = due.minions.len(), "offering a job again");
             self.offer(&due);
         }
     }
 
     /// Checks the keys of all sessions again, and rebuilds the ledger from the tables. This runs at
     /// start-up and whenever effects were missed.
-    fn repair(&mut self) {
+    fn reload_from_tables(&mut self) {
         self.sessions.verify_all();
         match self.read_ledger() {
             Ok(ledger) => {
                 let before = std::mem::replace(&mut self.ledger, ledger);
-                self.ledger.succeed(before);
+                self.ledger.inherit_newcomers(before);
             }
             Err(error) => tracing::error!(%error, "the open jobs cannot be read"),
         }
@@ -508,15 +509,15 @@ impl Publishing {
 
     /// Checks whether this master has gained or lost its quorum, and announces a change. Returns
     /// whether there was one.
-    fn quorum_changed(&mut self) -> bool {
+    fn poll_quorum_change(&mut self) -> bool {
         let fresh = self.replica.quorum().fresh;
         if fresh {
             self.sessions.note_contact();
         }
 
-        let changed = std::mem::replace(&mut self.quorum, fresh) != fresh;
+        let changed = std::mem::replace(&mut self.has_quorum, fresh) != fresh;
         if changed {
-            self.tell_quorum(fresh);
+            self.announce_quorum(fresh);
         }
         changed
     }
@@ -524,14 +525,14 @@ impl Publishing {
     /// Announces that this master has regained or lost its quorum. Operators get an event, and
     /// every minion gets a message through its session. Fan-out subscribers also see it in the next
     /// keepalive.
-    fn tell_quorum(&self, fresh: bool) {
+    fn announce_quorum(&self, fresh: bool) {
         let master = format!("master {}", self.replica.id());
         let kind = if fresh { "quorum_regained" } else { "quorum_lost" };
-        self.sessions.rejections().proclaim(kind, &master, serde_json::json!({}));
+        self.sessions.rejections().report_unthrottled(kind, &master, serde_json::json!({}));
 
         // Send an unsolicited pong. Its sequence number 0 is below that of any real ping.
         let pong = Arc::new(ToMinion::Pong { sequence: 0, quorum: fresh });
-        for send_queue in self.sessions.roster().everyone() {
+        for send_queue in self.sessions.roster().all_send_queues() {
             send_queue.push(Arc::clone(&pong));
         }
     }
@@ -556,7 +557,7 @@ impl Publishing {
     fn current_keepalive(&self, sequence: u64) -> Option<Keepalive> {
         let tables = self.replica.tables();
         let cluster = tables.cluster()?;
-        let held = tables.master_list().and_then(|signed| signed.peek().ok());
+        let held = tables.master_list().and_then(|signed| signed.decode_unverified().ok());
         let master_list = held.map_or((0, 0), |held| (held.generation, held.version));
         let window = self.sessions.reconnect_window();
         let window_ms = cast::millis(window);
@@ -567,7 +568,7 @@ impl Publishing {
             newest_job: self.newest_job,
             time: self.replica.now(),
             master_list,
-            quorum: self.quorum,
+            quorum: self.has_quorum,
             reconnect_window_ms: window_ms,
             next_ms: cast::millis(self.keepalive_interval()),
             level: tables.level(),
@@ -600,7 +601,7 @@ impl Publishing {
             tracing::error!(%error, "a frame was not published");
         }
 
-        self.sessions.rejections().frame(outcome.is_ok());
+        self.sessions.rejections().count_frame(outcome.is_ok());
         outcome.is_ok()
     }
 

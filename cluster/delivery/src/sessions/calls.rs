@@ -4,8 +4,8 @@
 //! applied it. A read uses this master's tables, which may lag. Each response names the log index
 //! that it reflects.
 
-use crate::inbox::{Asker, late, settle, unreadable};
-use crate::sessions::Shared;
+use crate::inbox::{InboxCaller, deadline_expired, to_call_result, unreadable_table_error};
+use crate::sessions::SessionsState;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_store::command::{Command, MinionCommand};
 use saltern_wire::cast;
@@ -16,7 +16,7 @@ use saltern_wire::limits::{
 };
 use saltern_wire::mine::MineReport;
 use saltern_wire::pillar::LABELS_GRAIN;
-use saltern_wire::session::{Answer, Call, CallError};
+use saltern_wire::session::{Call, CallError, CallResponse};
 use saltern_wire::value::check_depth;
 use saltern_wire::{JobId, LogIndex, Map, MinionId, Ordinal};
 use std::sync::Arc;
@@ -49,8 +49,8 @@ pub struct Caller<'a> {
 }
 
 impl Caller<'_> {
-    fn asker(&self) -> Asker {
-        Asker { ordinal: self.ordinal, deadline: self.deadline }
+    fn inbox_caller(&self) -> InboxCaller {
+        InboxCaller { ordinal: self.ordinal, deadline: self.deadline }
     }
 }
 
@@ -90,7 +90,7 @@ const RETURN_COST_BYTES: usize = 4 * 1024;
 const STRAY_UNITS: usize = 8;
 
 /// Returns the extra rate-limit units for those `parts` of returns whose job is not open.
-pub(crate) fn cost_of_strays(shared: &Shared, parts: &[ReturnPart]) -> u32 {
+pub(crate) fn cost_of_strays(shared: &SessionsState, parts: &[ReturnPart]) -> u32 {
     let strays = shared.replica.tables().count_closed(parts.iter().map(|part| &part.jid));
     cast::saturating::<u32>(strays * STRAY_UNITS)
 }
@@ -99,7 +99,7 @@ pub(crate) fn cost_of_strays(shared: &Shared, parts: &[ReturnPart]) -> u32 {
 const UNIT_MINIONS: u64 = 50;
 
 /// Returns the rate-limit units for resolving one target, which examines every accepted minion.
-pub(crate) fn cost_of_target(shared: &Shared) -> u32 {
+pub(crate) fn cost_of_target(shared: &SessionsState) -> u32 {
     cast::saturating::<u32>(shared.replica.tables().counts().accepted / UNIT_MINIONS)
 }
 
@@ -117,36 +117,40 @@ pub(crate) fn take_cost_of_steps(unpaid_steps: &AtomicU64) -> u32 {
 ///
 /// Fails with `Invalid` if the call exceeds a limit or is malformed, and with another `CallError`
 /// if the cluster cannot serve it now.
-pub(crate) async fn carry_out(
-    shared: &Shared,
+pub(crate) async fn execute_call(
+    shared: &SessionsState,
     caller: &Caller<'_>,
     call: Call,
-) -> Result<(Answer, LogIndex), CallError> {
+) -> Result<(CallResponse, LogIndex), CallError> {
     match call {
         Call::Accept(jobs) => {
-            bounded(jobs.len(), "jobs")?;
-            shared.inbox.accept(caller.asker(), jobs).await.map(|revision| (Answer::Done, revision))
+            check_item_count(jobs.len(), "jobs")?;
+            shared
+                .inbox
+                .accept(caller.inbox_caller(), jobs)
+                .await
+                .map(|revision| (CallResponse::Done, revision))
         }
         Call::ClaimSlot(jid) => claim_slot(shared, caller, jid).await,
         Call::Return(parts) => {
             check_parts(&parts)?;
-            let (recorded, revision) = shared.inbox.record(caller.asker(), parts).await?;
-            Ok((Answer::Recorded(recorded), revision))
+            let (recorded, revision) = shared.inbox.record(caller.inbox_caller(), parts).await?;
+            Ok((CallResponse::Recorded(recorded), revision))
         }
         Call::Facts(facts) => {
-            report_facts(shared, caller, facts).await.map(|revision| (Answer::Done, revision))
+            report_facts(shared, caller, facts).await.map(|revision| (CallResponse::Done, revision))
         }
         Call::MineReport(reports) => {
             check_reports(&reports)?;
             super::mine::check_readers(shared, caller, &reports).await?;
             shared
                 .inbox
-                .report(caller.asker(), reports)
+                .report(caller.inbox_caller(), reports)
                 .await
-                .map(|revision| (Answer::Done, revision))
+                .map(|revision| (CallResponse::Done, revision))
         }
         Call::Files(call) => Ok((
-            Answer::Files(super::files::answer(shared, caller, call).await?),
+            CallResponse::Files(super::files::answer(shared, caller, call).await?),
             shared.replica.revision(),
         )),
         Call::Plan(id) => super::states::plan(shared, caller, id).await,
@@ -159,7 +163,7 @@ pub(crate) async fn carry_out(
                 .as_ref()
                 .ok_or_else(|| CallError::Invalid("this master has no pillar".into()))?;
             Ok((
-                Answer::Pillar(pillar.serve(caller.minion, caller.ordinal, request).await?),
+                CallResponse::Pillar(pillar.serve(caller.minion, caller.ordinal, request).await?),
                 shared.replica.revision(),
             ))
         }
@@ -168,7 +172,7 @@ pub(crate) async fn carry_out(
             let revision = shared.replica.revision();
             super::mine::get(shared, caller, target, function)
                 .await
-                .map(|entries| (Answer::Mine(entries), revision))
+                .map(|entries| (CallResponse::Mine(entries), revision))
         }
     }
 }
@@ -176,11 +180,11 @@ pub(crate) async fn carry_out(
 /// Commits the minion's acceptance of a batched job, and returns whether the minion holds a slot to
 /// run it after that log entry.
 async fn claim_slot(
-    shared: &Shared,
+    shared: &SessionsState,
     caller: &Caller<'_>,
     jid: JobId,
-) -> Result<(Answer, LogIndex), CallError> {
-    let accepted_at = shared.inbox.accept(caller.asker(), vec![jid]).await?;
+) -> Result<(CallResponse, LogIndex), CallError> {
+    let accepted_at = shared.inbox.accept(caller.inbox_caller(), vec![jid]).await?;
 
     // A minion treats a denial as final, so do not respond from tables that lack the acceptance.
     let tables = shared.replica.tables();
@@ -188,13 +192,15 @@ async fn claim_slot(
         return Err(CallError::Unknown);
     }
 
-    let verdict = tables.slot_verdict(&jid, caller.ordinal).map_err(|error| unreadable(&error))?;
-    Ok((Answer::Slot(verdict), accepted_at))
+    let verdict = tables
+        .slot_verdict(&jid, caller.ordinal)
+        .map_err(|error| unreadable_table_error(&error))?;
+    Ok((CallResponse::Slot(verdict), accepted_at))
 }
 
 /// Fails with `Invalid` if a call has more than [`ITEMS_MAX`] items. `what` names the items in the
 /// error message.
-fn bounded(len: usize, what: &str) -> Result<(), CallError> {
+fn check_item_count(len: usize, what: &str) -> Result<(), CallError> {
     if len <= ITEMS_MAX {
         return Ok(());
     }
@@ -205,7 +211,7 @@ fn bounded(len: usize, what: &str) -> Result<(), CallError> {
 
 /// Validates the number, the sizes and the numbering of the return parts in a call.
 fn check_parts(parts: &[ReturnPart]) -> Result<(), CallError> {
-    bounded(parts.len(), "parts of returns")?;
+    check_item_count(parts.len(), "parts of returns")?;
     for part in parts {
         let ReturnPart { jid, part: number, parts: count, body, .. } = part;
         if body.len() > RETURN_PART_BYTES_MAX {
@@ -229,7 +235,7 @@ fn check_parts(parts: &[ReturnPart]) -> Result<(), CallError> {
 
 /// Validates the number of mine reports in a call, and each one's function name, nesting and size.
 fn check_reports(reports: &[MineReport]) -> Result<(), CallError> {
-    bounded(reports.len(), "mine values")?;
+    check_item_count(reports.len(), "mine values")?;
     for MineReport { function, value, .. } in reports {
         if function.is_empty() || function.len() > FUNCTION_NAME_BYTES_MAX {
             let shown: String = function.chars().take(80).collect();
@@ -271,7 +277,7 @@ fn check_facts(facts: &Map) -> Result<(), CallError> {
 /// Fails with `Invalid` if the grains are too large or nested too deeply, and with another
 /// `CallError` if they cannot be written before the caller's deadline.
 pub(crate) async fn report_facts(
-    shared: &Shared,
+    shared: &SessionsState,
     caller: &Caller<'_>,
     mut facts: Map,
 ) -> Result<LogIndex, CallError> {
@@ -281,8 +287,11 @@ pub(crate) async fn report_facts(
     facts.shift_remove(LABELS_GRAIN);
     let revision = shared.replica.revision();
 
-    let stored =
-        shared.replica.tables().facts(caller.minion).map_err(|error| unreadable(&error))?;
+    let stored = shared
+        .replica
+        .tables()
+        .facts(caller.minion)
+        .map_err(|error| unreadable_table_error(&error))?;
     let is_unchanged = stored.is_some_and(|mut stored| {
         stored.facts.shift_remove(LABELS_GRAIN);
         stored.incarnation == caller.incarnation
@@ -297,7 +306,7 @@ pub(crate) async fn report_facts(
     // Wait for a permit, which limits how many of these large entries are in flight.
     let time_left = || caller.deadline.saturating_sub(shared.io.clock.monotonic());
     let Ok(permit) = tokio::time::timeout(time_left(), shared.facts.acquire()).await else {
-        return Err(late(&shared.rejections));
+        return Err(deadline_expired(&shared.rejections));
     };
 
     let _permit = permit.map_err(|_| CallError::Unknown)?;
@@ -308,7 +317,7 @@ pub(crate) async fn report_facts(
         facts,
     });
 
-    settle(shared.replica.propose(ProposeRequest::bulk(command).within(time_left())).await)
+    to_call_result(shared.replica.propose(ProposeRequest::bulk(command).within(time_left())).await)
         .map(|(_, revision)| revision)
 }
 
@@ -320,7 +329,7 @@ mod tests {
     use saltern_wire::mine::MineStamp;
 
     #[test]
-    fn what_nests_too_deep_for_its_readers_is_refused_where_it_comes_in() {
+    fn too_deeply_nested_mine_values_and_grains_are_rejected() {
         let deep =
             (0..=VALUE_DEPTH_MAX).fold(saltern_wire::Value::Null, |inner, _| vec![inner].into());
         let stamp = MineStamp { incarnation: 1, counter: 1 };

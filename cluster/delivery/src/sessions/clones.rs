@@ -5,7 +5,7 @@
 //! stale presence can delay a detection but cannot cause a false one.
 
 use super::roster::SendQueue;
-use crate::inbox::settle;
+use crate::inbox::to_call_result;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_consensus::replica::Replica;
 use saltern_store::command::{Command, KeyCommand};
@@ -28,7 +28,7 @@ pub(super) fn compare<'a>(
         if agent.is_unaware_of(other) {
             send_queue.push(Arc::new(ToMinion::OtherAgent { number: other.number }));
         }
-        is_cloned |= agent.ran_beside(other);
+        is_cloned |= agent.ran_concurrently_with(other);
     }
     is_cloned
 }
@@ -38,7 +38,7 @@ pub(super) fn compare<'a>(
 pub(super) async fn report(replica: Arc<dyn Replica>, minion: MinionId, public_key: PublicKey) {
     tracing::warn!(%minion, "two machines work under the key of this minion");
     let command = Command::Key(KeyCommand::Cloned { minion, public_key });
-    if let Err(refusal) = settle(replica.propose(ProposeRequest::control(command)).await) {
+    if let Err(refusal) = to_call_result(replica.propose(ProposeRequest::control(command)).await) {
         tracing::warn!(%refusal, "the key of a cloned minion is not marked yet");
     }
 }

@@ -6,7 +6,7 @@
 
 use super::Sessions;
 use super::roster::SessionId;
-use saltern_consensus::mesh::presence::Dispatch;
+use saltern_consensus::mesh::presence::DispatchOutcome;
 use saltern_wire::api::moves::MOVE_WITHIN_MS;
 use saltern_wire::session::{MoveReason, ToMinion};
 use saltern_wire::{MasterId, Ordinal};
@@ -17,9 +17,9 @@ use std::time::Duration;
 /// The destination and the time of each session's most recent move request, for suppressing
 /// duplicates. There is at most one entry per session.
 #[derive(Debug, Default)]
-pub(super) struct Dispatched(BTreeMap<SessionId, (Option<MasterId>, Duration)>);
+pub(super) struct RecentMoveRequests(BTreeMap<SessionId, (Option<MasterId>, Duration)>);
 
-impl Dispatched {
+impl RecentMoveRequests {
     /// Records a request for `session` to move to `to`. Returns `false` if the same request was
     /// already made within the time that a move may take.
     fn is_new(&mut self, session: SessionId, to: Option<MasterId>, now: Duration) -> bool {
@@ -38,18 +38,22 @@ impl Dispatched {
 impl Sessions {
     /// Tells `minions` to move to the master `to`, or to the best other master for each if `to` is
     /// `None`. Returns, for each minion, whether it was told or is not attached to this master.
-    pub fn dispatch(&self, minions: &[Ordinal], to: Option<MasterId>) -> Vec<(Ordinal, Dispatch)> {
+    pub fn dispatch(
+        &self,
+        minions: &[Ordinal],
+        to: Option<MasterId>,
+    ) -> Vec<(Ordinal, DispatchOutcome)> {
         let message =
             Arc::new(ToMinion::Move { to, reason: MoveReason::Asked, within_ms: MOVE_WITHIN_MS });
         let now = self.shared.io.clock.monotonic();
         let mut dispatched = self.shared.dispatched.lock();
-        let mut request_move = |ordinal| match self.shared.roster.seated(ordinal) {
-            None => Dispatch::Absent,
+        let mut request_move = |ordinal| match self.shared.roster.by_ordinal(ordinal) {
+            None => DispatchOutcome::Absent,
             Some(session) => {
                 if dispatched.is_new(session.id, to, now) {
                     session.send_queue.push(Arc::clone(&message));
                 }
-                Dispatch::Asked
+                DispatchOutcome::Asked
             }
         };
         minions.iter().map(|ordinal| (*ordinal, request_move(*ordinal))).collect()
@@ -61,8 +65,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_asked_twice_within_a_moment_is_asked_once() {
-        let mut dispatched = Dispatched::default();
+    fn duplicate_move_requests_are_suppressed_for_a_while() {
+        let mut dispatched = RecentMoveRequests::default();
         let second = Duration::from_secs(1);
         let a = SessionId(1);
         let b = SessionId(2);

@@ -4,25 +4,25 @@
 //! Only a valid proof is proposed, so guessing writes nothing to the log.
 
 use super::roster::SendQueue;
-use super::{RETRY_AFTER_MS, Shared};
+use super::{RETRY_AFTER_MS, SessionsState};
 use saltern_consensus::handle::ProposeRequest;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::MinionId;
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::enrolment::{EnrolmentCommand, PROOFS_MAX, Proof};
+use saltern_wire::enrolment::{EnrolmentCommand, EnrolmentProof, PROOFS_MAX};
 use saltern_wire::session::ToMinion;
 
 /// Proposes to accept the minion's key if one of `proofs` is valid. If no majority is available to
 /// decide, ends the session so that the minion tries again.
 pub(super) async fn redeem(
-    shared: &Shared,
+    shared: &SessionsState,
     minion: &MinionId,
     key: &PublicKey,
-    proofs: &[Proof],
+    proofs: &[EnrolmentProof],
     queue: &SendQueue,
 ) {
     let replica = &shared.replica;
-    let is_valid = |proof: &&Proof| {
+    let is_valid = |proof: &&EnrolmentProof| {
         let enrolment = replica.tables().enrolment(proof.id).ok().flatten();
         enrolment.is_some_and(|enrolment| enrolment.admits(minion, key, proof, replica.now()))
     };

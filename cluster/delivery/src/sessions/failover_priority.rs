@@ -20,13 +20,13 @@ use tokio::sync::watch;
 const PRIORITY_MAX: Duration = Duration::from_secs(2);
 
 /// The minimum time between the starts of two periods of failover priority.
-const CALM: Duration = Duration::from_secs(40);
+const COOLDOWN: Duration = Duration::from_secs(40);
 
 /// The minimum number of minions that must fail over for returns to be held back.
-const WORTH: usize = 50;
+const MINIONS_MIN: usize = 50;
 
 #[derive(Debug, Default)]
-struct State {
+struct PriorityPeriod {
     /// The monotonic time at which the most recent period of priority began.
     began: Option<Duration>,
     /// The number of minions that were told to fail over and have not been admitted yet.
@@ -37,7 +37,7 @@ struct State {
 /// master.
 #[derive(Debug)]
 pub(crate) struct FailoverPriority {
-    state: Mutex<State>,
+    state: Mutex<PriorityPeriod>,
     on: watch::Sender<bool>,
 }
 
@@ -52,16 +52,18 @@ impl FailoverPriority {
     /// they are too few, or if the last period of priority began too recently.
     pub fn begin(&self, notified: usize, now: Duration) {
         let mut state = self.state.lock();
-        if notified < WORTH || state.began.is_some_and(|began| now.saturating_sub(began) < CALM) {
+        if notified < MINIONS_MIN
+            || state.began.is_some_and(|began| now.saturating_sub(began) < COOLDOWN)
+        {
             return;
         }
-        *state = State { began: Some(now), missing: notified };
+        *state = PriorityPeriod { began: Some(now), missing: notified };
         self.on.send_replace(true);
     }
 
     /// Records that a standby session has become a primary one. Turns the priority off after the
     /// last expected minion.
-    pub(crate) fn handle_seated(&self) {
+    pub(crate) fn handle_promoted(&self) {
         let mut state = self.state.lock();
         state.missing = state.missing.saturating_sub(1);
         if state.missing == 0 {
@@ -76,7 +78,7 @@ impl FailoverPriority {
     }
 
     /// Waits until failover priority ends. If it is still on after [`PRIORITY_MAX`], turns it off.
-    pub async fn over(&self) {
+    pub async fn wait_until_off(&self) {
         let mut on = self.on.subscribe();
         // `self` owns the sender, so it outlives every waiter.
         if tokio::time::timeout(PRIORITY_MAX, on.wait_for(|on| !on)).await.is_err() {
@@ -90,44 +92,48 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_ends_with_the_last_that_was_told_and_does_not_come_again_at_once() {
+    fn priority_ends_with_the_last_minion_and_has_a_cooldown() {
         let failover_priority = FailoverPriority::default();
         let at = Duration::from_secs;
-        failover_priority.begin(WORTH - 1, at(1));
+        failover_priority.begin(MINIONS_MIN - 1, at(1));
         assert!(!failover_priority.is_on(at(1)), "a few need no room");
 
         // The priority lasts until the last minion arrives or the time limit passes.
-        failover_priority.begin(WORTH, at(1));
-        for _ in 1..WORTH {
-            failover_priority.handle_seated();
+        failover_priority.begin(MINIONS_MIN, at(1));
+        for _ in 1..MINIONS_MIN {
+            failover_priority.handle_promoted();
             assert!(failover_priority.is_on(at(2)));
         }
 
         assert!(!failover_priority.is_on(at(1) + PRIORITY_MAX), "some do not come");
-        failover_priority.handle_seated();
+        failover_priority.handle_promoted();
         assert!(!failover_priority.is_on(at(2)));
 
         // The priority cannot start again before the cooldown is over.
-        failover_priority.handle_seated();
-        failover_priority.begin(1_000, at(1) + CALM - Duration::from_millis(1));
+        failover_priority.handle_promoted();
+        failover_priority.begin(1_000, at(1) + COOLDOWN - Duration::from_millis(1));
         assert!(!failover_priority.is_on(at(40)));
 
-        failover_priority.begin(1_000, at(1) + CALM);
-        assert!(failover_priority.is_on(at(1) + CALM));
+        failover_priority.begin(1_000, at(1) + COOLDOWN);
+        assert!(failover_priority.is_on(at(1) + COOLDOWN));
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_priority_ends_even_if_minions_never_come() {
         let failover_priority = FailoverPriority::default();
-        failover_priority.over().await;
+        failover_priority.wait_until_off().await;
         failover_priority.begin(1_000, Duration::ZERO);
         let a_little = Duration::from_millis(1);
         assert!(
-            tokio::time::timeout(PRIORITY_MAX - a_little, failover_priority.over()).await.is_err(),
+            tokio::time::timeout(PRIORITY_MAX - a_little, failover_priority.wait_until_off())
+                .await
+                .is_err(),
             "it is on"
         );
         assert!(
-            tokio::time::timeout(PRIORITY_MAX + a_little, failover_priority.over()).await.is_ok(),
+            tokio::time::timeout(PRIORITY_MAX + a_little, failover_priority.wait_until_off())
+                .await
+                .is_ok(),
             "that is long enough"
         );
         assert!(!failover_priority.is_on(Duration::ZERO));

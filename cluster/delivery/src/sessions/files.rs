@@ -2,11 +2,11 @@
 //! the minion to move to another master.
 
 use super::calls::Caller;
-use super::{RETRY_AFTER_MS, Shared};
-use crate::inbox::late;
-use saltern_fileserver::Unserved;
+use super::{RETRY_AFTER_MS, SessionsState};
+use crate::inbox::deadline_expired;
+use saltern_fileserver::ServeError;
 use saltern_wire::api::moves::MOVE_WITHIN_MS;
-use saltern_wire::fetch::{FileAnswer, FileCall};
+use saltern_wire::fetch::{FileRequest, FileResponse};
 use saltern_wire::session::{CallError, MoveReason, ToMinion};
 use std::sync::Arc;
 
@@ -19,11 +19,11 @@ pub(super) const READ_AHEAD_PARTS: usize = 2;
 
 /// Returns the size in bytes that a file call is charged to its session's rate limit. The values
 /// let a minion read about 160 MiB or 15,000 files a second.
-pub(super) fn weight(call: &FileCall) -> usize {
+pub(super) fn weight(call: &FileRequest) -> usize {
     match call {
-        FileCall::Read(read) => (64 + 4 * read.objects.len()) * 1024,
+        FileRequest::Read(read) => (64 + 4 * read.objects.len()) * 1024,
         // These are expensive. `Revisions` involves other masters, and `Push` writes to disk.
-        FileCall::Revisions | FileCall::Push(_) => 512 * 1024,
+        FileRequest::Revisions | FileRequest::Push(_) => 512 * 1024,
     }
 }
 
@@ -32,28 +32,28 @@ pub(super) fn weight(call: &FileCall) -> usize {
 /// Fails with `Invalid` for a bad request. Fails with `Busy` if the deadline passes or this master
 /// cannot serve the files. If another master might have them, the minion is also told to move.
 pub(super) async fn answer(
-    shared: &Shared,
+    shared: &SessionsState,
     caller: &Caller<'_>,
-    call: FileCall,
-) -> Result<FileAnswer, CallError> {
+    call: FileRequest,
+) -> Result<FileResponse, CallError> {
     let busy = CallError::Busy { retry_after_ms: RETRY_AFTER_MS };
     let Some(server) = &shared.file_server else { return Err(busy) };
 
     let time_left = caller.deadline.saturating_sub(shared.io.clock.monotonic());
-    match tokio::time::timeout(time_left, server.answer(caller.minion, call))
+    match tokio::time::timeout(time_left, server.handle_call(caller.minion, call))
         .await
-        .map_err(|_| late(&shared.rejections))?
+        .map_err(|_| deadline_expired(&shared.rejections))?
     {
         Ok(answer) => Ok(answer),
-        Err(Unserved::Invalid(cause)) => Err(CallError::Invalid(cause)),
-        Err(Unserved::Elsewhere(cause)) => {
+        Err(ServeError::Invalid(cause)) => Err(CallError::Invalid(cause)),
+        Err(ServeError::TryAnotherMaster(cause)) => {
             tracing::debug!(
                 minion = %caller.minion,
                 cause,
                 "a minion is sent to another master for its files"
             );
 
-            if let Some(session) = shared.roster.seated(caller.ordinal) {
+            if let Some(session) = shared.roster.by_ordinal(caller.ordinal) {
                 let message = ToMinion::Move {
                     to: None,
                     reason: MoveReason::Useless,

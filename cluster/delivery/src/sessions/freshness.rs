@@ -7,33 +7,33 @@ use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::replica::Replica;
 use saltern_wire::cast;
 use saltern_wire::crypto::Signed;
-use saltern_wire::freshness::{FreshnessProof, NONCES_MAX, Newest, Nonce, NonceTree};
+use saltern_wire::freshness::{FreshnessProof, FreshnessStatement, NONCES_MAX, Nonce, NonceTree};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 /// The delay before retrying after a majority failed to sign.
-const AGAIN_AFTER: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The number of requests in one batch that indicates that a fleet of minions is starting.
 const LARGE_BATCH: usize = 8;
 
 /// The delay after signing a large batch, during which more requests accumulate. Each signature
 /// costs the masters as much as many handshakes.
-const GATHER: Duration = Duration::from_millis(250);
+const LARGE_BATCH_PAUSE: Duration = Duration::from_millis(250);
 
 /// A minion's nonce, with the channel on which its proof is returned.
-type Asked = (Nonce, oneshot::Sender<FreshnessProof>);
+type ProofRequest = (Nonce, oneshot::Sender<FreshnessProof>);
 
 /// A handle for requesting proofs that this master's master list is the newest.
-pub(crate) struct Prover(mpsc::Sender<Asked>);
+pub(crate) struct Prover(mpsc::Sender<ProofRequest>);
 
 impl Prover {
     /// Creates the handle, and the future that serves its requests by having the masters of
     /// `replica` sign. The caller must run the future, which ends when the handle is dropped.
     pub fn new(replica: Arc<dyn Replica>) -> (Self, impl Future<Output = ()>) {
         let (requests, waiting) = mpsc::channel(NONCES_MAX);
-        (Self(requests), answer_all(replica, waiting))
+        (Self(requests), serve_proofs(replica, waiting))
     }
 
     /// Returns a proof, bound to `nonce`, of which master list is the newest. Waits until a
@@ -47,8 +47,8 @@ impl Prover {
 
 /// Serves proof requests in batches, with one signature per batch, until the channel closes. A
 /// batch that no majority signs is retried.
-async fn answer_all(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Asked>) {
-    let mut batch: Vec<Asked> = Vec::new();
+async fn serve_proofs(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<ProofRequest>) {
+    let mut batch: Vec<ProofRequest> = Vec::new();
     loop {
         // Wait for new requests. If the last batch failed, pause and add any new ones to it.
         if batch.is_empty() {
@@ -56,7 +56,7 @@ async fn answer_all(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Asked
                 return;
             }
         } else {
-            tokio::time::sleep(AGAIN_AFTER).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             while batch.len() < NONCES_MAX
                 && let Ok(more) = waiting.try_recv()
             {
@@ -77,14 +77,17 @@ async fn answer_all(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Asked
                 let is_large = batch.len() >= LARGE_BATCH;
                 for (index, (_, reply)) in batch.drain(..).enumerate() {
                     let leaf = cast::saturating::<u32>(index);
-                    let proof =
-                        FreshnessProof { newest: newest.clone(), leaf, beside: tree.beside(index) };
+                    let proof = FreshnessProof {
+                        newest: newest.clone(),
+                        leaf,
+                        beside: tree.sibling_hashes(index),
+                    };
                     // The minion may have just disconnected.
                     let _ = reply.send(proof);
                 }
 
                 if is_large {
-                    tokio::time::sleep(GATHER).await;
+                    tokio::time::sleep(LARGE_BATCH_PAUSE).await;
                 }
             }
             Err(cause) => {
@@ -100,14 +103,17 @@ async fn answer_all(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Asked
 
 /// Has a majority sign the current master list's version together with the root of the nonce
 /// `tree`.
-async fn sign(replica: &dyn Replica, tree: &NonceTree) -> Result<Signed<Newest>, String> {
+async fn sign(
+    replica: &dyn Replica,
+    tree: &NonceTree,
+) -> Result<Signed<FreshnessStatement>, String> {
     let master_list = replica.tables().master_list().ok_or("there is no cluster yet")?;
-    let master_list = master_list.peek().map_err(|error| error.to_string())?;
+    let master_list = master_list.decode_unverified().map_err(|error| error.to_string())?;
     let cluster = master_list.cluster;
     let master_list = (master_list.generation, master_list.version);
     let age_seconds_max = replica.tables().settings().auth_max_stale_seconds;
-    let newest = Newest { cluster, master_list, nonces: tree.root(), age_seconds_max };
+    let newest = FreshnessStatement { cluster, master_list, nonces: tree.root(), age_seconds_max };
     let signature =
         replica.sign(&Signable::Newest(newest.clone())).await.map_err(|error| error.to_string())?;
-    Ok(Signed::with(&newest, signature))
+    Ok(Signed::from_parts(&newest, signature))
 }

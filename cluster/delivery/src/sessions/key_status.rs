@@ -7,7 +7,7 @@ use saltern_wire::testing::planted::{self, Planted};
 
 /// Returns the status of `key` according to `records`, which are the key records of the minion id
 /// that it claims. Returns `None` if no record has that key.
-pub fn judge(records: &[KeyRecord], key: &PublicKey) -> Option<KeyStatus> {
+pub fn status_in_records(records: &[KeyRecord], key: &PublicKey) -> Option<KeyStatus> {
     let record = records.iter().find(|record| record.public_key == *key)?;
     Some(match (record.state, record.ordinal) {
         (KeyState::Accepted, _) if record.cloned.is_some() => KeyStatus::Cloned,
@@ -24,7 +24,7 @@ pub fn judge(records: &[KeyRecord], key: &PublicKey) -> Option<KeyStatus> {
 
 /// Returns the reason for ending a session whose key has `key_status`, or `None` if the session may
 /// continue.
-pub fn farewell(key_status: KeyStatus) -> Option<&'static str> {
+pub fn disconnect_reason(key_status: KeyStatus) -> Option<&'static str> {
     match key_status {
         KeyStatus::Pending | KeyStatus::Accepted { .. } => None,
         KeyStatus::Rejected => Some("the key is rejected: an operator may accept or delete it"),
@@ -54,20 +54,20 @@ mod tests {
     }
 
     #[test]
-    fn a_key_stands_for_itself_not_for_its_id() {
+    fn status_depends_on_the_key_and_not_on_the_minion_id() {
         let records = [record(1, KeyState::Accepted, Some(7)), record(2, KeyState::Denied, None)];
         assert_eq!(
-            judge(&records, &PublicKey([1; 32])),
+            status_in_records(&records, &PublicKey([1; 32])),
             Some(KeyStatus::Accepted { ordinal: Ordinal(7) })
         );
-        assert_eq!(judge(&records, &PublicKey([2; 32])), Some(KeyStatus::Denied));
-        assert_eq!(judge(&records, &PublicKey([3; 32])), None);
+        assert_eq!(status_in_records(&records, &PublicKey([2; 32])), Some(KeyStatus::Denied));
+        assert_eq!(status_in_records(&records, &PublicKey([3; 32])), None);
         assert_eq!(
-            judge(&[record(1, KeyState::Accepted, None)], &PublicKey([1; 32])),
+            status_in_records(&[record(1, KeyState::Accepted, None)], &PublicKey([1; 32])),
             Some(KeyStatus::Pending)
         );
         assert_eq!(
-            judge(&[record(1, KeyState::Rejected, Some(7))], &PublicKey([1; 32])),
+            status_in_records(&[record(1, KeyState::Rejected, Some(7))], &PublicKey([1; 32])),
             Some(KeyStatus::Rejected)
         );
     }

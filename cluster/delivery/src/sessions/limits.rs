@@ -9,7 +9,7 @@ use saltern_consensus::admission::Client;
 use saltern_consensus::admission::rate::{Bucket, Buckets};
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_consensus::replica::Replica;
-use saltern_pubsub::zmq::source;
+use saltern_pubsub::zmq::source_network;
 use saltern_wire::MinionId;
 use saltern_wire::cast;
 use saltern_wire::crypto::PublicKey;
@@ -71,7 +71,7 @@ const MINE_RETRY_AFTER_MS: u64 = 5_000;
 const FLOOD_AFTER: Duration = Duration::from_secs(5);
 
 /// The rate limits on attach attempts and on new keys, which all sessions of a master share.
-pub struct Limits {
+pub struct AttachLimits {
     strangers: Bucket,
     sources: Buckets<String>,
     attaches: Buckets<PublicKey>,
@@ -81,7 +81,7 @@ pub struct Limits {
 /// is expensive because other masters take part in it.
 pub const PROOF_COST: u32 = 16;
 
-impl Limits {
+impl AttachLimits {
     /// Creates the limits with their full burst available at the monotonic time `now`.
     pub fn new(now: Duration) -> Self {
         Self {
@@ -108,7 +108,11 @@ impl Limits {
 ///
 /// The state machine would reject such a key anyway. Checking here saves a log entry per attempt,
 /// which matters because anyone can generate keys for free.
-pub fn full(replica: &dyn Replica, minion: &MinionId, network: Option<&String>) -> Option<String> {
+pub fn reason_to_reject_key(
+    replica: &dyn Replica,
+    minion: &MinionId,
+    network: Option<&String>,
+) -> Option<String> {
     let tables = replica.tables();
     if tables.key(minion).is_some() {
         let denied = tables.denied_of(minion).map_or(0, |denied| denied.len());
@@ -132,24 +136,24 @@ pub fn source_of(peer: &str) -> &str {
 /// prefix of its IPv6 address. Returns `None` if `peer` is not an IP socket address.
 pub fn network_of(peer: &str) -> Option<String> {
     let peer: SocketAddr = peer.parse().ok()?;
-    Some(Client::Remote(source(peer.ip())).to_string())
+    Some(Client::Remote(source_network(peer.ip())).to_string())
 }
 
 /// The rate limits of one minion session.
-pub struct Share {
+pub struct SessionRateLimits {
     units: Bucket,
     mine: Bucket,
     /// The total time for which the session was throttled since it was last reported to operators.
-    slowed: Duration,
+    throttled_for: Duration,
 }
 
-impl Share {
+impl SessionRateLimits {
     /// Creates the limits of a new session, with their full burst available.
     pub fn new(now: Duration) -> Self {
         Self {
             units: Bucket::new(UNITS_PER_SECOND, UNITS_BURST, now),
             mine: Bucket::new(MINE_PER_SECOND, MINE_BURST, now),
-            slowed: Duration::ZERO,
+            throttled_for: Duration::ZERO,
         }
     }
 
@@ -164,11 +168,15 @@ impl Share {
     ) -> Duration {
         let pause = self.units.spend(units, now);
         if !pause.is_zero() {
-            rejections.refuse(Reason::SessionRate);
-            self.slowed += pause;
-            if self.slowed >= FLOOD_AFTER {
-                self.slowed = Duration::ZERO;
-                rejections.tell(Reason::SessionRate.name(), minion.as_str(), serde_json::json!({}));
+            rejections.count_rejection(Reason::SessionRate);
+            self.throttled_for += pause;
+            if self.throttled_for >= FLOOD_AFTER {
+                self.throttled_for = Duration::ZERO;
+                rejections.report(
+                    Reason::SessionRate.name(),
+                    minion.as_str(),
+                    serde_json::json!({}),
+                );
             }
         }
         pause
@@ -193,7 +201,7 @@ impl Share {
             return Ok(());
         }
 
-        rejections.refuse_of(Reason::MineRate, minion.as_str());
+        rejections.count_and_report(Reason::MineRate, minion.as_str());
         Err(CallError::Busy { retry_after_ms: MINE_RETRY_AFTER_MS })
     }
 }

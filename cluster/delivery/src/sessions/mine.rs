@@ -4,12 +4,12 @@
 //! blocking thread, which minions use in turn. The steps are charged to the session's rate limit.
 
 use super::calls::Caller;
-use super::{RETRY_AFTER_MS, Shared};
-use crate::inbox::{late, unreadable};
+use super::{RETRY_AFTER_MS, SessionsState};
+use crate::inbox::{deadline_expired, unreadable_table_error};
 use saltern_store::Tables;
 use saltern_store::view::{MineReader, SelectError};
 use saltern_wire::MinionId;
-use saltern_wire::access::Sight;
+use saltern_wire::access::ReadScope;
 use saltern_wire::limits::SESSION_MESSAGE_BYTES_MAX;
 use saltern_wire::mine::{ALLOW, MineEntry, MineReport, readers_of};
 use saltern_wire::session::CallError;
@@ -27,7 +27,7 @@ const REPLY_BYTES_MAX: usize = SESSION_MESSAGE_BYTES_MAX / 2;
 /// Fails with `Invalid` if the target is invalid or too expensive, or the result is too large.
 /// Fails with `Busy` if the deadline passes or the tables cannot be read.
 pub(super) async fn get(
-    shared: &Shared,
+    shared: &SessionsState,
     caller: &Caller<'_>,
     target: Target,
     function: String,
@@ -39,7 +39,7 @@ pub(super) async fn get(
     });
 
     entries.await?.map_err(|error| match &error {
-        SelectError::Store(error) => unreadable(error),
+        SelectError::Store(error) => unreadable_table_error(error),
         SelectError::Target(_)
         | SelectError::Grains { .. }
         | SelectError::Readers { .. }
@@ -53,7 +53,7 @@ pub(super) async fn get(
 /// Fails with `Invalid` if a target is invalid or too expensive, and with `Busy` if the deadline
 /// passes.
 pub(super) async fn check_readers(
-    shared: &Shared,
+    shared: &SessionsState,
     caller: &Caller<'_>,
     reports: &[MineReport],
 ) -> Result<(), CallError> {
@@ -83,7 +83,7 @@ fn read(
     function: &str,
     budget: &mut Budget,
 ) -> Result<Vec<MineEntry>, SelectError> {
-    let owners = tables.select(&target.matcher(budget)?, &Sight::default(), budget)?;
+    let owners = tables.select(&target.matcher(budget)?, &ReadScope::default(), budget)?;
     let grains = tables.grains(minion)?;
     let reader = MineReader { minion, grains: &grains, budget };
     tables.gather_mine(&owners, function, Some(reader), REPLY_BYTES_MAX)
@@ -92,7 +92,7 @@ fn read(
 /// Runs `work` on a matching worker with a fresh budget of steps, and charges the steps used to the
 /// caller. Fails with `Busy` if no result is available by the caller's deadline.
 async fn within_budget<T: Send + 'static>(
-    shared: &Shared,
+    shared: &SessionsState,
     caller: &Caller<'_>,
     work: impl FnOnce(&mut Budget) -> T + Send + 'static,
 ) -> Result<T, CallError> {
@@ -110,6 +110,6 @@ async fn within_budget<T: Send + 'static>(
         .await
     {
         Ok(result) => result.map_err(|_| CallError::Busy { retry_after_ms: RETRY_AFTER_MS }),
-        Err(_) => Err(late(&shared.rejections)),
+        Err(_) => Err(deadline_expired(&shared.rejections)),
     }
 }

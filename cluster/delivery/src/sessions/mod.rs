@@ -56,14 +56,14 @@ mod values;
 mod writer;
 
 pub use queue::QueueState;
-pub use roster::{Counts, Roster};
+pub use roster::{Roster, SessionCounts};
 pub use slots::SlotCounts;
 
 use crate::inbox::Inbox;
 use crate::presence::Presence;
-use crate::sessions::flow_control::Credit;
-use crate::sessions::limits::Limits;
-use crate::sessions::queue::Queue;
+use crate::sessions::flow_control::FlowControl;
+use crate::sessions::limits::AttachLimits;
+use crate::sessions::queue::AttachQueue;
 use crate::sessions::roster::Session;
 use parking_lot::{Mutex, MutexGuard};
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
@@ -72,7 +72,7 @@ use saltern_consensus::replica::Replica;
 use saltern_fileserver::FileServer;
 use saltern_pillar::Pillars;
 use saltern_pubsub::publisher::Publisher;
-use saltern_pubsub::serve::{Caller, MasterCredentials, ServedSession};
+use saltern_pubsub::serve::{MasterCredentials, ServedSession, UnauthenticatedPeer};
 use saltern_store::StoreError;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::{Address, Io, Link, Listener, TransportError};
@@ -89,13 +89,13 @@ use tokio_util::task::TaskTracker;
 
 /// The factor by which the handshake timeout is extended for each later message of a minion that
 /// has passed the attach queue.
-const PATIENCE: u32 = 2;
+const ADMITTED_TIMEOUT_FACTOR: u32 = 2;
 
 /// The maximum number of concurrent handshakes.
 ///
 /// A real handshake takes only about 0.3 ms of one core, so the limit is aimed at peers that stay
 /// silent for [`HANDSHAKE_TIMEOUT_MS`]. It is slightly above the ZMTP proxy's limit on
-/// unauthenticated connections ([`saltern_pubsub::zmq::ConnectionLimits::UNPROVEN_MAX`]). That
+/// unauthenticated connections ([`saltern_pubsub::zmq::ConnectionLimits::UNAUTHENTICATED_MAX`]). That
 /// limit should be reached first, because the proxy is fair between sources and a semaphore is not.
 const HANDSHAKES_MAX: usize = 4200;
 
@@ -113,7 +113,7 @@ const FACTS_IN_FLIGHT_MAX: usize = 8;
 
 /// The capacity of the channel that reports newly admitted minions to the publishing task. The
 /// task's periodic sweep finds any minions that did not fit.
-const SEATED_MAX: usize = 4096;
+const ADMITTED_QUEUE_MAX: usize = 4096;
 
 /// The timeout for a majority to confirm that this master's tables are up to date. It is a generous
 /// allowance for two of the longest round trips.
@@ -122,7 +122,7 @@ const CONFIRM_WITHIN: Duration = Duration::from_secs(2);
 /// The timeout for confirming that the tables are up to date while this master has no contact with
 /// a majority. It spans many heartbeats of a live leader, but is short so that minions do not wait
 /// long at a master that is cut off.
-const CUT_OFF_WITHIN: Duration = Duration::from_secs(1);
+const CONFIRM_WITHOUT_CONTACT_WITHIN: Duration = Duration::from_secs(1);
 
 /// The time in milliseconds after which a minion may retry a standby session that this master had
 /// no capacity for.
@@ -135,7 +135,7 @@ const NO_STANDBY: &str = "this master keeps its places for minions that work thr
 pub(crate) const RETRY_AFTER_MS: u64 = 2_000;
 
 /// The components and limits that are needed to start the minion sessions of a master.
-pub struct Parts {
+pub struct SessionsDependencies {
     /// The replicated state.
     pub replica: Arc<dyn Replica>,
     /// The clock, the source of randomness and the network transport.
@@ -176,7 +176,7 @@ impl SharedPublisher {
 }
 
 /// The state that all minion sessions of a master share.
-pub struct Shared {
+pub struct SessionsState {
     pub(crate) replica: Arc<dyn Replica>,
     pub(crate) io: Io,
     pub(crate) publisher: SharedPublisher,
@@ -184,11 +184,11 @@ pub struct Shared {
     pub(crate) inbox: Inbox,
     file_server: Option<FileServer>,
     pillar: Option<Pillars>,
-    pub(crate) credit: Credit,
+    pub(crate) credit: FlowControl,
     pub(crate) roster: Roster,
     pub(crate) rejections: Arc<RejectionLog>,
-    pub(crate) limits: Mutex<Limits>,
-    queue: Arc<Queue>,
+    pub(crate) limits: Mutex<AttachLimits>,
+    queue: Arc<AttachQueue>,
     /// The permits that limit concurrent proposals of grains.
     pub(crate) facts: Semaphore,
     /// The workers that compile and match the targets sent by minions, outside the sessions'
@@ -196,48 +196,48 @@ pub struct Shared {
     matching: FairWorkers,
     value_memory: values::ValueMemory,
     /// The channel that reports newly admitted, accepted minions to the publishing task.
-    pub(crate) seated: mpsc::Sender<Ordinal>,
+    pub(crate) admitted: mpsc::Sender<Ordinal>,
     credentials: MasterCredentials,
     /// The channel to the task that confirms with a majority that the tables are up to date.
     confirmations: mpsc::Sender<oneshot::Sender<()>>,
     /// Whether this master has had contact with a majority at any time since it started.
-    contact: AtomicBool,
+    had_quorum_contact: AtomicBool,
     /// Whether this master is shutting down and rejects new sessions.
     closed: AtomicBool,
-    next: AtomicU64,
+    next_session_id: AtomicU64,
     /// The metrics of minions that moved here from other masters.
     pub(crate) moves: moves::Moves,
     /// The switch that holds back returns while the minions of a dead master fail over to this one.
     pub(crate) failover_priority: failover_priority::FailoverPriority,
     /// The service that proves to minions which master list is the newest.
     prover: freshness::Prover,
-    startups: states::Startups,
+    startups: states::StartupJobs,
     /// The sessions that were recently told to move to another master at an operator's request.
-    dispatched: Mutex<dispatch::Dispatched>,
+    dispatched: Mutex<dispatch::RecentMoveRequests>,
     /// The number of sessions that this master can hold: the ZMTP proxy's connection limit or
     /// [`SESSIONS_MAX`], whichever is lower.
-    places: u64,
+    capacity: u64,
 }
 
 /// A handle to the minion sessions of this master. It is cheap to clone.
 #[derive(Clone)]
 pub struct Sessions {
-    shared: Arc<Shared>,
+    shared: Arc<SessionsState>,
     address: Address,
     /// The receiver of newly admitted minions, until the publishing task takes it.
-    seated: Arc<Mutex<Option<mpsc::Receiver<Ordinal>>>>,
+    admitted: Arc<Mutex<Option<mpsc::Receiver<Ordinal>>>>,
 }
 
 impl Sessions {
     /// Starts accepting minions on `listener`. Triggering `cancel` stops that and ends every
     /// session. All spawned tasks are tracked by `tasks`.
     pub fn start(
-        parts: Parts,
+        parts: SessionsDependencies,
         listener: Box<dyn Listener>,
         tasks: &TaskTracker,
         cancel: CancellationToken,
     ) -> Self {
-        let Parts {
+        let SessionsDependencies {
             replica,
             io,
             publisher,
@@ -250,16 +250,16 @@ impl Sessions {
             connections_max,
         } = parts;
 
-        let (seated, admitted_receiver) = mpsc::channel(SEATED_MAX);
+        let (seated, admitted_receiver) = mpsc::channel(ADMITTED_QUEUE_MAX);
         let (confirmations, confirmation_requests) = mpsc::channel(HANDSHAKES_MAX);
 
         // Start the background tasks: quorum confirmation, the attach rate, freshness proofs and
         // flow control.
-        tasks.spawn(confirm(Arc::clone(&replica), confirmation_requests, cancel.clone()));
+        tasks.spawn(run_confirmations(Arc::clone(&replica), confirmation_requests, cancel.clone()));
 
-        let limits = Mutex::new(Limits::new(io.clock.monotonic()));
-        let queue = Arc::new(Queue::open(&io, &credentials, Arc::clone(&rejections)));
-        tasks.spawn(Arc::clone(&queue).keep_pace(
+        let limits = Mutex::new(AttachLimits::new(io.clock.monotonic()));
+        let queue = Arc::new(AttachQueue::open(&io, &credentials, Arc::clone(&rejections)));
+        tasks.spawn(Arc::clone(&queue).run_rate_control(
             Arc::clone(&replica),
             presence.clone(),
             cancel.clone(),
@@ -269,11 +269,11 @@ impl Sessions {
         let stopping = cancel.clone();
         tasks.spawn(async move { stopping.run_until_cancelled(proving).await });
 
-        let credit = Credit::new(Arc::clone(&replica), Arc::clone(&io.clock), inbox.clone());
+        let credit = FlowControl::new(Arc::clone(&replica), Arc::clone(&io.clock), inbox.clone());
         tasks.spawn(credit.clone().run(cancel.clone()));
 
-        let shared = Arc::new(Shared {
-            contact: AtomicBool::new(replica.quorum().fresh),
+        let shared = Arc::new(SessionsState {
+            had_quorum_contact: AtomicBool::new(replica.quorum().fresh),
             closed: AtomicBool::new(false),
             matching: FairWorkers::new(replica.blocking_runtime()),
             value_memory: values::ValueMemory::new(),
@@ -290,21 +290,22 @@ impl Sessions {
             limits,
             queue,
             facts: Semaphore::new(FACTS_IN_FLIGHT_MAX),
-            seated,
+            admitted: seated,
             confirmations,
             credentials,
-            next: AtomicU64::new(1),
+            next_session_id: AtomicU64::new(1),
             moves: moves::Moves::default(),
             failover_priority: failover_priority::FailoverPriority::default(),
             prover,
-            startups: states::Startups::default(),
+            startups: states::StartupJobs::default(),
             dispatched: Mutex::default(),
-            places: connections_max.min(SESSIONS_MAX),
+            capacity: connections_max.min(SESSIONS_MAX),
         });
 
         let seated = Arc::new(Mutex::new(Some(admitted_receiver)));
-        let sessions = Self { shared: Arc::clone(&shared), address: listener.address(), seated };
-        tasks.spawn(accept(shared, listener, tasks.clone(), cancel));
+        let sessions =
+            Self { shared: Arc::clone(&shared), address: listener.address(), admitted: seated };
+        tasks.spawn(accept_connections(shared, listener, tasks.clone(), cancel));
         sessions
     }
 
@@ -335,8 +336,8 @@ impl Sessions {
     /// so at once. If no other master has capacity, this master's own is used, as the minions will
     /// return here.
     pub fn reconnect_window(&self) -> Duration {
-        let others = self.shared.presence.room_of_others();
-        let capacity = if others.rate == 0 { self.queue().room() } else { others };
+        let others = self.shared.presence.attach_capacity_of_peers();
+        let capacity = if others.rate == 0 { self.queue().capacity() } else { others };
         let longest =
             Duration::from_millis(self.shared.replica.tables().settings().reconnect_window_ms_max);
         pace::reconnect_window(self.shared.roster.counts().accepted, capacity, longest)
@@ -348,7 +349,7 @@ impl Sessions {
     }
 
     /// Returns the flow control that paces how fast minions drain their outboxes.
-    pub fn credit(&self) -> &Credit {
+    pub fn credit(&self) -> &FlowControl {
         &self.shared.credit
     }
 
@@ -359,14 +360,14 @@ impl Sessions {
 
     /// Takes the receiver for the ordinals of newly admitted minions, which must be offered their
     /// open jobs. Returns `None` after the first call.
-    pub(crate) fn take_seated(&self) -> Option<mpsc::Receiver<Ordinal>> {
-        self.seated.lock().take()
+    pub(crate) fn take_admitted(&self) -> Option<mpsc::Receiver<Ordinal>> {
+        self.admitted.lock().take()
     }
 
     /// Records that this master has had contact with a majority. No minion may attach until that
     /// has happened once since the start.
     pub fn note_contact(&self) {
-        self.shared.contact.store(true, Ordering::Relaxed);
+        self.shared.had_quorum_contact.store(true, Ordering::Relaxed);
     }
 
     /// Rejects all new sessions from now on, because this master is shutting down.
@@ -408,8 +409,8 @@ impl Sessions {
             // was already accepted, however, its key must have been deleted.
             let status_if_missing = session.seat.map(|_| KeyStatus::Deleted);
             match key_status.or(status_if_missing) {
-                Some(status) if key_status::farewell(status).is_some() => {
-                    _ = self.evict(&session.public_key, session::last_words(status));
+                Some(status) if key_status::disconnect_reason(status).is_some() => {
+                    _ = self.evict(&session.public_key, session::closing_messages(status));
                 }
                 Some(_) | None => session.send_queue.recheck().notify_one(),
             }
@@ -417,7 +418,7 @@ impl Sessions {
     }
 }
 
-impl Shared {
+impl SessionsState {
     /// Returns the status of `key` under the id `minion`, or `None` if the tables have no record of
     /// that key for that id.
     ///
@@ -429,11 +430,11 @@ impl Shared {
     ) -> Result<Option<KeyStatus>, StoreError> {
         let tables = self.replica.tables();
         if let Some(key_status) =
-            tables.key(minion).and_then(|record| key_status::judge(&[record], key))
+            tables.key(minion).and_then(|record| key_status::status_in_records(&[record], key))
         {
             return Ok(Some(key_status));
         }
-        Ok(key_status::judge(&tables.denied_of(minion)?, key))
+        Ok(key_status::status_in_records(&tables.denied_of(minion)?, key))
     }
 
     /// Revokes the fan-out access and the presence of a session that was removed from the roster.
@@ -441,7 +442,7 @@ impl Shared {
         if let Some(seat) = session.seat {
             self.publisher.lock().revoke(seat.capability);
         }
-        if session.shown {
+        if session.in_presence {
             self.presence.detach(&session.minion, self.replica.now());
         }
     }
@@ -449,7 +450,8 @@ impl Shared {
     /// Returns the address at which minions reach this master's fan-out. The address that the
     /// operator configured in the master list takes precedence over the socket's own.
     fn fanout_address(&self) -> Address {
-        let master_list = self.replica.tables().master_list().and_then(|signed| signed.peek().ok());
+        let master_list =
+            self.replica.tables().master_list().and_then(|signed| signed.decode_unverified().ok());
         let own =
             master_list.as_ref().and_then(|master_list| master_list.master(self.replica.id()));
         own.map_or_else(
@@ -459,7 +461,7 @@ impl Shared {
     }
 
     /// Locks the rate limits that all sessions share.
-    pub fn limits(&self) -> MutexGuard<'_, Limits> {
+    pub fn limits(&self) -> MutexGuard<'_, AttachLimits> {
         self.limits.lock()
     }
 
@@ -476,7 +478,7 @@ impl Shared {
     ) -> Result<(), &'static str> {
         let now = self.io.clock.monotonic();
         if !self.limits().attach(served.public_key, now) {
-            self.rejections.refuse_of(Reason::AttachRate, served.minion.as_str());
+            self.rejections.count_and_report(Reason::AttachRate, served.minion.as_str());
             return Err("this minion attaches too often");
         }
 
@@ -491,14 +493,14 @@ impl Shared {
             if !accepted {
                 return Err("only an accepted minion has a second session");
             }
-            return standby::fits(counts, self.places).then_some(()).ok_or(NO_STANDBY);
+            return standby::fits(counts, self.capacity).then_some(()).ok_or(NO_STANDBY);
         }
 
         // Minions whose key is not accepted share a limited number of sessions.
         let unaccepted =
             counts.attached.saturating_sub(counts.accepted).saturating_sub(counts.standby);
         if !accepted && unaccepted >= STRANGER_SESSIONS_MAX {
-            self.rejections.refuse_of(Reason::StrangerSessions, limits::source_of(peer));
+            self.rejections.count_and_report(Reason::UnacceptedSessions, limits::source_of(peer));
             return Err("too many minions wait for their acceptance");
         }
 
@@ -507,8 +509,8 @@ impl Shared {
 
     /// Ends excess standby sessions to free capacity for primary sessions. Standbys whose primary
     /// master is `spared` are ended last, because they are about to be needed.
-    pub(crate) fn make_room(&self, spared: Option<MasterId>) {
-        let excess = standby::excess(self.roster.counts(), self.places);
+    pub(crate) fn shed_standbys(&self, spared: Option<MasterId>) {
+        let excess = standby::excess(self.roster.counts(), self.capacity);
         self.roster.dismiss_standbys(excess, spared, STANDBY_RETRY_AFTER_MS);
     }
 
@@ -532,15 +534,15 @@ impl Shared {
 
     /// Returns the reason why no minion may attach now, or `None` if minions may attach. The master
     /// may be shutting down, out of contact with a majority, or at its limit of sessions.
-    fn closed(&self) -> Option<String> {
+    fn reason_to_reject_sessions(&self) -> Option<String> {
         if self.closed.load(Ordering::Relaxed) {
             return Some("this master is about to end".into());
         }
 
         let quorum = self.replica.quorum();
         if quorum.fresh || planted::is(Planted::AuthenticateFromStaleFollower) {
-            self.contact.store(true, Ordering::Relaxed);
-        } else if !self.contact.load(Ordering::Relaxed) {
+            self.had_quorum_contact.store(true, Ordering::Relaxed);
+        } else if !self.had_quorum_contact.load(Ordering::Relaxed) {
             return Some("this master has had no contact to a majority since its start".into());
         }
 
@@ -561,7 +563,7 @@ impl Shared {
 /// Serves requests to confirm with a majority that this master's tables are up to date, until
 /// `cancel` is triggered. All queued requests share one confirmation, so a mass reconnect costs
 /// only a few round trips. Requests are released even if the confirmation fails.
-async fn confirm(
+async fn run_confirmations(
     replica: Arc<dyn Replica>,
     mut waiting: mpsc::Receiver<oneshot::Sender<()>>,
     cancel: CancellationToken,
@@ -576,7 +578,8 @@ async fn confirm(
             return;
         }
 
-        let within = if replica.quorum().contact { CONFIRM_WITHIN } else { CUT_OFF_WITHIN };
+        let within =
+            if replica.quorum().contact { CONFIRM_WITHIN } else { CONFIRM_WITHOUT_CONTACT_WITHIN };
         if let Err(error) = replica.confirm(within).await {
             tracing::info!(
                 %error,
@@ -592,8 +595,8 @@ async fn confirm(
 
 /// Accepts connections from minions and spawns a task for each, until `cancel` is triggered or the
 /// listener fails.
-async fn accept(
-    shared: Arc<Shared>,
+async fn accept_connections(
+    shared: Arc<SessionsState>,
     mut listener: Box<dyn Listener>,
     tasks: TaskTracker,
     cancel: CancellationToken,
@@ -618,18 +621,18 @@ async fn accept(
 
         let Ok(permit) = Arc::clone(&handshakes).try_acquire_owned() else {
             // Drop the connection before any cryptography. The minion retries after its back-off.
-            shared.rejections.refuse_of(Reason::Handshakes, limits::source_of(&link.peer));
+            shared.rejections.count_and_report(Reason::Handshakes, limits::source_of(&link.peer));
             continue;
         };
 
-        tasks.spawn(attend(Arc::clone(&shared), link, permit, cancel.child_token()));
+        tasks.spawn(serve_connection(Arc::clone(&shared), link, permit, cancel.child_token()));
     }
 }
 
 /// Serves one minion connection: the handshake, the admission checks, and then the session until it
 /// ends. `permit` is held only during the handshake.
-async fn attend(
-    shared: Arc<Shared>,
+async fn serve_connection(
+    shared: Arc<SessionsState>,
     link: Link,
     permit: OwnedSemaphorePermit,
     ended: CancellationToken,
@@ -637,7 +640,7 @@ async fn attend(
     let peer = link.peer.clone();
     let opened = tokio::select! {
         () = ended.cancelled() => return,
-        opened = open(&shared, link) => opened,
+        opened = open_session(&shared, link) => opened,
     };
     drop(permit);
 
@@ -651,14 +654,14 @@ async fn attend(
 
             // Catch up with the cluster first, so that a recent revocation of the key applies.
             shared.confirm().await;
-            if let Some(reason) = shared.closed() {
+            if let Some(reason) = shared.reason_to_reject_sessions() {
                 tracing::info!(minion = %served.minion, %peer, %reason, "a minion may not attach");
                 writer::dismiss(served, reason).await;
                 return;
             }
 
-            let id = roster::SessionId(shared.next.fetch_add(1, Ordering::Relaxed));
-            session::run(shared, served, session::Opening { attach, id, peer }, ended).await;
+            let id = roster::SessionId(shared.next_session_id.fetch_add(1, Ordering::Relaxed));
+            session::run(shared, served, session::SessionStart { attach, id, peer }, ended).await;
         }
         Err(error) => tracing::info!(%peer, %error, "no session came to be"),
     }
@@ -683,10 +686,13 @@ enum OpenError {
 
 /// Performs the handshake and receives the minion's `Attach` message, each with a timeout. Returns
 /// `None` if the minion was told to come back later, or disconnected before it attached.
-async fn open(shared: &Shared, link: Link) -> Result<Option<(ServedSession, Attach)>, OpenError> {
+async fn open_session(
+    shared: &SessionsState,
+    link: Link,
+) -> Result<Option<(ServedSession, Attach)>, OpenError> {
     let timeout = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
     let peer = link.peer.clone();
-    let caller = Caller::listen(link, timeout).await?;
+    let caller = UnauthenticatedPeer::listen(link, timeout).await?;
 
     // If too many minions are attaching, give this one a time slot at which to return.
     let source = limits::source_of(&peer);
@@ -700,20 +706,21 @@ async fn open(shared: &Shared, link: Link) -> Result<Option<(ServedSession, Atta
 
     // A minion that has passed the queue gets a longer timeout, because a retry would cost both
     // sides more than waiting.
-    let served = caller.serve(&shared.credentials, entropy, clock, timeout * PATIENCE).await;
+    let served =
+        caller.serve(&shared.credentials, entropy, clock, timeout * ADMITTED_TIMEOUT_FACTOR).await;
 
     // Report the timings to the queue, which adapts its rate. The response time counts only for an
     // accepted minion.
     let timings = served.as_ref().ok().map(|served| {
         let key_status = shared.key_status(&served.minion, &served.public_key);
         let is_accepted = matches!(key_status, Ok(Some(KeyStatus::Accepted { .. })));
-        (served.worked, is_accepted.then_some(served.waited))
+        (served.crypto_time, is_accepted.then_some(served.wait_time))
     });
-    shared.queue.handle_over(source, timings);
+    shared.queue.handle_handshake_end(source, timings);
 
     // The first message of the session must be `Attach`.
     let mut served = served?;
-    match tokio::time::timeout(timeout * PATIENCE, served.receiver.recv()).await {
+    match tokio::time::timeout(timeout * ADMITTED_TIMEOUT_FACTOR, served.receiver.recv()).await {
         Ok(Ok(ToMaster::Attach(attach))) => Ok(Some((served, attach))),
         Ok(Ok(
             ToMaster::Ping { .. }
@@ -734,7 +741,7 @@ async fn open(shared: &Shared, link: Link) -> Result<Option<(ServedSession, Atta
         }
         Ok(Err(error)) => Err(error.into()),
         Err(_) => {
-            let after_ms = HANDSHAKE_TIMEOUT_MS * u64::from(PATIENCE);
+            let after_ms = HANDSHAKE_TIMEOUT_MS * u64::from(ADMITTED_TIMEOUT_FACTOR);
             Err(TransportError::TimedOut { peer, after_ms }.into())
         }
     }

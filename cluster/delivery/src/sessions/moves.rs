@@ -8,17 +8,17 @@ use std::time::Duration;
 
 /// The histogram bucket bounds, in seconds, for the time to admit a moving minion. They range from
 /// an immediate admission to one that first has to wait for a majority.
-const SEAT_SECONDS: [f64; 8] = [0.001, 0.005, 0.02, 0.05, 0.1, 0.5, 1.0, 5.0];
+const ADMISSION_SECONDS: [f64; 8] = [0.001, 0.005, 0.02, 0.05, 0.1, 0.5, 1.0, 5.0];
 
 /// The metrics of minions that moved to this master from another one.
 pub struct Moves {
     counts: Mutex<BTreeMap<MoveReason, u64>>,
-    seats: Histogram,
+    admission_times: Histogram,
 }
 
 impl Default for Moves {
     fn default() -> Self {
-        Self { counts: Mutex::default(), seats: Histogram::new(SEAT_SECONDS) }
+        Self { counts: Mutex::default(), admission_times: Histogram::new(ADMISSION_SECONDS) }
     }
 }
 
@@ -27,7 +27,7 @@ impl Moves {
     /// minion's request until its admission.
     pub fn count(&self, reason: MoveReason, took: Duration) {
         *self.counts.lock().entry(reason).or_default() += 1;
-        self.seats.observe(took.as_secs_f64());
+        self.admission_times.observe(took.as_secs_f64());
     }
 
     /// Returns the number of minions that moved here, for each reason.
@@ -38,7 +38,7 @@ impl Moves {
 
     /// Returns the histogram of the time, in seconds, from a moving minion's request until its
     /// admission.
-    pub fn seats(&self) -> &Histogram {
-        &self.seats
+    pub fn admission_times(&self) -> &Histogram {
+        &self.admission_times
     }
 }

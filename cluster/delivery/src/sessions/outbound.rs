@@ -7,7 +7,7 @@
 use saltern_wire::cast;
 use saltern_wire::codec::encode;
 use saltern_wire::fanout::Offer;
-use saltern_wire::session::{Answer, ToMinion};
+use saltern_wire::session::{CallResponse, ToMinion};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,15 +38,17 @@ impl Outbound {
             ToMinion::Reply {
                 result:
                     Ok(
-                        Answer::Mine(_)
-                        | Answer::Pillar(_)
-                        | Answer::Plan(_)
-                        | Answer::Files(_)
-                        | Answer::Slot(_),
+                        CallResponse::Mine(_)
+                        | CallResponse::Pillar(_)
+                        | CallResponse::Plan(_)
+                        | CallResponse::Files(_)
+                        | CallResponse::Slot(_),
                     ),
                 ..
             } => encode(&*self.message).len(),
-            ToMinion::Reply { result: Ok(Answer::Recorded(recorded)), .. } => recorded.len() * 16,
+            ToMinion::Reply { result: Ok(CallResponse::Recorded(recorded)), .. } => {
+                recorded.len() * 16
+            }
             ToMinion::Labels(labels) => {
                 labels.iter().map(|(name, value)| name.len() + value.len()).sum()
             }
@@ -73,7 +75,7 @@ impl Outbound {
     ///
     /// An offer's remaining time is reduced by its time in the queue. A pong stops claiming a
     /// quorum if `quorum` returns that this master has lost contact with the majority.
-    pub fn open(self, now: Duration, quorum: impl FnOnce() -> bool) -> Option<Arc<ToMinion>> {
+    pub fn prepare(self, now: Duration, quorum: impl FnOnce() -> bool) -> Option<Arc<ToMinion>> {
         let waited = self.since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
         match &*self.message {
             ToMinion::Pong { sequence, quorum: true } if !quorum() => {
@@ -133,9 +135,9 @@ mod tests {
     }
 
     #[test]
-    fn an_offer_that_waited_has_less_time_left_and_one_whose_time_is_over_does_not_leave() {
+    fn queued_offer_loses_time_and_is_dropped_once_expired() {
         let outbound = Outbound { message: offer(), since: Some(10 * SECOND) };
-        let open = |now| remaining(outbound.clone().open(now, || true));
+        let open = |now| remaining(outbound.clone().prepare(now, || true));
         assert_eq!(open(10 * SECOND), Some(5_000));
         assert_eq!(open(12 * SECOND), Some(3_000));
         assert_eq!(open(15 * SECOND), None);
@@ -143,14 +145,14 @@ mod tests {
     }
 
     #[test]
-    fn a_pong_tells_of_the_quorum_that_is_there_when_it_leaves() {
+    fn pong_claims_a_quorum_only_if_it_still_holds_when_sent() {
         let pong = |quorum| Arc::new(ToMinion::Pong { sequence: 3, quorum });
         for (when_queued, when_sent, expected) in
             [(true, true, true), (true, false, false), (false, true, false)]
         {
             let outbound = Outbound { message: pong(when_queued), since: None };
             assert_eq!(
-                outbound.open(SECOND, || when_sent).as_deref(),
+                outbound.prepare(SECOND, || when_sent).as_deref(),
                 Some(&*pong(expected)),
                 "{when_queued} {when_sent}"
             );

@@ -19,7 +19,7 @@
 //! minions that are slow on purpose cannot either, as long as one of the last [`SAMPLES_MAX`]
 //! responds in time.
 
-use saltern_consensus::mesh::presence::AttachRoom;
+use saltern_consensus::mesh::presence::AttachCapacity;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -44,40 +44,40 @@ const BURST_MIN: f64 = 128.0;
 
 /// The timer lateness at which the sessions' runtime counts as overloaded. It is a twentieth of the
 /// handshake timeout. Raft's heartbeats run on another runtime and are not affected.
-const LATE: Duration = Duration::from_millis(250);
+const OVERLOAD_LATENESS: Duration = Duration::from_millis(250);
 
 /// The handshake response time at which a minion counts as overloaded. It is more than twice the
 /// longest network round trip.
-const ANSWERED_LATE: Duration = Duration::from_millis(750);
+const SLOW_RESPONSE: Duration = Duration::from_millis(750);
 
 /// The number of consecutive load checks without a handshake after which earlier response times are
 /// discarded.
-const IDLE_LOOKS_MAX: u32 = 10;
+const IDLE_CHECKS_MAX: u32 = 10;
 
 /// The lowest factor to which overload can reduce the attach rate. Even then, thousands of minions
 /// reconnect within tens of seconds.
-const EASE_MIN: f64 = 0.05;
+const THROTTLE_MIN: f64 = 0.05;
 
 /// The number of recent handshakes whose cost and response time are retained.
-const COSTS_KEPT: usize = 16;
+const SAMPLES_MAX: usize = 16;
 
 /// An estimator of the rate at which minions may attach, based on recent handshakes and on load.
 #[derive(Debug, Clone)]
-pub struct Pace {
+pub struct AttachRateEstimator {
     cores: u64,
     /// The time that the cryptography of each recent handshake took on this master.
     costs: VecDeque<Duration>,
     /// The time that each recent accepted minion took to respond during its handshake.
-    waits: VecDeque<Duration>,
+    response_times: VecDeque<Duration>,
     /// The factor by which overload reduces the rate, between [`THROTTLE_MIN`] and 1.
-    ease: f64,
+    throttle: f64,
     /// The number of handshakes since the last load check.
-    worked: u32,
+    handshakes_since_check: u32,
     /// The number of load checks since the last handshake.
-    idle: u32,
+    idle_checks: u32,
 }
 
-impl Pace {
+impl AttachRateEstimator {
     /// Creates an estimator for a machine with `cores` CPU cores. `cost` is the time of a trial
     /// handshake at start-up.
     pub fn new(cost: Duration, cores: usize) -> Self {
@@ -85,21 +85,23 @@ impl Pace {
         Self {
             cores,
             costs: VecDeque::from([cost]),
-            waits: VecDeque::new(),
-            ease: 1.0,
-            worked: 0,
-            idle: 0,
+            response_times: VecDeque::new(),
+            throttle: 1.0,
+            handshakes_since_check: 0,
+            idle_checks: 0,
         }
     }
 
     /// Records the time `cost` of a handshake's cryptography, and the time that the minion took to
     /// respond. `response_time` must be `None` for an unaccepted minion, because any peer can
     /// generate a key.
-    pub fn handle_worked(&mut self, cost: Duration, response_time: Option<Duration>) {
-        self.worked = self.worked.saturating_add(1);
-        for (samples, newest) in [(&mut self.costs, Some(cost)), (&mut self.waits, response_time)] {
+    pub fn record_handshake(&mut self, cost: Duration, response_time: Option<Duration>) {
+        self.handshakes_since_check = self.handshakes_since_check.saturating_add(1);
+        for (samples, newest) in
+            [(&mut self.costs, Some(cost)), (&mut self.response_times, response_time)]
+        {
             let Some(newest) = newest else { continue };
-            if samples.len() >= COSTS_KEPT {
+            if samples.len() >= SAMPLES_MAX {
                 samples.pop_front();
             }
             samples.push_back(newest);
@@ -110,24 +112,24 @@ impl Pace {
     /// rate if the master or the minions are overloaded while handshakes take place, and raises it
     /// if neither is.
     pub fn handle_lateness(&mut self, late: Duration) {
-        let handshakes = std::mem::take(&mut self.worked);
-        self.idle = if handshakes > 0 { 0 } else { self.idle.saturating_add(1) };
-        if self.idle >= IDLE_LOOKS_MAX {
-            self.waits.clear();
+        let handshakes = std::mem::take(&mut self.handshakes_since_check);
+        self.idle_checks = if handshakes > 0 { 0 } else { self.idle_checks.saturating_add(1) };
+        if self.idle_checks >= IDLE_CHECKS_MAX {
+            self.response_times.clear();
         }
 
-        let minions_are_slow = self.waits.len() >= COSTS_KEPT
-            && self.waits.iter().all(|response_time| *response_time >= ANSWERED_LATE);
-        if late < LATE && !minions_are_slow {
-            self.ease = (self.ease * 1.1).min(1.0);
+        let minions_are_slow = self.response_times.len() >= SAMPLES_MAX
+            && self.response_times.iter().all(|response_time| *response_time >= SLOW_RESPONSE);
+        if late < OVERLOAD_LATENESS && !minions_are_slow {
+            self.throttle = (self.throttle * 1.1).min(1.0);
         } else if handshakes > 0 {
-            self.ease = (self.ease * 0.8).max(EASE_MIN);
+            self.throttle = (self.throttle * 0.8).max(THROTTLE_MIN);
         }
     }
 
     /// Returns whether there has been no handshake for a while and the rate has fully recovered.
     pub fn is_idle(&self) -> bool {
-        self.idle >= IDLE_LOOKS_MAX && self.ease >= 1.0
+        self.idle_checks >= IDLE_CHECKS_MAX && self.throttle >= 1.0
     }
 
     /// Returns the estimated cost of a handshake, which is the shortest of the recent measurements.
@@ -140,7 +142,7 @@ impl Pace {
     pub fn rate(&self, limit: u32) -> (f64, f64) {
         let share = Duration::from_millis(SHARE_THOUSANDTHS * self.cores);
         let measured = share.as_secs_f64() / self.cost().as_secs_f64().max(1e-6);
-        let rate = (measured.min(RATE_MAX) * self.ease).max(RATE_MIN);
+        let rate = (measured.min(RATE_MAX) * self.throttle).max(RATE_MIN);
         if limit == 0 {
             return (rate, (rate * BURST).max(BURST_MIN));
         }
@@ -155,7 +157,7 @@ impl Pace {
 ///
 /// `capacity` is the total rate and burst of the other masters. The period is zero if all minions
 /// fit into the burst. It never exceeds `longest`, and the attach queue defers any excess.
-pub fn reconnect_window(minions: u64, capacity: AttachRoom, longest: Duration) -> Duration {
+pub fn reconnect_window(minions: u64, capacity: AttachCapacity, longest: Duration) -> Duration {
     let beyond_burst = minions.saturating_sub(capacity.burst.into());
     let window =
         Duration::from_millis(beyond_burst.saturating_mul(1000) / u64::from(capacity.rate.max(1)));
@@ -168,81 +170,81 @@ mod tests {
 
     const COST: Duration = Duration::from_micros(250);
 
-    fn rate(pace: &Pace) -> u64 {
+    fn rate(pace: &AttachRateEstimator) -> u64 {
         pace.rate(0).0 as u64
     }
 
     #[test]
     fn the_rate_follows_from_what_a_handshake_costs() {
-        let mut pace = Pace::new(COST, 2);
+        let mut pace = AttachRateEstimator::new(COST, 2);
         assert_eq!(
             rate(&pace),
             2000,
             "half a second of a core, at a quarter of a millisecond each"
         );
 
-        (0..15).for_each(|_| pace.handle_worked(COST * 4, Some(COST)));
+        (0..15).for_each(|_| pace.record_handshake(COST * 4, Some(COST)));
         assert_eq!(rate(&pace), 2000, "they were interrupted");
-        pace.handle_worked(COST * 4, Some(COST));
+        pace.record_handshake(COST * 4, Some(COST));
         assert_eq!(rate(&pace), 500, "four times as dear");
 
-        (0..200).for_each(|_| pace.handle_worked(Duration::from_secs(1), Some(COST)));
+        (0..200).for_each(|_| pace.record_handshake(Duration::from_secs(1), Some(COST)));
         assert_eq!(rate(&pace), 50, "never nothing");
-        assert_eq!(rate(&Pace::new(Duration::ZERO, 64)), 5000, "never everything");
+        assert_eq!(rate(&AttachRateEstimator::new(Duration::ZERO, 64)), 5000, "never everything");
     }
 
     #[test]
     fn a_master_that_runs_late_takes_on_fewer_until_it_keeps_up() {
-        let mut pace = Pace::new(COST, 2);
+        let mut pace = AttachRateEstimator::new(COST, 2);
         for _ in 0..3 {
-            pace.handle_worked(COST, Some(COST));
-            pace.handle_lateness(LATE);
+            pace.record_handshake(COST, Some(COST));
+            pace.handle_lateness(OVERLOAD_LATENESS);
         }
 
         assert_eq!(rate(&pace), 1024);
-        pace.handle_lateness(LATE);
+        pace.handle_lateness(OVERLOAD_LATENESS);
         assert_eq!(rate(&pace), 1024, "no minion attached: it is late for another reason");
 
         (0..20).for_each(|_| pace.handle_lateness(Duration::ZERO));
         assert_eq!(rate(&pace), 2000);
         for _ in 0..100 {
-            pace.handle_worked(COST, Some(COST));
-            pace.handle_lateness(LATE);
+            pace.record_handshake(COST, Some(COST));
+            pace.handle_lateness(OVERLOAD_LATENESS);
         }
 
         assert_eq!(rate(&pace), 100, "a twentieth at the least");
     }
 
     #[test]
-    fn a_fleet_that_answers_late_is_let_in_more_slowly_and_one_slow_minion_changes_nothing() {
-        let mut pace = Pace::new(COST, 2);
+    fn rate_falls_only_if_all_recent_minions_respond_slowly() {
+        let mut pace = AttachRateEstimator::new(COST, 2);
         let on_time = Duration::ZERO;
 
         // Records handshakes with these response times, runs a load check, and returns the rate.
         let mut rate_after = |response_times: &[Duration]| {
             response_times
                 .iter()
-                .for_each(|response_times| pace.handle_worked(COST, Some(*response_times)));
+                .for_each(|response_times| pace.record_handshake(COST, Some(*response_times)));
             pace.handle_lateness(on_time);
             rate(&pace)
         };
 
-        let mut mixed = [ANSWERED_LATE; COSTS_KEPT];
+        let mut mixed = [SLOW_RESPONSE; SAMPLES_MAX];
         assert_eq!(rate_after(&mixed[1..]), 2000, "too few to tell");
         assert_eq!(rate_after(&mixed), 1600);
         assert_eq!(rate_after(&[]), 1600, "no minion finished: no reason to let in more");
 
         mixed[3] = COST;
         assert_eq!(rate_after(&mixed), 1760, "only some minions answer late");
-        assert_eq!(rate_after(&[ANSWERED_LATE; COSTS_KEPT]), 1408);
+        assert_eq!(rate_after(&[SLOW_RESPONSE; SAMPLES_MAX]), 1408);
 
         let after = (0..20).map(|_| rate_after(&[])).last();
         assert_eq!(after, Some(2000), "what was long ago says nothing");
     }
 
     #[test]
-    fn minions_spread_over_as_long_as_the_others_take_for_them() {
-        let capacity = AttachRoom { rate: 1000, burst: 500 };
+    fn reconnect_window_is_the_time_other_masters_need_to_admit_the_minions() {
+        let capacity = AttachCapacity { rate: 1000, burst: 500 };
         let longest = Duration::from_secs(30);
         let window = |minions| reconnect_window(minions, capacity, longest).as_millis();
         assert_eq!(
@@ -252,7 +254,7 @@ mod tests {
         );
         assert_eq!(window(10_000_000), 30_000);
         assert_eq!(
-            reconnect_window(100, AttachRoom::default(), longest),
+            reconnect_window(100, AttachCapacity::default(), longest),
             longest,
             "no master that could take them is known"
         );
@@ -266,7 +268,7 @@ mod tests {
 
     #[test]
     fn an_operator_may_set_a_limit() {
-        let pace = Pace::new(COST, 2);
+        let pace = AttachRateEstimator::new(COST, 2);
         assert_eq!(pace.rate(0), (2000.0, 500.0));
         assert_eq!(pace.rate(600), (600.0, 150.0));
         assert_eq!(pace.rate(20), (20.0, 20.0));

@@ -28,82 +28,82 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// The interval between checks while another master is unresponsive or minions are failing back.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The timeout of the extra probe to a suspected master. It is twice the longest round trip between
 /// regions.
-const DENY_WITHIN: Duration = Duration::from_millis(600);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(600);
 
 /// The interval at which minions that still use a dead master are told again to fail over. They may
 /// have attached since the last notice, or could still reach that master then.
-const TELL_AGAIN: Duration = Duration::from_secs(5);
+const RENOTIFY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The number of minions per second that fail over to this master when another one dies. A failover
 /// costs an admission and a fan-out connection, but no handshake.
 const PROMOTIONS_PER_SECOND: u64 = 1_000;
 
 /// The time in milliseconds that a minion is given to fail back to this master.
-const HOME_WITHIN_MS: u64 = 10_000;
+const FAILBACK_WITHIN_MS: u64 = 10_000;
 
 /// This master's assessment of whether another master is alive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Health {
+enum PeerLiveness {
     /// The master responds to probes.
-    Well,
+    Alive,
     /// The master has missed a probe, and is being probed once more.
-    Doubted,
+    Suspected,
     /// The master has missed the extra probe too. The field is the monotonic time at which its
     /// minions were last told to fail over.
-    Gone { told: Option<Duration> },
+    Dead { notified_at: Option<Duration> },
 }
 
 /// An action to take about another master that does not respond.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
+pub enum FailoverAction {
     /// Probe the master once more.
-    Ask(MasterId),
+    Probe(MasterId),
     /// Tell the master's minions to fail over.
-    Tell(MasterId),
+    NotifyMinions(MasterId),
 }
 
 /// The failure detector for the other masters, without I/O. A master can be considered dead only if
 /// it was once seen alive.
 #[derive(Debug, Default)]
-pub(crate) struct Peers(BTreeMap<MasterId, Health>);
+pub(crate) struct FailureDetector(BTreeMap<MasterId, PeerLiveness>);
 
-impl Peers {
+impl FailureDetector {
     /// Updates the state of each master in `listed`, given that those in `reachable` answered their
     /// last probe. Returns the actions to take. Minions are told to fail over only if
     /// `has_majority` is set, which means that this master is in contact with a majority.
-    pub fn handle_look(
+    pub fn handle_probe_results(
         &mut self,
         listed: &BTreeSet<MasterId>,
         reachable: &BTreeSet<MasterId>,
         has_majority: bool,
         now: Duration,
-    ) -> Vec<Step> {
+    ) -> Vec<FailoverAction> {
         self.0.retain(|id, _| listed.contains(id));
         let mut actions = Vec::new();
         for id in listed {
             if reachable.contains(id) {
-                self.0.insert(*id, Health::Well);
+                self.0.insert(*id, PeerLiveness::Alive);
                 continue;
             }
 
             // A master that was never seen alive has no entry, and is not suspected.
             let Some(health) = self.0.get_mut(id) else { continue };
             match health {
-                Health::Well => {
-                    *health = Health::Doubted;
-                    actions.push(Step::Ask(*id));
+                PeerLiveness::Alive => {
+                    *health = PeerLiveness::Suspected;
+                    actions.push(FailoverAction::Probe(*id));
                 }
-                Health::Doubted => {}
-                Health::Gone { told } => {
+                PeerLiveness::Suspected => {}
+                PeerLiveness::Dead { notified_at: told } => {
                     if has_majority
-                        && told.is_none_or(|told| now.saturating_sub(told) >= TELL_AGAIN)
+                        && told.is_none_or(|told| now.saturating_sub(told) >= RENOTIFY_INTERVAL)
                     {
                         *told = Some(now);
-                        actions.push(Step::Tell(*id));
+                        actions.push(FailoverAction::NotifyMinions(*id));
                     }
                 }
             }
@@ -113,18 +113,22 @@ impl Peers {
     }
 
     /// Records whether the suspected master `id` answered the extra probe.
-    pub(crate) fn handle_asked(&mut self, id: MasterId, answered: bool) {
-        if let Some(health @ Health::Doubted) = self.0.get_mut(&id) {
+    pub(crate) fn handle_extra_probe(&mut self, id: MasterId, answered: bool) {
+        if let Some(health @ PeerLiveness::Suspected) = self.0.get_mut(&id) {
             // A master that responded is suspected again if it misses the next regular probe.
-            *health = if answered { Health::Well } else { Health::Gone { told: None } };
+            *health = if answered {
+                PeerLiveness::Alive
+            } else {
+                PeerLiveness::Dead { notified_at: None }
+            };
         }
     }
 }
 
 /// Runs failover and failback for the standby sessions on this master, until `stop` is triggered.
-pub async fn follow(consensus: Consensus, sessions: Sessions, stop: CancellationToken) {
+pub async fn run_failover(consensus: Consensus, sessions: Sessions, stop: CancellationToken) {
     let both = async {
-        tokio::join!(watch(&consensus, &sessions), call_home(&consensus, &sessions));
+        tokio::join!(watch_peers(&consensus, &sessions), run_failback(&consensus, &sessions));
     };
     tokio::select! {
         () = stop.cancelled() => {}
@@ -133,34 +137,40 @@ pub async fn follow(consensus: Consensus, sessions: Sessions, stop: Cancellation
 }
 
 /// Monitors the other masters forever, and tells the minions of a dead one to fail over.
-async fn watch(consensus: &Consensus, sessions: &Sessions) {
-    let mut peers = Peers::default();
+async fn watch_peers(consensus: &Consensus, sessions: &Sessions) {
+    let mut peers = FailureDetector::default();
     loop {
         let missed_probe = consensus.missed_probe();
         let mut listed = consensus.mesh().listed();
         listed.remove(&consensus.id());
         let has_majority = consensus.quorum().contact;
         let now = consensus.clock().monotonic();
-        let actions = peers.handle_look(&listed, &consensus.answering(), has_majority, now);
+        let actions =
+            peers.handle_probe_results(&listed, &consensus.responding_peers(), has_majority, now);
 
         // Probe all suspected masters concurrently.
         let probes = actions.iter().filter_map(|action| match action {
-            Step::Ask(id) => Some(async move { (*id, answers(consensus, *id).await) }),
-            Step::Tell(_) => None,
+            FailoverAction::Probe(id) => {
+                Some(async move { (*id, responds_to_probe(consensus, *id).await) })
+            }
+            FailoverAction::NotifyMinions(_) => None,
         });
         for (id, answered) in futures::future::join_all(probes).await {
-            peers.handle_asked(id, answered);
+            peers.handle_extra_probe(id, answered);
         }
 
         for action in &actions {
-            if let Step::Tell(peer) = action {
-                tell(sessions, *peer, now);
+            if let FailoverAction::NotifyMinions(peer) = action {
+                notify_standbys(sessions, *peer, now);
             }
         }
 
         // Check often while a master is unresponsive, and at once when a probe is missed.
-        let pause =
-            if listed.is_subset(&consensus.answering()) { period::IDLE } else { LOOK_EVERY };
+        let pause = if listed.is_subset(&consensus.responding_peers()) {
+            period::IDLE
+        } else {
+            CHECK_INTERVAL
+        };
         tokio::select! {
             () = consensus.next_period(pause) => {}
             () = missed_probe => {}
@@ -169,19 +179,19 @@ async fn watch(consensus: &Consensus, sessions: &Sessions) {
 }
 
 /// Probes the master `id`, and returns whether it responded in time.
-async fn answers(consensus: &Consensus, id: MasterId) -> bool {
-    let reply = consensus.mesh().ask(id, Channel::Control, &Request::Probe, DENY_WITHIN).await;
+async fn responds_to_probe(consensus: &Consensus, id: MasterId) -> bool {
+    let reply = consensus.mesh().call(id, Channel::Control, &Request::Probe, PROBE_TIMEOUT).await;
     matches!(reply, Ok(Response::Probe { .. }))
 }
 
 /// Tells each standby session whose primary master is `peer` to fail over. The minions get
 /// staggered time slots, which limits the rate at which they arrive.
-fn tell(sessions: &Sessions, peer: MasterId, now: Duration) {
+fn notify_standbys(sessions: &Sessions, peer: MasterId, now: Duration) {
     let affected = sessions.roster().standbys(|standby| standby.primary == peer);
     let count = affected.len();
     sessions.shared.failover_priority.begin(count, now);
     for (index, (_, standby)) in affected.into_iter().enumerate() {
-        let slot = standby::slot(index, PROMOTIONS_PER_SECOND);
+        let slot = standby::failover_delay(index, PROMOTIONS_PER_SECOND);
         let slot_ms = cast::millis(slot);
         standby.send_queue.push(Arc::new(ToMinion::Promote { peer, slot_ms }));
     }
@@ -197,13 +207,13 @@ fn tell(sessions: &Sessions, peer: MasterId, now: Duration) {
 
 /// Tells minions that prefer this master to fail back to it, once their standby session has lasted
 /// `failback_seconds`. Runs forever, and moves at most `failback_per_second` minions per second.
-async fn call_home(consensus: &Consensus, sessions: &Sessions) {
+async fn run_failback(consensus: &Consensus, sessions: &Sessions) {
     let mut requested_at: BTreeMap<PublicKey, Duration> = BTreeMap::new();
     let mut last_refill = consensus.clock().monotonic();
     let mut budget = 0.0_f64;
     let mut unlogged_count = 0;
     loop {
-        consensus.next_period(if unlogged_count > 0 { LOOK_EVERY } else { period::IDLE }).await;
+        consensus.next_period(if unlogged_count > 0 { CHECK_INTERVAL } else { period::IDLE }).await;
         let now = consensus.clock().monotonic();
         let settings = consensus.tables().settings();
         let per_second = f64::from(settings.failback_per_second);
@@ -224,17 +234,18 @@ async fn call_home(consensus: &Consensus, sessions: &Sessions) {
         let standbys = sessions
             .roster()
             .standbys(|standby| standby.preferred && now.saturating_sub(standby.since) >= min_age);
-        requested_at.retain(|_, at| now.saturating_sub(*at) < standby::ASK_AGAIN);
+        requested_at.retain(|_, at| now.saturating_sub(*at) < standby::FAILBACK_RETRY_INTERVAL);
 
         // Use the whole part of the budget. The fraction carries over to the next check.
-        let due = standby::homecoming(&standbys, &requested_at, min_age, budget as usize, now);
+        let due =
+            standby::select_for_failback(&standbys, &requested_at, min_age, budget as usize, now);
         for (key, standby) in standbys.iter().filter(|(key, _)| due.contains(key)) {
             let to = Some(consensus.id());
             let reason = MoveReason::Failback;
             standby.send_queue.push(Arc::new(ToMinion::Move {
                 to,
                 reason,
-                within_ms: HOME_WITHIN_MS,
+                within_ms: FAILBACK_WITHIN_MS,
             }));
             requested_at.insert(*key, now);
             budget -= 1.0;
@@ -264,53 +275,65 @@ mod tests {
     }
 
     #[test]
-    fn a_master_that_misses_a_probe_is_asked_once_more_before_its_minions_are_told() {
-        let mut peers = Peers::default();
+    fn master_is_probed_again_before_its_minions_are_notified() {
+        let mut peers = FailureDetector::default();
         let all = set(&[A, B]);
         let at = Duration::from_secs;
         assert_eq!(
-            peers.handle_look(&all, &set(&[]), true, at(0)),
+            peers.handle_probe_results(&all, &set(&[]), true, at(0)),
             [],
             "never seen well: not missed"
         );
-        assert_eq!(peers.handle_look(&all, &all, true, at(1)), []);
-        assert_eq!(peers.handle_look(&all, &set(&[B]), true, at(2)), [Step::Ask(A)]);
+        assert_eq!(peers.handle_probe_results(&all, &all, true, at(1)), []);
+        assert_eq!(
+            peers.handle_probe_results(&all, &set(&[B]), true, at(2)),
+            [FailoverAction::Probe(A)]
+        );
 
         // A answers the extra probe, so another missed probe only makes it suspected again.
-        peers.handle_asked(A, true);
+        peers.handle_extra_probe(A, true);
         assert_eq!(
-            peers.handle_look(&all, &set(&[B]), true, at(3)),
-            [Step::Ask(A)],
+            peers.handle_probe_results(&all, &set(&[B]), true, at(3)),
+            [FailoverAction::Probe(A)],
             "it answered, and is silent again"
         );
 
         // A misses the extra probe. Its minions are notified, and again after five seconds.
-        peers.handle_asked(A, false);
-        assert_eq!(peers.handle_look(&all, &set(&[B]), true, at(4)), [Step::Tell(A)]);
-        assert_eq!(peers.handle_look(&all, &set(&[B]), true, at(5)), []);
+        peers.handle_extra_probe(A, false);
         assert_eq!(
-            peers.handle_look(&all, &set(&[B]), true, at(9)),
-            [Step::Tell(A)],
+            peers.handle_probe_results(&all, &set(&[B]), true, at(4)),
+            [FailoverAction::NotifyMinions(A)]
+        );
+        assert_eq!(peers.handle_probe_results(&all, &set(&[B]), true, at(5)), []);
+        assert_eq!(
+            peers.handle_probe_results(&all, &set(&[B]), true, at(9)),
+            [FailoverAction::NotifyMinions(A)],
             "those who came meanwhile"
         );
-        assert_eq!(peers.handle_look(&all, &all, true, at(10)), [], "it is back");
-        assert_eq!(peers.handle_look(&all, &set(&[B]), true, at(11)), [Step::Ask(A)]);
+        assert_eq!(peers.handle_probe_results(&all, &all, true, at(10)), [], "it is back");
+        assert_eq!(
+            peers.handle_probe_results(&all, &set(&[B]), true, at(11)),
+            [FailoverAction::Probe(A)]
+        );
     }
 
     #[test]
-    fn a_master_that_is_itself_cut_off_says_nothing_of_others() {
-        let mut peers = Peers::default();
+    fn master_without_a_majority_notifies_no_minions() {
+        let mut peers = FailureDetector::default();
         let all = set(&[A, B]);
         let at = Duration::from_secs;
-        peers.handle_look(&all, &all, true, at(1));
-        assert_eq!(peers.handle_look(&all, &set(&[]), false, at(2)), [Step::Ask(A), Step::Ask(B)]);
-
-        peers.handle_asked(A, false);
-        peers.handle_asked(B, false);
-        assert_eq!(peers.handle_look(&all, &set(&[]), false, at(3)), []);
+        peers.handle_probe_results(&all, &all, true, at(1));
         assert_eq!(
-            peers.handle_look(&all, &set(&[B]), true, at(4)),
-            [Step::Tell(A)],
+            peers.handle_probe_results(&all, &set(&[]), false, at(2)),
+            [FailoverAction::Probe(A), FailoverAction::Probe(B)]
+        );
+
+        peers.handle_extra_probe(A, false);
+        peers.handle_extra_probe(B, false);
+        assert_eq!(peers.handle_probe_results(&all, &set(&[]), false, at(3)), []);
+        assert_eq!(
+            peers.handle_probe_results(&all, &set(&[B]), true, at(4)),
+            [FailoverAction::NotifyMinions(A)],
             "the leader was the dead one"
         );
     }

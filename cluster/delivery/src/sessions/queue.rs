@@ -5,30 +5,30 @@
 //! start-up the master performs a few handshakes with itself, so that the first mass reconnect
 //! after a restart already meets a measured rate.
 
-use super::pace::Pace;
-use super::slots::{SlotCounts, Slots, Verdict};
+use super::pace::AttachRateEstimator;
+use super::slots::{SlotCounts, SlotDecision, Slots};
 use crate::presence::Presence;
 use parking_lot::Mutex;
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
-use saltern_consensus::mesh::presence::AttachRoom;
+use saltern_consensus::mesh::presence::AttachCapacity;
 use saltern_consensus::period;
 use saltern_consensus::replica::Replica;
 use saltern_pubsub::serve::MasterCredentials;
 use saltern_wire::MinionId;
 use saltern_wire::crypto::Identity;
 use saltern_wire::handshake::slot::{Slot, Ticket};
-use saltern_wire::handshake::{Expectation, Initiator, Responder};
+use saltern_wire::handshake::{Initiator, MasterRequirements, Responder};
 use saltern_wire::io::{Io, draw};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// The interval at which the attach rate is adjusted to the measured load.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const ADJUST_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The number of trial handshakes at start-up. Several are needed because the first ones run with
 /// cold caches. Together they take a few milliseconds.
-const TRIES: usize = 6;
+const TRIAL_HANDSHAKES: usize = 6;
 
 /// The current rate and statistics of the attach queue, for metrics and keepalives.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -54,33 +54,37 @@ impl QueueState {
         clippy::cast_sign_loss,
         reason = "a rate and a burst are some thousands"
     )]
-    pub fn room(&self) -> AttachRoom {
-        AttachRoom { rate: self.rate as u32, burst: self.burst as u32 }
+    pub fn capacity(&self) -> AttachCapacity {
+        AttachCapacity { rate: self.rate as u32, burst: self.burst as u32 }
     }
 }
 
 /// The queue that limits the rate at which minions attach. A minion that exceeds the rate is given
 /// a time slot at which to return.
-pub struct Queue {
+pub struct AttachQueue {
     io: Io,
     rejections: Arc<RejectionLog>,
-    state: Mutex<State>,
+    state: Mutex<AttachQueueInner>,
 }
 
-struct State {
+struct AttachQueueInner {
     slots: Slots,
-    pace: Pace,
+    pace: AttachRateEstimator,
     burst: f64,
 }
 
-impl Queue {
+impl AttachQueue {
     /// Creates the queue, with an initial rate that is measured by a few trial handshakes.
     pub fn open(io: &Io, credentials: &MasterCredentials, rejections: Arc<RejectionLog>) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let pace = Pace::new(try_handshakes(io, credentials), cores);
+        let pace = AttachRateEstimator::new(measure_handshake_cost(io, credentials), cores);
         let (rate, burst) = pace.rate(0);
         let slots = Slots::new(rate, burst, io.clock.monotonic());
-        Self { io: io.clone(), rejections, state: Mutex::new(State { slots, pace, burst }) }
+        Self {
+            io: io.clone(),
+            rejections,
+            state: Mutex::new(AttachQueueInner { slots, pace, burst }),
+        }
     }
 
     /// Decides whether a peer from the address `source` may continue its handshake. `ticket`
@@ -90,10 +94,10 @@ impl Queue {
         let secret = draw(self.io.entropy.as_ref());
         let now = self.io.clock.monotonic();
         match self.state.lock().slots.arrive(source, ticket, secret, now) {
-            Verdict::Enter => None,
-            Verdict::Wait(slot) => Some(slot),
-            Verdict::Refuse(slot) => {
-                self.rejections.refuse_of(Reason::SlotsWasted, source);
+            SlotDecision::Enter => None,
+            SlotDecision::Wait(slot) => Some(slot),
+            SlotDecision::Refuse(slot) => {
+                self.rejections.count_and_report(Reason::SlotsWasted, source);
                 Some(slot)
             }
         }
@@ -103,11 +107,15 @@ impl Queue {
     ///
     /// `timings` is `None` if the handshake failed. Otherwise it holds this master's processing
     /// time and, if the minion's key is accepted, the minion's response time.
-    pub(crate) fn handle_over(&self, source: &str, timings: Option<(Duration, Option<Duration>)>) {
+    pub(crate) fn handle_handshake_end(
+        &self,
+        source: &str,
+        timings: Option<(Duration, Option<Duration>)>,
+    ) {
         let mut state = self.state.lock();
-        state.slots.handle_over(source, timings.is_some());
+        state.slots.record_handshake(source, timings.is_some());
         if let Some((cost, response_time)) = timings {
-            state.pace.handle_worked(cost, response_time);
+            state.pace.record_handshake(cost, response_time);
         }
     }
 
@@ -130,7 +138,7 @@ impl Queue {
     /// reports it to the other masters through `presence`. Runs until `cancel` is triggered.
     ///
     /// This must run on the sessions' runtime, because it measures that runtime's lateness.
-    pub(crate) async fn keep_pace(
+    pub(crate) async fn run_rate_control(
         self: Arc<Self>,
         replica: Arc<dyn Replica>,
         presence: Presence,
@@ -141,7 +149,7 @@ impl Queue {
             let pause = if is_idle {
                 period::until_next(&*self.io.clock, period::IDLE)
             } else {
-                LOOK_EVERY
+                ADJUST_INTERVAL
             };
 
             // Sleep, and take any extra delay as a measure of the runtime's load.
@@ -153,14 +161,14 @@ impl Queue {
 
             let now = self.io.clock.monotonic();
             let limit = replica.tables().settings().attach_per_second;
-            self.look(now, now.saturating_sub(before + pause), limit);
-            presence.set_room(self.read().room());
+            self.adjust_rate(now, now.saturating_sub(before + pause), limit);
+            presence.set_attach_capacity(self.read().capacity());
         }
     }
 
     /// Recomputes the attach rate after a timer fired `late`. `limit` is the operator's maximum
     /// rate, or 0 for none.
-    fn look(&self, now: Duration, late: Duration, limit: u32) {
+    fn adjust_rate(&self, now: Duration, late: Duration, limit: u32) {
         let mut state = self.state.lock();
         state.pace.handle_lateness(late);
         let (rate, burst) = state.pace.rate(limit);
@@ -172,12 +180,12 @@ impl Queue {
 
 /// Measures the master's share of a handshake by performing a few with a made-up minion. Returns
 /// the shortest time, because any disturbance only makes a handshake slower.
-fn try_handshakes(io: &Io, credentials: &MasterCredentials) -> Duration {
+fn measure_handshake_cost(io: &Io, credentials: &MasterCredentials) -> Duration {
     let minion = Identity::from_seed(draw(io.entropy.as_ref()));
     let entropy = io.entropy.as_ref();
     let Ok(id) = MinionId::new("this-master-itself") else { return Duration::ZERO };
     let expectation =
-        Expectation { ca: credentials.ca.fingerprint(), cluster: None, generation_min: 0 };
+        MasterRequirements { ca: credentials.ca.fingerprint(), cluster: None, generation_min: 0 };
 
     // Time only the master's two steps: handling the hello and checking the proof.
     let attempt = || {
@@ -198,5 +206,5 @@ fn try_handshakes(io: &Io, credentials: &MasterCredentials) -> Duration {
         )
     };
 
-    (0..TRIES).filter_map(|_| attempt()).min().unwrap_or_default()
+    (0..TRIAL_HANDSHAKES).filter_map(|_| attempt()).min().unwrap_or_default()
 }

@@ -50,11 +50,11 @@ pub struct SessionId(pub u64);
 
 /// A queued message, with its size in bytes and an optional permit that is released when it leaves
 /// the queue.
-type Waiting = (Outbound, usize, Option<OwnedSemaphorePermit>);
+type QueuedMessage = (Outbound, usize, Option<OwnedSemaphorePermit>);
 
 /// The receiving end of a session's send queue, which the session's writer drains.
 pub struct QueueReceiver {
-    queue: mpsc::Receiver<Waiting>,
+    queue: mpsc::Receiver<QueuedMessage>,
     bytes: Arc<AtomicUsize>,
 }
 
@@ -70,10 +70,10 @@ impl QueueReceiver {
 /// A handle for sending messages to one minion's session, or for ending it. It is small and cheap
 /// to clone, because several components hold one per minion.
 #[derive(Clone)]
-pub struct SendQueue(Arc<QueueStatus>);
+pub struct SendQueue(Arc<SendQueueInner>);
 
-struct QueueStatus {
-    queue: mpsc::Sender<Waiting>,
+struct SendQueueInner {
+    queue: mpsc::Sender<QueuedMessage>,
     /// The total size of the queued messages in bytes.
     bytes: Arc<AtomicUsize>,
     /// Whether the session was ended because the minion did not read its messages.
@@ -81,7 +81,7 @@ struct QueueStatus {
     recheck: Notify,
     ended: CancellationToken,
     /// The messages to send before the session closes.
-    farewell: OnceLock<Vec<ToMinion>>,
+    final_messages: OnceLock<Vec<ToMinion>>,
 }
 
 impl SendQueue {
@@ -95,13 +95,13 @@ impl SendQueue {
         let recheck = Notify::new();
         let final_messages = OnceLock::new();
         (
-            Self(Arc::new(QueueStatus {
+            Self(Arc::new(SendQueueInner {
                 queue,
                 bytes,
                 overflowed,
                 recheck,
                 ended,
-                farewell: final_messages,
+                final_messages,
             })),
             receiver,
         )
@@ -123,8 +123,8 @@ impl SendQueue {
             return;
         }
 
-        if !self.queue(Outbound { message, since: None }, QUEUE_BYTES_MAX, permit) {
-            self.note_unread();
+        if !self.try_enqueue(Outbound { message, since: None }, QUEUE_BYTES_MAX, permit) {
+            self.mark_not_reading();
             self.end(vec![ToMinion::Bye {
                 reason: "the minion does not read what it is sent".into(),
                 retry_after_ms: 0,
@@ -138,7 +138,7 @@ impl SendQueue {
     pub fn offer(&self, offer: Arc<ToMinion>, now: Duration) -> bool {
         let has_space = self.0.queue.capacity() > QUEUE_RESERVE && !self.0.ended.is_cancelled();
         has_space
-            && self.queue(
+            && self.try_enqueue(
                 Outbound { message: offer, since: Some(now) },
                 QUEUE_BYTES_MAX / 4 * 3,
                 None,
@@ -147,7 +147,7 @@ impl SendQueue {
 
     /// Queues a message and returns `true`, unless the queue is full or would exceed `bytes_max`. A
     /// message of any size fits into an empty queue.
-    fn queue(
+    fn try_enqueue(
         &self,
         outbound: Outbound,
         bytes_max: usize,
@@ -164,19 +164,19 @@ impl SendQueue {
     }
 
     /// Records that the minion does not read the messages that are sent to it.
-    pub fn note_unread(&self) {
+    pub fn mark_not_reading(&self) {
         self.0.overflowed.store(true, Ordering::Relaxed);
     }
 
     /// Returns whether the minion was found not to read its messages.
-    pub fn is_unread(&self) -> bool {
+    pub fn is_not_reading(&self) -> bool {
         self.0.overflowed.load(Ordering::Relaxed)
     }
 
     /// Ends the session, which sends `final_messages` before it closes. If this is called more than
     /// once, the messages of the first call are used.
     pub fn end(&self, final_messages: Vec<ToMinion>) {
-        let _ = self.0.farewell.set(final_messages);
+        let _ = self.0.final_messages.set(final_messages);
         self.0.ended.cancel();
     }
 
@@ -191,8 +191,8 @@ impl SendQueue {
     }
 
     /// Returns the messages to send before the session closes. The list is empty if none were set.
-    pub fn last_words(&self) -> &[ToMinion] {
-        self.0.farewell.get().map_or(&[], Vec::as_slice)
+    pub fn final_messages(&self) -> &[ToMinion] {
+        self.0.final_messages.get().map_or(&[], Vec::as_slice)
     }
 }
 
@@ -204,7 +204,7 @@ pub struct Seat {
     /// The credential with which the minion subscribes to the fan-out.
     pub capability: Capability,
     /// The monotonic time of the admission. The minion needs a moment after it to subscribe.
-    pub given: Duration,
+    pub admitted_at: Duration,
     /// The cluster time at which the minion's current incarnation was first recorded. Jobs that
     /// were opened earlier are not offered to it.
     pub enrolled: LogicalTime,
@@ -231,7 +231,7 @@ pub struct Session {
     pub seat: Option<Seat>,
     /// Whether presence lists the minion as attached here. A session can inherit this from the one
     /// that it replaced.
-    pub shown: bool,
+    pub in_presence: bool,
     /// The handle for sending messages to the session, or for ending it.
     pub send_queue: SendQueue,
 }
@@ -254,7 +254,7 @@ struct SessionTable {
 
 /// The numbers of sessions on this master.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct SessionCounts {
     /// The total number of sessions.
     pub attached: u64,
     /// The number of admitted sessions of accepted minions.
@@ -282,7 +282,7 @@ impl Roster {
         let mut replaced = table.take(&session.public_key);
         if let Some(old) = &mut replaced {
             if session.standby.is_none() {
-                session.shown = std::mem::take(&mut old.shown);
+                session.in_presence = std::mem::take(&mut old.in_presence);
             }
 
             // The old agent learns of the new one first, so that cloned machines are detected.
@@ -315,15 +315,15 @@ impl Roster {
         }
 
         session.seat = Some(seat);
-        session.shown = true;
+        session.in_presence = true;
         if session.agent.fanout_error.is_some() {
             table.without_fanout.insert(seat.ordinal.0);
         }
 
         table.accepted.insert(seat.ordinal.0, *key);
         table.ordinals.insert(seat.ordinal.0);
-        table.recent.push_back((seat.given, seat.ordinal.0));
-        table.forget_seats(seat.given.saturating_sub(RECENT_MAX));
+        table.recent.push_back((seat.admitted_at, seat.ordinal.0));
+        table.forget_admissions(seat.admitted_at.saturating_sub(RECENT_MAX));
         true
     }
 
@@ -436,9 +436,9 @@ impl Roster {
     /// Returns the ordinals of the minions that were admitted at or after the monotonic time
     /// `since`, going back at most [`RECENT_MAX`]. Some of them may have left. Earlier admissions
     /// are forgotten.
-    pub fn seated_since(&self, since: Duration) -> RoaringBitmap {
+    pub fn admitted_since(&self, since: Duration) -> RoaringBitmap {
         let mut table = self.table.lock();
-        table.forget_seats(since);
+        table.forget_admissions(since);
         table.recent.iter().map(|(_, ordinal)| *ordinal).collect()
     }
 
@@ -456,7 +456,7 @@ impl Roster {
 
     /// Returns the admitted session of the minion with this ordinal, if it is attached to this
     /// master.
-    pub fn seated(&self, ordinal: Ordinal) -> Option<Session> {
+    pub fn by_ordinal(&self, ordinal: Ordinal) -> Option<Session> {
         let table = self.table.lock();
         table.by_key.get(table.accepted.get(&ordinal.0)?).cloned()
     }
@@ -469,7 +469,7 @@ impl Roster {
     }
 
     /// Returns the send queues of all sessions, including standby sessions and unaccepted minions.
-    pub fn everyone(&self) -> Vec<SendQueue> {
+    pub fn all_send_queues(&self) -> Vec<SendQueue> {
         self.table.lock().by_key.values().map(|session| session.send_queue.clone()).collect()
     }
 
@@ -479,18 +479,18 @@ impl Roster {
     }
 
     /// Returns the numbers of all, accepted and standby sessions.
-    pub fn counts(&self) -> Counts {
+    pub fn counts(&self) -> SessionCounts {
         let table = self.table.lock();
         let count = |len: usize| cast::saturating::<u64>(len);
         let attached = count(table.by_key.len());
         let accepted = count(table.accepted.len());
-        Counts { attached, accepted, standby: count(table.standbys.len()) }
+        SessionCounts { attached, accepted, standby: count(table.standbys.len()) }
     }
 }
 
 impl SessionTable {
     /// Forgets the admissions that happened before the monotonic time `before`.
-    fn forget_seats(&mut self, before: Duration) {
+    fn forget_admissions(&mut self, before: Duration) {
         while self.recent.pop_front_if(|(given, _)| *given < before).is_some() {}
     }
 
@@ -515,7 +515,7 @@ mod tests {
     use super::*;
     use saltern_wire::LogIndex;
     use saltern_wire::mine::{MineEntry, MineStamp};
-    use saltern_wire::session::Answer;
+    use saltern_wire::session::CallResponse;
 
     fn session(key: u8, id: u64) -> (Session, QueueReceiver) {
         let (send_queue, receiver) = SendQueue::new(CancellationToken::new());
@@ -528,7 +528,7 @@ mod tests {
             standby: None,
             since: LogicalTime::ZERO,
             seat: None,
-            shown: false,
+            in_presence: false,
             send_queue,
         };
         (session, receiver)
@@ -538,7 +538,7 @@ mod tests {
         Seat {
             ordinal: Ordinal(ordinal),
             capability: Capability([0; 16]),
-            given: Duration::ZERO,
+            admitted_at: Duration::ZERO,
             enrolled: LogicalTime::ZERO,
         }
     }
@@ -555,15 +555,15 @@ mod tests {
         let replaced = roster.insert(second, 5).expect("the first");
         assert_eq!((replaced.id, replaced.seat), (SessionId(1), Some(seat(7))));
         assert!(old.is_ended());
-        assert!(matches!(old.last_words(), [ToMinion::Bye { retry_after_ms: 5, .. }]));
+        assert!(matches!(old.final_messages(), [ToMinion::Bye { retry_after_ms: 5, .. }]));
         assert!(
             roster.remove(&PublicKey([1; 32]), SessionId(1)).is_none(),
             "it is not the one of its key any more"
         );
         assert!(!roster.accept(&PublicKey([1; 32]), SessionId(1), seat(7)));
-        assert_eq!(roster.counts(), Counts { attached: 1, accepted: 0, standby: 0 });
+        assert_eq!(roster.counts(), SessionCounts { attached: 1, accepted: 0, standby: 0 });
         assert!(
-            roster.remove(&PublicKey([1; 32]), SessionId(2)).expect("the second").shown,
+            roster.remove(&PublicKey([1; 32]), SessionId(2)).expect("the second").in_presence,
             "it took the seat over"
         );
     }
@@ -597,7 +597,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_waits_is_bounded_in_bytes_and_what_was_read_makes_room() {
+    async fn send_queue_is_bounded_in_bytes_and_reading_frees_space() {
         let reply_of_size = |bytes: usize| {
             let stamp = MineStamp { incarnation: 1, counter: 1 };
             let minion = MinionId::new("web-1").expect("an id");
@@ -610,7 +610,7 @@ mod tests {
                 readers: None,
             };
 
-            let result = Ok(Answer::Mine(vec![entry]));
+            let result = Ok(CallResponse::Mine(vec![entry]));
             Arc::new(ToMinion::Reply { sequence: 1, revision: LogIndex(1), result })
         };
 
@@ -629,11 +629,11 @@ mod tests {
             session.send_queue.push(reply_of_size(QUEUE_BYTES_MAX / 4));
         }
 
-        assert!(!session.send_queue.is_ended() && !session.send_queue.is_unread());
+        assert!(!session.send_queue.is_ended() && !session.send_queue.is_not_reading());
 
         // Exceeding the limit ends the session. Draining the queue returns its size to zero.
         session.send_queue.push(reply_of_size(QUEUE_BYTES_MAX / 2));
-        assert!(session.send_queue.is_ended() && session.send_queue.is_unread());
+        assert!(session.send_queue.is_ended() && session.send_queue.is_not_reading());
         for _ in 0..3 {
             receiver.recv().await.expect("what was queued");
         }
@@ -642,7 +642,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_seated_lately_is_known_for_as_long_as_it_may_not_have_subscribed() {
+    fn recent_admissions_are_remembered_for_a_limited_time() {
         let roster = Roster::default();
         let mut receivers = Vec::new();
         for number in 1..=90_u8 {
@@ -653,13 +653,13 @@ mod tests {
             assert!(roster.accept(
                 &PublicKey([number; 32]),
                 SessionId(number.into()),
-                Seat { given, ..seat(number.into()) }
+                Seat { admitted_at: given, ..seat(number.into()) }
             ));
         }
 
         assert_eq!(roster.table.lock().recent.len(), 61, "no longer than it matters");
         assert_eq!(
-            roster.seated_since(Duration::from_secs(88)),
+            roster.admitted_since(Duration::from_secs(88)),
             RoaringBitmap::from_iter([88, 89, 90])
         );
         assert_eq!(roster.count_of(&RoaringBitmap::from_iter([1, 90, 91])), 2);

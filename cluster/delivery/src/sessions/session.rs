@@ -18,19 +18,21 @@
 //! by that check or finds the session in the roster. A minion that is not accepted gets replies to
 //! its pings, but no calls are served for it.
 
-use crate::inbox::{late, settle, unreadable};
+use crate::inbox::{deadline_expired, to_call_result, unreadable_table_error};
 use crate::sessions::calls::{
-    Caller, carry_out, cost_of, cost_of_strays, cost_of_target, report_facts, take_cost_of_steps,
+    Caller, cost_of, cost_of_strays, cost_of_target, execute_call, report_facts, take_cost_of_steps,
 };
 use crate::sessions::enrolment::redeem;
 use crate::sessions::files::READ_AHEAD_PARTS;
 use crate::sessions::flow_control::ReturnWindow;
-use crate::sessions::key_status::farewell;
-use crate::sessions::limits::{PROOF_COST, Share, full, network_of, source_of};
+use crate::sessions::key_status::disconnect_reason;
+use crate::sessions::limits::{
+    PROOF_COST, SessionRateLimits, network_of, reason_to_reject_key, source_of,
+};
 use crate::sessions::roster::{Seat, SendQueue, Session, SessionId};
 use crate::sessions::standby::{Standby, silence_max};
 use crate::sessions::writer::write;
-use crate::sessions::{RETRY_AFTER_MS, Shared, clones};
+use crate::sessions::{RETRY_AFTER_MS, SessionsState, clones};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -41,10 +43,11 @@ use saltern_pubsub::serve::{ServedReceiver, ServedSession};
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::agent::AgentReport;
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::fetch::FileCall;
+use saltern_wire::fetch::FileRequest;
 use saltern_wire::freshness::Nonce;
 use saltern_wire::session::{
-    Answer, Attach, Call, CallError, Grant, KeyStatus, MoveReason, SessionRole, ToMaster, ToMinion,
+    Attach, Call, CallError, CallResponse, FanoutGrant, KeyStatus, MoveReason, SessionRole,
+    ToMaster, ToMinion,
 };
 use saltern_wire::{LogIndex, LogicalTime, MasterId, MinionId, Ordinal};
 use std::pin::pin;
@@ -75,14 +78,14 @@ const FULL_RETRY_AFTER_MS: u64 = 60_000;
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// The delay before the admission of a minion is retried after a failure, such as a missing quorum.
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
+const ADMISSION_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The least time between two notices that a long message is still arriving. A minion waits 4 s for
 /// a sign of life.
 const RECEIVING_NOTICE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The details of a new session that are known when its task starts.
-pub(crate) struct Opening {
+pub(crate) struct SessionStart {
     /// The minion's first message.
     pub(crate) attach: Attach,
     /// The id that this master assigned to the session.
@@ -93,13 +96,14 @@ pub(crate) struct Opening {
 
 /// Serves one minion's session until the minion disconnects or `ended` is cancelled.
 pub(crate) async fn run(
-    shared: Arc<Shared>,
+    shared: Arc<SessionsState>,
     served: ServedSession,
-    opening: Opening,
+    opening: SessionStart,
     ended: CancellationToken,
 ) {
-    let ServedSession { minion, public_key, sender, receiver, worked: _, waited: _ } = served;
-    let Opening { mut attach, id, peer } = opening;
+    let ServedSession { minion, public_key, sender, receiver, crypto_time: _, wait_time: _ } =
+        served;
+    let SessionStart { mut attach, id, peer } = opening;
     let agent = std::mem::take(&mut attach.agent).bounded();
     let (send_queue, queue_receiver) = SendQueue::new(ended);
     let session = Session {
@@ -108,10 +112,10 @@ pub(crate) async fn run(
         public_key,
         version: attach.version.clone(),
         agent: agent.clone(),
-        standby: Standby::of(attach.role, &send_queue, shared.io.clock.monotonic()),
+        standby: Standby::from_role(attach.role, &send_queue, shared.io.clock.monotonic()),
         since: shared.replica.now(),
         seat: None,
-        shown: false,
+        in_presence: false,
         send_queue: send_queue.clone(),
     };
 
@@ -126,25 +130,25 @@ pub(crate) async fn run(
     tracing::debug!(%minion, ?role, "a minion attached");
 
     let unbatched_write_permit = Semaphore::new(1);
-    let context = Who {
+    let context = SessionContext {
         minion,
         public_key,
         id,
         peer,
         attach,
         send_queue,
-        shown: AtomicBool::new(false),
-        own_entries: unbatched_write_permit,
+        in_presence: AtomicBool::new(false),
+        unbatched_write_permit,
         unpaid_steps: Arc::default(),
     };
 
     let context = Arc::new(context);
     let reader = Reader {
         shared: &shared,
-        who: &context,
-        told: None,
+        context: &context,
+        reported_status: None,
         agent,
-        replaced,
+        replaced_agent: replaced,
         reporting_clone: false,
         moved: match role {
             SessionRole::Primary { moved } => {
@@ -153,13 +157,13 @@ pub(crate) async fn run(
             SessionRole::Standby { .. } => None,
         },
         role,
-        left: None,
-        seating: false,
+        previous_primary: None,
+        admission_started: false,
         proving: false,
-        enrolled: false,
+        enrolment_attempted: false,
         caught_up: false,
         work: FuturesUnordered::new(),
-        share: Share::new(shared.io.clock.monotonic()),
+        share: SessionRateLimits::new(shared.io.clock.monotonic()),
         window: ReturnWindow::new(shared.credit.clone(), id),
         read_ahead: Arc::new(Semaphore::new(READ_AHEAD_PARTS)),
         notice_due: None,
@@ -167,8 +171,8 @@ pub(crate) async fn run(
 
     // Run the writer and the reader until both have finished.
     tokio::join!(write(&shared, sender, queue_receiver, &context.send_queue), reader.run(receiver));
-    if context.send_queue.is_unread() {
-        shared.rejections.refuse_of(Reason::SessionUnread, context.minion.as_str());
+    if context.send_queue.is_not_reading() {
+        shared.rejections.count_and_report(Reason::SessionUnread, context.minion.as_str());
     }
 
     // Unregister the session and release its resources.
@@ -177,8 +181,8 @@ pub(crate) async fn run(
         // The session was evicted or replaced during its admission. It may have been added to
         // presence after its removal from the roster, so detach it here, unless a newer session of
         // the minion is in presence.
-        None if context.shown.load(Ordering::Relaxed)
-            && shared.roster.get(&context.public_key).is_none_or(|newer| !newer.shown) =>
+        None if context.in_presence.load(Ordering::Relaxed)
+            && shared.roster.get(&context.public_key).is_none_or(|newer| !newer.in_presence) =>
         {
             shared.presence.detach(&context.minion, shared.replica.now());
         }
@@ -190,7 +194,7 @@ pub(crate) async fn run(
 
 /// The identity of a connected minion, and the session state that the reader shares with the calls
 /// in flight.
-struct Who {
+struct SessionContext {
     minion: MinionId,
     public_key: PublicKey,
     id: SessionId,
@@ -200,16 +204,16 @@ struct Who {
     send_queue: SendQueue,
     /// A single permit for unbatched writes (grains, mine values). It keeps a minion with many such
     /// writes from taking the few permits that all minions share.
-    own_entries: Semaphore,
+    unbatched_write_permit: Semaphore,
     /// The number of steps spent on matching this minion's target expressions that have not yet
     /// been charged to its rate limit.
     unpaid_steps: Arc<AtomicU64>,
     /// Whether this session has been added to presence.
-    shown: AtomicBool,
+    in_presence: AtomicBool,
 }
 
 /// The result of an asynchronous operation that the session's reader started.
-enum Done {
+enum FinishedWork {
     /// A call was answered or timed out, or other work finished that needs no follow-up.
     Called,
     /// The attempt to prove to the minion which master list is the newest has finished.
@@ -220,20 +224,20 @@ enum Done {
     Submitted(Result<(), CallError>),
     /// The attempt to admit the accepted minion has finished. After an error, the admission is
     /// retried.
-    Seated(Result<(), CallError>),
+    Admitted(Result<(), CallError>),
 }
 
 /// The receiving half of a session, which handles the minion's messages and makes all decisions.
 struct Reader<'a> {
-    shared: &'a Arc<Shared>,
-    who: &'a Arc<Who>,
+    shared: &'a Arc<SessionsState>,
+    context: &'a Arc<SessionContext>,
     /// The key status that was last sent to the minion. After the key has been submitted, `Deleted`
     /// serves as a placeholder until the real status is read.
-    told: Option<KeyStatus>,
+    reported_status: Option<KeyStatus>,
     /// The latest report that the minion's agent sent about itself.
     agent: AgentReport,
     /// The agent report of the session that this session replaced, if any.
-    replaced: Option<AgentReport>,
+    replaced_agent: Option<AgentReport>,
     /// Whether a report that two agents use this key is being written to the log.
     reporting_clone: bool,
     /// The role of this session for the minion: primary or standby.
@@ -242,19 +246,19 @@ struct Reader<'a> {
     /// announced the move. Cleared once the minion is admitted.
     moved: Option<(MoveReason, Duration)>,
     /// The minion's previous primary master, if this session was promoted from standby.
-    left: Option<MasterId>,
+    previous_primary: Option<MasterId>,
     /// Whether the minion's admission is in progress or has succeeded.
-    seating: bool,
+    admission_started: bool,
     /// Whether this master is currently querying a majority for the newest master list.
     proving: bool,
     /// Whether the minion has used its single attempt to enrol.
-    enrolled: bool,
+    enrolment_attempted: bool,
     /// Whether the minion was offered its open jobs again because it cannot reach the fan-out.
     caught_up: bool,
     /// The calls and other asynchronous operations in flight.
-    work: FuturesUnordered<BoxFuture<'static, Done>>,
+    work: FuturesUnordered<BoxFuture<'static, FinishedWork>>,
     /// The rate limiter for this minion's requests.
-    share: Share,
+    share: SessionRateLimits,
     /// The accounting of this minion's returns in flight, for flow control.
     window: ReturnWindow,
     /// One permit for each part of a file that is being read or waits in the send queue.
@@ -280,15 +284,15 @@ impl Reader<'_> {
         // Reading also pauses while this session yields to minions that are failing over to this
         // master.
         let mut yields_to_failover = false;
-        self.note_role();
-        self.look();
+        self.record_role();
+        self.check_key_status();
 
         loop {
             tokio::select! {
                 biased;
-                () = self.who.send_queue.ended() => return,
-                () = self.who.send_queue.recheck().notified() => self.look(),
-                Some(done) = self.work.next() => self.handle_done(done),
+                () = self.context.send_queue.ended() => return,
+                () = self.context.send_queue.recheck().notified() => self.check_key_status(),
+                Some(done) = self.work.next() => self.handle_finished_work(done),
                 received = receiver.recv_or_progress(),
                     if pause.is_elapsed() && !yields_to_failover => match received
                 {
@@ -299,7 +303,7 @@ impl Reader<'_> {
                     Ok(Received::Message(message)) => {
                         self.notice_due = None;
                         let cost = self.cost(&message);
-                        let can_wait = is_patient(&message);
+                        let can_wait = tolerates_read_delay(&message);
                         self.handle_message(message);
                         silence_timeout.set(tokio::time::sleep(silence_max(self.role)));
 
@@ -307,24 +311,24 @@ impl Reader<'_> {
                         yields_to_failover = can_wait && self.shared.failover_priority.is_on(now);
 
                         // Charge the message to the rate limit, and pause if that is exceeded.
-                        let cost = cost.saturating_add(take_cost_of_steps(&self.who.unpaid_steps));
-                        let minion = &self.who.minion;
+                        let cost = cost.saturating_add(take_cost_of_steps(&self.context.unpaid_steps));
+                        let minion = &self.context.minion;
                         let wait = self.share.spend(cost, minion, &self.shared.rejections, now);
                         if !wait.is_zero() {
                             pause.set(tokio::time::sleep(wait.min(PAUSE_MAX)));
                         }
                     }
                     Err(error) => {
-                        tracing::debug!(minion = %self.who.minion, %error, "a session is over");
-                        self.who.send_queue.end(Vec::new());
+                        tracing::debug!(minion = %self.context.minion, %error, "a session is over");
+                        self.context.send_queue.end(Vec::new());
                         return;
                     }
                 },
                 () = &mut pause, if !pause.is_elapsed() => {}
-                () = self.shared.failover_priority.over(), if yields_to_failover => yields_to_failover = false,
+                () = self.shared.failover_priority.wait_until_off(), if yields_to_failover => yields_to_failover = false,
                 () = &mut silence_timeout => {
-                    let minion = self.who.minion.as_str();
-                    self.shared.rejections.refuse_of(Reason::SessionSilent, minion);
+                    let minion = self.context.minion.as_str();
+                    self.shared.rejections.count_and_report(Reason::SessionSilent, minion);
                     self.end("silent for too long", 0);
                     return;
                 }
@@ -339,7 +343,7 @@ impl Reader<'_> {
         let due = self.notice_due.get_or_insert(now + RECEIVING_NOTICE_INTERVAL);
         if now >= *due {
             *due = now + RECEIVING_NOTICE_INTERVAL;
-            self.who.send_queue.push(Arc::new(ToMinion::Receiving));
+            self.context.send_queue.push(Arc::new(ToMinion::Receiving));
         }
     }
 
@@ -364,56 +368,62 @@ impl Reader<'_> {
     /// Ends the session with a `Bye` message that gives the minion `reason` and a delay for
     /// reconnecting.
     fn end(&self, reason: &str, retry_after_ms: u64) {
-        self.who.send_queue.end(vec![ToMinion::Bye { reason: reason.into(), retry_after_ms }]);
+        self.context.send_queue.end(vec![ToMinion::Bye { reason: reason.into(), retry_after_ms }]);
     }
 
     /// Reads the status of the minion's key and reports any change to the minion.
     ///
     /// Then submits an unknown key, starts to admit an accepted minion, or ends the session if the
     /// key is rejected, denied or deleted.
-    fn look(&mut self) {
-        let key_status = match self.shared.key_status(&self.who.minion, &self.who.public_key) {
-            Ok(key_status) => key_status,
-            Err(error) => {
-                tracing::error!(minion = %self.who.minion, %error, "a key cannot be read");
-                self.end("this master cannot read its tables", RETRY_AFTER_MS);
-                return;
-            }
-        };
+    fn check_key_status(&mut self) {
+        let key_status =
+            match self.shared.key_status(&self.context.minion, &self.context.public_key) {
+                Ok(key_status) => key_status,
+                Err(error) => {
+                    tracing::error!(minion = %self.context.minion, %error, "a key cannot be read");
+                    self.end("this master cannot read its tables", RETRY_AFTER_MS);
+                    return;
+                }
+            };
 
         let Some(key_status) = key_status else {
             // The tables do not have the key. Only a new primary session may submit it. In any
             // other session, the key counts as deleted.
-            if self.told.is_some() || self.role.is_standby() {
+            if self.reported_status.is_some() || self.role.is_standby() {
                 self.dismiss(KeyStatus::Deleted);
             } else {
-                self.submit();
+                self.submit_key();
             }
             return;
         };
 
         // A rejected, denied or deleted key ends the session.
-        if farewell(key_status).is_some() {
+        if disconnect_reason(key_status).is_some() {
             self.dismiss(key_status);
             return;
         }
 
-        if self.told != Some(key_status) {
-            self.told = Some(key_status);
-            self.who.send_queue.push(Arc::new(ToMinion::KeyStatus(key_status)));
+        if self.reported_status != Some(key_status) {
+            self.reported_status = Some(key_status);
+            self.context.send_queue.push(Arc::new(ToMinion::KeyStatus(key_status)));
         }
 
         // Admit an accepted minion once, and only on its primary session.
         if let KeyStatus::Accepted { ordinal } = key_status
-            && !self.seating
+            && !self.admission_started
             && !self.role.is_standby()
         {
-            self.seating = true;
+            self.admission_started = true;
             let shared = Arc::clone(self.shared);
-            let context = Arc::clone(self.who);
-            let previous_primary = self.left;
+            let context = Arc::clone(self.context);
+            let previous_primary = self.previous_primary;
             self.work.push(
-                async move { Done::Seated(seat(&shared, &context, ordinal, previous_primary).await) }.boxed(),
+                async move {
+                    FinishedWork::Admitted(
+                        admit_minion(&shared, &context, ordinal, previous_primary).await,
+                    )
+                }
+                .boxed(),
             );
         }
     }
@@ -421,74 +431,77 @@ impl Reader<'_> {
     /// Logs and ends the session because `key_status` does not allow the minion to stay connected.
     fn dismiss(&self, key_status: KeyStatus) {
         tracing::info!(
-            minion = %self.who.minion,
-            peer = self.who.peer,
+            minion = %self.context.minion,
+            peer = self.context.peer,
             ?key_status,
             "a session ends with its key"
         );
-        leave(self.shared, self.who, key_status);
+        end_for_key_status(self.shared, self.context, key_status);
     }
 
     /// Starts to submit the minion's unknown key to the log.
     ///
     /// Ends the session instead if too many keys are pending, or if the minion's network submits
     /// keys too quickly.
-    fn submit(&mut self) {
+    fn submit_key(&mut self) {
         let now = self.shared.io.clock.monotonic();
-        let source = source_of(&self.who.peer);
-        let network = network_of(&self.who.peer);
+        let source = source_of(&self.context.peer);
+        let network = network_of(&self.context.peer);
 
-        if let Some(reason) = full(self.shared.replica.as_ref(), &self.who.minion, network.as_ref())
-        {
-            self.shared.rejections.refuse_of(Reason::PendingKeys, source);
+        if let Some(reason) = reason_to_reject_key(
+            self.shared.replica.as_ref(),
+            &self.context.minion,
+            network.as_ref(),
+        ) {
+            self.shared.rejections.count_and_report(Reason::PendingKeys, source);
             self.end(&reason, FULL_RETRY_AFTER_MS);
             return;
         }
         if !self.shared.limits().submit(network.as_deref().unwrap_or(source), now) {
-            self.shared.rejections.refuse_of(Reason::StrangerRate, source);
+            self.shared.rejections.count_and_report(Reason::UnacceptedRate, source);
             self.end("too many new keys at once", RETRY_AFTER_MS);
             return;
         }
 
         let shared = Arc::clone(self.shared);
-        let context = Arc::clone(self.who);
+        let context = Arc::clone(self.context);
         let submit = async move {
             let minion = context.minion.clone();
             let public_key = context.public_key;
             let key = KeyCommand::Submit { minion, public_key, source: network };
-            settle(shared.replica.propose(ProposeRequest::control(Command::Key(key))).await)
+            to_call_result(shared.replica.propose(ProposeRequest::control(Command::Key(key))).await)
                 .map(|_| ())
         };
 
-        self.work.push(submit.map(Done::Submitted).boxed());
+        self.work.push(submit.map(FinishedWork::Submitted).boxed());
     }
 
     /// Updates the session after one of its asynchronous operations has finished.
-    fn handle_done(&mut self, done: Done) {
+    fn handle_finished_work(&mut self, done: FinishedWork) {
         match done {
-            Done::Called => {}
-            Done::Proved => self.proving = false,
-            Done::ReportedClone => self.reporting_clone = false,
-            Done::Submitted(Ok(())) => {
+            FinishedWork::Called => {}
+            FinishedWork::Proved => self.proving = false,
+            FinishedWork::ReportedClone => self.reporting_clone = false,
+            FinishedWork::Submitted(Ok(())) => {
                 // The key is in the tables now. Set a placeholder status, so that from here on a
                 // missing key counts as deleted and is not submitted again.
-                self.told = self.told.or(Some(KeyStatus::Deleted));
-                self.look();
+                self.reported_status = self.reported_status.or(Some(KeyStatus::Deleted));
+                self.check_key_status();
             }
-            Done::Submitted(Err(error)) => {
+            FinishedWork::Submitted(Err(error)) => {
                 self.end(&format!("the key cannot be submitted: {error}"), RETRY_AFTER_MS)
             }
-            Done::Seated(Ok(())) => {
-                self.compare_agents();
+            FinishedWork::Admitted(Ok(())) => {
+                self.check_for_clones();
 
                 // If the minion came from another master, record that its move is complete.
-                if self.left.is_some() {
-                    self.shared.failover_priority.handle_seated();
+                if self.previous_primary.is_some() {
+                    self.shared.failover_priority.handle_promoted();
                 }
                 if let Some((reason, announced_at)) = self.moved.take() {
                     let took = self.shared.io.clock.monotonic().saturating_sub(announced_at);
                     tracing::debug!(
-                        minion = %self.who.minion,
+                        minion = %self.context.minion,
                         reason = reason.name(),
                         ?took,
                         "a minion came here"
@@ -496,20 +509,20 @@ impl Reader<'_> {
                     self.shared.moves.count(reason, took);
                 }
             }
-            Done::Seated(Err(error)) => {
+            FinishedWork::Admitted(Err(error)) => {
                 tracing::debug!(
-                    minion = %self.who.minion,
+                    minion = %self.context.minion,
                     refusal = %error,
                     "an accepted minion waits for its seat"
                 );
 
                 // Recheck the key after a delay, which starts the admission again.
-                self.seating = false;
-                let send_queue = self.who.send_queue.clone();
+                self.admission_started = false;
+                let send_queue = self.context.send_queue.clone();
                 let retry = async move {
-                    tokio::time::sleep(AGAIN_AFTER).await;
+                    tokio::time::sleep(ADMISSION_RETRY_DELAY).await;
                     send_queue.recheck().notify_one();
-                    Done::Called
+                    FinishedWork::Called
                 };
                 self.work.push(retry.boxed());
             }
@@ -523,31 +536,39 @@ impl Reader<'_> {
                 if let Some(round_trip_us) = round_trip_us
                     && !self.role.is_standby()
                 {
-                    self.shared.presence.note_round_trip(&self.who.minion, round_trip_us);
+                    self.shared.presence.note_round_trip(&self.context.minion, round_trip_us);
                 }
 
                 let has_quorum = self.shared.replica.quorum().fresh;
-                self.who.send_queue.push(Arc::new(ToMinion::Pong { sequence, quorum: has_quorum }));
-                self.compare_agents();
+                self.context
+                    .send_queue
+                    .push(Arc::new(ToMinion::Pong { sequence, quorum: has_quorum }));
+                self.check_for_clones();
             }
             ToMaster::Report(agent) => {
                 self.agent = agent.bounded();
-                self.shared.roster.set_agent(&self.who.public_key, self.who.id, self.agent.clone());
+                self.shared.roster.set_agent(
+                    &self.context.public_key,
+                    self.context.id,
+                    self.agent.clone(),
+                );
                 self.catch_up();
-                self.compare_agents();
+                self.check_for_clones();
             }
             ToMaster::Call { sequence, deadline_ms, call } => {
                 self.handle_call(sequence, deadline_ms, call)
             }
-            ToMaster::Want { bytes } => self.window.want(bytes, &self.who.send_queue),
+            ToMaster::Want { bytes } => self.window.request_credit(bytes, &self.context.send_queue),
             ToMaster::Role(role) => self.handle_role(role),
-            ToMaster::AskNewest { nonce } => self.prove(nonce),
+            ToMaster::AskNewest { nonce } => self.prove_newest_master_list(nonce),
             // A minion may present enrolment proofs only once, and only while its key is pending.
-            ToMaster::Enrol(_) if self.enrolled || self.told != Some(KeyStatus::Pending) => {}
+            ToMaster::Enrol(_)
+                if self.enrolment_attempted || self.reported_status != Some(KeyStatus::Pending) => {
+            }
             ToMaster::Enrol(proofs) => {
-                self.enrolled = true;
+                self.enrolment_attempted = true;
                 let shared = Arc::clone(self.shared);
-                let context = Arc::clone(self.who);
+                let context = Arc::clone(self.context);
                 let work = async move {
                     redeem(
                         &shared,
@@ -558,7 +579,7 @@ impl Reader<'_> {
                     )
                     .await
                 };
-                self.work.push(work.map(|()| Done::Called).boxed());
+                self.work.push(work.map(|()| FinishedWork::Called).boxed());
             }
             ToMaster::Attach(_) => self.end("a session attaches once", RETRY_AFTER_MS),
         }
@@ -570,7 +591,7 @@ impl Reader<'_> {
     /// This happens only once per session, so that a minion cannot make the master repeat the work
     /// at will.
     fn catch_up(&mut self) {
-        if let Some(KeyStatus::Accepted { ordinal }) = self.told
+        if let Some(KeyStatus::Accepted { ordinal }) = self.reported_status
             && self.agent.fanout_error.is_some()
             && !self.role.is_standby()
             && !self.caught_up
@@ -578,7 +599,7 @@ impl Reader<'_> {
             self.caught_up = true;
             // If the channel is full, the periodic sweep and the next keepalive offer the jobs a
             // little later.
-            let _ = self.shared.seated.try_send(ordinal);
+            let _ = self.shared.admitted.try_send(ordinal);
         }
     }
 
@@ -586,9 +607,10 @@ impl Reader<'_> {
     ///
     /// The report is compared with those of other sessions under the same key, here and at other
     /// masters. A detected clone is recorded in the log.
-    fn compare_agents(&mut self) {
-        let Who { minion, public_key, send_queue, shown, .. } = self.who.as_ref();
-        if !matches!(self.told, Some(KeyStatus::Accepted { .. }))
+    fn check_for_clones(&mut self) {
+        let SessionContext { minion, public_key, send_queue, in_presence: shown, .. } =
+            self.context.as_ref();
+        if !matches!(self.reported_status, Some(KeyStatus::Accepted { .. }))
             || send_queue.is_ended()
             || self.reporting_clone
         {
@@ -600,11 +622,11 @@ impl Reader<'_> {
         }
 
         let others = self.shared.presence.agents_elsewhere(minion);
-        if clones::compare(&self.agent, others.iter().chain(&self.replaced), send_queue) {
+        if clones::compare(&self.agent, others.iter().chain(&self.replaced_agent), send_queue) {
             self.reporting_clone = true;
             let report =
                 clones::report(Arc::clone(&self.shared.replica), minion.clone(), *public_key);
-            self.work.push(report.map(|()| Done::ReportedClone).boxed());
+            self.work.push(report.map(|()| FinishedWork::ReportedClone).boxed());
         }
     }
 
@@ -612,19 +634,19 @@ impl Reader<'_> {
     /// Sends the proof to the minion, after the list itself if the minion's copy is older.
     ///
     /// Does nothing if such a request is already in progress.
-    fn prove(&mut self, nonce: Nonce) {
+    fn prove_newest_master_list(&mut self, nonce: Nonce) {
         if std::mem::replace(&mut self.proving, true) {
             return;
         }
 
         let shared = Arc::clone(self.shared);
-        let context = Arc::clone(self.who);
+        let context = Arc::clone(self.context);
         let prove = async move {
             if let Some(proof) = shared.prover.prove(nonce).await {
-                tell_master_list(&shared, &context);
+                send_master_list_if_newer(&shared, &context);
                 context.send_queue.push(Arc::new(ToMinion::Newest(proof)));
             }
-            Done::Proved
+            FinishedWork::Proved
         };
         self.work.push(prove.boxed());
     }
@@ -644,23 +666,26 @@ impl Reader<'_> {
             }
             (SessionRole::Standby { .. }, SessionRole::Standby { .. }) => {
                 self.role = role;
-                self.note_role();
+                self.record_role();
             }
             (SessionRole::Standby { primary, .. }, SessionRole::Primary { moved }) => {
                 self.role = role;
-                self.left = Some(primary);
+                self.previous_primary = Some(primary);
                 self.moved = moved.map(|reason| (reason, self.shared.io.clock.monotonic()));
-                self.note_role();
-                self.look();
+                self.record_role();
+                self.check_key_status();
             }
         }
     }
 
     /// Records in the roster whether this is a standby session, and for which primary master.
-    fn note_role(&self) {
-        let standby =
-            Standby::of(self.role, &self.who.send_queue, self.shared.io.clock.monotonic());
-        self.shared.roster.set_standby(&self.who.public_key, self.who.id, standby);
+    fn record_role(&self) {
+        let standby = Standby::from_role(
+            self.role,
+            &self.context.send_queue,
+            self.shared.io.clock.monotonic(),
+        );
+        self.shared.roster.set_standby(&self.context.public_key, self.context.id, standby);
     }
 
     /// Starts to serve a call from the minion. The reply is queued when the call finishes.
@@ -670,7 +695,7 @@ impl Reader<'_> {
     fn handle_call(&mut self, sequence: u64, deadline_ms: u64, call: Call) {
         let revision = self.shared.replica.revision();
         let refuse = |error| {
-            self.who.send_queue.push(Arc::new(ToMinion::Reply {
+            self.context.send_queue.push(Arc::new(ToMinion::Reply {
                 sequence,
                 revision,
                 result: Err(error),
@@ -678,22 +703,23 @@ impl Reader<'_> {
         };
 
         // Only the primary session of an accepted minion may make calls.
-        let primary_status = if self.role.is_standby() { None } else { self.told };
+        let primary_status = if self.role.is_standby() { None } else { self.reported_status };
         let Some(KeyStatus::Accepted { ordinal }) = primary_status else {
-            self.shared.rejections.refuse(Reason::NotAccepted);
+            self.shared.rejections.count_rejection(Reason::NotAccepted);
             refuse(CallError::NotAccepted);
             return;
         };
 
         // Enforce the session's limits on concurrency and on rate.
         if self.work.len() >= CALLS_IN_FLIGHT_MAX {
-            self.shared.rejections.refuse(Reason::SessionCalls);
+            self.shared.rejections.count_rejection(Reason::SessionCalls);
             refuse(CallError::Busy { retry_after_ms: RETRY_AFTER_MS });
             return;
         }
 
         let now = self.shared.io.clock.monotonic();
-        if let Err(error) = self.share.admit(&call, &self.who.minion, &self.shared.rejections, now)
+        if let Err(error) =
+            self.share.admit(&call, &self.context.minion, &self.shared.rejections, now)
         {
             refuse(error);
             return;
@@ -703,10 +729,10 @@ impl Reader<'_> {
         let charge =
             if let Call::Return(parts) = &call { Some(self.window.charge(parts)) } else { None };
         let shared = Arc::clone(self.shared);
-        let context = Arc::clone(self.who);
+        let context = Arc::clone(self.context);
         let timeout = Duration::from_millis(deadline_ms.min(CALL_DEADLINE_MS_MAX));
         let read_ahead =
-            matches!(call, Call::Files(FileCall::Read(_))).then(|| Arc::clone(&self.read_ahead));
+            matches!(call, Call::Files(FileRequest::Read(_))).then(|| Arc::clone(&self.read_ahead));
 
         let answer = async move {
             // A file read waits until earlier parts have been sent. That wait depends on the
@@ -719,16 +745,16 @@ impl Reader<'_> {
             };
 
             let deadline = started + timeout;
-            let (result, revision) = match answer(&shared, &context, ordinal, deadline, call).await
-            {
-                Ok((answer, revision)) => (Ok(answer), revision),
-                Err(error) => (Err(error), shared.replica.revision()),
-            };
+            let (result, revision) =
+                match execute_call_in_order(&shared, &context, ordinal, deadline, call).await {
+                    Ok((answer, revision)) => (Ok(answer), revision),
+                    Err(error) => (Err(error), shared.replica.revision()),
+                };
             context
                 .send_queue
                 .push_holding(Arc::new(ToMinion::Reply { sequence, revision, result }), permit);
             drop(charge);
-            Done::Called
+            FinishedWork::Called
         };
 
         self.work.push(answer.boxed());
@@ -737,7 +763,7 @@ impl Reader<'_> {
 
 /// Returns whether the master can delay reading the minion's next message after `message` without
 /// harm. This holds for job acceptances, slot claims and returns.
-fn is_patient(message: &ToMaster) -> bool {
+fn tolerates_read_delay(message: &ToMaster) -> bool {
     matches!(
         message,
         ToMaster::Call { call: Call::Accept(_) | Call::ClaimSlot(_) | Call::Return(_), .. }
@@ -749,16 +775,16 @@ fn is_patient(message: &ToMaster) -> bool {
 ///
 /// A call that times out while it is still queued is refused. If it times out later, its outcome is
 /// unknown.
-async fn answer(
-    shared: &Shared,
-    context: &Who,
+async fn execute_call_in_order(
+    shared: &SessionsState,
+    context: &SessionContext,
     ordinal: Ordinal,
     deadline: Duration,
     call: Call,
-) -> Result<(Answer, LogIndex), CallError> {
+) -> Result<(CallResponse, LogIndex), CallError> {
     let time_left = || deadline.saturating_sub(shared.io.clock.monotonic());
     let _memory = shared.value_memory.reserve(ordinal, &call).inspect_err(|_| {
-        shared.rejections.refuse_of(Reason::SessionCalls, context.minion.as_str());
+        shared.rejections.count_and_report(Reason::SessionCalls, context.minion.as_str());
     })?;
 
     let _write_permit = match &call {
@@ -766,9 +792,10 @@ async fn answer(
         // A pillar request takes the permit too, so that it waits for grains that were sent before
         // it.
         Call::Pillar(_) | Call::Facts(_) | Call::MineReport(_) => {
-            match tokio::time::timeout(time_left(), context.own_entries.acquire()).await {
+            match tokio::time::timeout(time_left(), context.unbatched_write_permit.acquire()).await
+            {
                 Ok(permit) => Some(permit.map_err(|_| CallError::Unknown)?),
-                Err(_) => return Err(late(&shared.rejections)),
+                Err(_) => return Err(deadline_expired(&shared.rejections)),
             }
         }
         Call::Accept(_)
@@ -779,7 +806,7 @@ async fn answer(
     };
 
     if time_left().is_zero() {
-        return Err(late(&shared.rejections));
+        return Err(deadline_expired(&shared.rejections));
     }
 
     let incarnation = context.attach.incarnation;
@@ -792,13 +819,13 @@ async fn answer(
         unpaid_steps: &context.unpaid_steps,
     };
 
-    carry_out(shared, &caller, call).await
+    execute_call(shared, &caller, call).await
 }
 
 /// Ends the session because of `key_status`, and immediately removes it from the roster and
 /// releases its resources.
-fn leave(shared: &Shared, context: &Who, key_status: KeyStatus) {
-    context.send_queue.end(last_words(key_status));
+fn end_for_key_status(shared: &SessionsState, context: &SessionContext, key_status: KeyStatus) {
+    context.send_queue.end(closing_messages(key_status));
     if let Some(session) = shared.roster.remove(&context.public_key, context.id) {
         shared.release(&session);
     }
@@ -806,8 +833,8 @@ fn leave(shared: &Shared, context: &Who, key_status: KeyStatus) {
 
 /// Returns the final messages for a session that ends because of `key_status`: the status and a
 /// `Bye`.
-pub(crate) fn last_words(key_status: KeyStatus) -> Vec<ToMinion> {
-    let reason = farewell(key_status).unwrap_or("the session is over").to_owned();
+pub(crate) fn closing_messages(key_status: KeyStatus) -> Vec<ToMinion> {
+    let reason = disconnect_reason(key_status).unwrap_or("the session is over").to_owned();
     vec![ToMinion::KeyStatus(key_status), ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS }]
 }
 
@@ -819,9 +846,9 @@ pub(crate) fn last_words(key_status: KeyStatus) -> Vec<ToMinion> {
 ///
 /// Also returns `Ok` if the session ends instead. Fails if the tables cannot be read or the
 /// minion's incarnation cannot be recorded.
-async fn seat(
-    shared: &Shared,
-    context: &Who,
+async fn admit_minion(
+    shared: &SessionsState,
+    context: &SessionContext,
     ordinal: Ordinal,
     previous_primary: Option<MasterId>,
 ) -> Result<(), CallError> {
@@ -829,7 +856,7 @@ async fn seat(
     // accepts minions.
     if previous_primary.is_some() {
         shared.confirm().await;
-        if let Some(reason) = shared.closed() {
+        if let Some(reason) = shared.reason_to_reject_sessions() {
             context.send_queue.end(vec![ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS }]);
             return Ok(());
         }
@@ -837,11 +864,11 @@ async fn seat(
 
     // Free capacity by ending standby sessions if necessary. Then mark the session as accepted in
     // the roster, with a capability to subscribe to the fan-out.
-    shared.make_room(previous_primary);
-    let enrolled = settle_incarnation(shared, context, ordinal).await?;
+    shared.shed_standbys(previous_primary);
+    let enrolled = record_incarnation(shared, context, ordinal).await?;
     let capability = shared.publisher.lock().admit();
     let given = shared.io.clock.monotonic();
-    let seat = Seat { ordinal, capability, given, enrolled };
+    let seat = Seat { ordinal, capability, admitted_at: given, enrolled };
     if !shared.roster.accept(&context.public_key, context.id, seat) {
         // The session was replaced or ended in the meantime, so the capability will not be used.
         shared.publisher.lock().revoke(capability);
@@ -851,14 +878,14 @@ async fn seat(
     // Check the key again. A revocation before the roster update would have missed this session.
     let key_status = shared
         .key_status(&context.minion, &context.public_key)
-        .map_err(|error| unreadable(&error))?;
+        .map_err(|error| unreadable_table_error(&error))?;
     if key_status != Some(KeyStatus::Accepted { ordinal }) {
-        leave(shared, context, key_status.unwrap_or(KeyStatus::Deleted));
+        end_for_key_status(shared, context, key_status.unwrap_or(KeyStatus::Deleted));
         return Ok(());
     }
 
-    context.shown.store(true, Ordering::Relaxed);
-    shared.presence.attach(saltern_consensus::mesh::presence::Seat {
+    context.in_presence.store(true, Ordering::Relaxed);
+    shared.presence.attach(saltern_consensus::mesh::presence::AttachedMinion {
         minion: context.minion.clone(),
         ordinal,
         since: shared.replica.now(),
@@ -868,31 +895,36 @@ async fn seat(
     });
 
     // Send the minion the master list, the start of flow control and the fan-out grant.
-    tell_master_list(shared, context);
+    send_master_list_if_newer(shared, context);
     let address = shared.fanout_address();
     let key = shared.publisher.lock().key();
     if context.attach.credit {
         shared.credit.open(&context.send_queue);
     }
 
-    context.send_queue.push(Arc::new(ToMinion::Grant(Grant { address, capability, key })));
+    context.send_queue.push(Arc::new(ToMinion::Grant(FanoutGrant { address, capability, key })));
 
     // Trigger the offers of open jobs. If the channel is full because many minions are being
     // admitted, the publishing task's sweep finds this minion a moment later.
-    let _ = shared.seated.try_send(ordinal);
+    let _ = shared.admitted.try_send(ordinal);
     Ok(())
 }
 
 /// Records the minion's incarnation in the log, unless it is already recorded, and returns the time
 /// at which it was first recorded. The minion is offered only jobs that were opened after that
 /// time.
-async fn settle_incarnation(
-    shared: &Shared,
-    context: &Who,
+async fn record_incarnation(
+    shared: &SessionsState,
+    context: &SessionContext,
     ordinal: Ordinal,
 ) -> Result<LogicalTime, CallError> {
-    let read_facts =
-        || shared.replica.tables().facts(&context.minion).map_err(|error| unreadable(&error));
+    let read_facts = || {
+        shared
+            .replica
+            .tables()
+            .facts(&context.minion)
+            .map_err(|error| unreadable_table_error(&error))
+    };
     let stored = read_facts()?;
     if let Some(facts) =
         stored.as_ref().filter(|facts| facts.incarnation == context.attach.incarnation)
@@ -917,9 +949,9 @@ async fn settle_incarnation(
 }
 
 /// Sends the master list to the minion, if the minion attached with an older list or with none.
-fn tell_master_list(shared: &Shared, context: &Who) {
+fn send_master_list_if_newer(shared: &SessionsState, context: &SessionContext) {
     let Some(signed) = shared.replica.tables().master_list() else { return };
-    let Ok(master_list) = signed.peek() else { return };
+    let Ok(master_list) = signed.decode_unverified() else { return };
     if context
         .attach
         .master_list

@@ -13,7 +13,7 @@
 //! quarter of the session capacity is free, and is ended first when capacity runs short. It does
 //! not appear in presence.
 
-use crate::sessions::roster::{Counts, SendQueue};
+use crate::sessions::roster::{SendQueue, SessionCounts};
 use saltern_wire::MasterId;
 use saltern_wire::cast;
 use saltern_wire::session::SessionRole;
@@ -35,14 +35,14 @@ pub(super) fn silence_max(role: SessionRole) -> Duration {
 }
 
 /// The percentage of a master's session capacity up to which new standby sessions are admitted.
-const FILL_PERCENT: u64 = 75;
+const ADMIT_BELOW_PERCENT: u64 = 75;
 
 /// The percentage of a master's session capacity above which standby sessions are evicted.
-const CROWDED_PERCENT: u64 = 90;
+const EVICT_ABOVE_PERCENT: u64 = 90;
 
 /// The delay before a request to fail back is repeated to the same minion. It is longer than a
 /// failback may take.
-pub(crate) const ASK_AGAIN: Duration = Duration::from_secs(30);
+pub(crate) const FAILBACK_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A standby session: an idle connection that a minion keeps to this master in case its primary
 /// master fails.
@@ -61,7 +61,11 @@ pub struct Standby {
 impl Standby {
     /// Returns the record of a standby session that starts at `now`, or `None` if `role` is
     /// primary.
-    pub(super) fn of(role: SessionRole, send_queue: &SendQueue, now: Duration) -> Option<Self> {
+    pub(super) fn from_role(
+        role: SessionRole,
+        send_queue: &SendQueue,
+        now: Duration,
+    ) -> Option<Self> {
         match role {
             SessionRole::Primary { .. } => None,
             SessionRole::Standby { primary, preferred } => {
@@ -73,20 +77,20 @@ impl Standby {
 
 /// Returns whether a master that allows `capacity` sessions in total can admit another standby
 /// session.
-pub fn fits(counts: Counts, capacity: u64) -> bool {
-    counts.attached.saturating_mul(100) < capacity.saturating_mul(FILL_PERCENT)
+pub fn fits(counts: SessionCounts, capacity: u64) -> bool {
+    counts.attached.saturating_mul(100) < capacity.saturating_mul(ADMIT_BELOW_PERCENT)
 }
 
 /// Returns the number of standby sessions to evict in order to keep free capacity for primary
 /// sessions. `capacity` is the total number of sessions that the master allows.
-pub fn excess(counts: Counts, capacity: u64) -> u64 {
-    let threshold = capacity.saturating_mul(CROWDED_PERCENT) / 100;
+pub fn excess(counts: SessionCounts, capacity: u64) -> u64 {
+    let threshold = capacity.saturating_mul(EVICT_ABOVE_PERCENT) / 100;
     counts.attached.saturating_sub(threshold).min(counts.standby)
 }
 
 /// Returns the delay before the minion at `position` in the queue may fail over from a dead master.
 /// The delays spread the failovers out to `per_second` minions per second.
-pub fn slot(position: usize, per_second: u64) -> Duration {
+pub fn failover_delay(position: usize, per_second: u64) -> Duration {
     let position = cast::saturating::<u64>(position);
     Duration::from_millis(position.saturating_mul(1000) / per_second.max(1))
 }
@@ -96,7 +100,7 @@ pub fn slot(position: usize, per_second: u64) -> Duration {
 /// A minion qualifies if it prefers this master and has been on standby here for `after`, which
 /// shows that this master has been healthy for that long. `requested_at` holds the time of the last
 /// failback request to each minion. Minions with a recent request are skipped.
-pub fn homecoming<K: Ord + Clone>(
+pub fn select_for_failback<K: Ord + Clone>(
     standbys: &[(K, Standby)],
     requested_at: &BTreeMap<K, Duration>,
     after: Duration,
@@ -104,8 +108,9 @@ pub fn homecoming<K: Ord + Clone>(
     now: Duration,
 ) -> Vec<K> {
     let is_due = |(key, standby): &&(K, Standby)| {
-        let recently_requested =
-            requested_at.get(key).is_some_and(|at| now.saturating_sub(*at) < ASK_AGAIN);
+        let recently_requested = requested_at
+            .get(key)
+            .is_some_and(|at| now.saturating_sub(*at) < FAILBACK_RETRY_INTERVAL);
         standby.preferred && now.saturating_sub(standby.since) >= after && !recently_requested
     };
 
@@ -119,12 +124,12 @@ mod tests {
     use super::*;
     use tokio_util::sync::CancellationToken;
 
-    fn counts(attached: u64, standby: u64) -> Counts {
-        Counts { attached, accepted: attached - standby, standby }
+    fn counts(attached: u64, standby: u64) -> SessionCounts {
+        SessionCounts { attached, accepted: attached - standby, standby }
     }
 
     #[test]
-    fn sessions_that_wait_never_take_the_room_of_those_that_work() {
+    fn standby_sessions_never_displace_primary_sessions() {
         for (attached, standby, admits, evicted) in [
             (0, 0, true, 0),
             (74, 20, true, 0),
@@ -139,14 +144,14 @@ mod tests {
     }
 
     #[test]
-    fn minions_of_a_dead_master_take_turns() {
+    fn failovers_from_a_dead_master_are_spread_over_time() {
         let delays: Vec<u128> =
-            [0, 1, 500, 2000].map(|position| slot(position, 1000).as_millis()).into();
+            [0, 1, 500, 2000].map(|position| failover_delay(position, 1000).as_millis()).into();
         assert_eq!(delays, [0, 1, 500, 2000]);
     }
 
     #[test]
-    fn minions_come_home_after_a_time_a_few_at_once_and_only_those_who_want() {
+    fn failback_respects_preference_delay_and_budget() {
         let second = Duration::from_secs(1);
         let standby = |since: u32, preferred| {
             let (send_queue, _) = SendQueue::new(CancellationToken::new());
@@ -164,7 +169,7 @@ mod tests {
         // A minion qualifies after 120 s on standby.
         let mut requested_at = BTreeMap::new();
         let select = |requested_at: &BTreeMap<u32, Duration>, budget, now: u32| {
-            homecoming(&standbys, requested_at, second * 120, budget, second * now)
+            select_for_failback(&standbys, requested_at, second * 120, budget, second * now)
         };
         assert_eq!(select(&requested_at, 9, 119), [0; 0]);
         assert_eq!(

@@ -7,14 +7,14 @@
 //! exhaust the limit on open jobs or flood the audit log.
 
 use super::calls::Caller;
-use super::{RETRY_AFTER_MS, Sessions, Shared};
-use crate::inbox::unreadable;
+use super::{RETRY_AFTER_MS, Sessions, SessionsState};
+use crate::inbox::unreadable_table_error;
 use crate::submit::Jobs;
 use parking_lot::Mutex;
 use saltern_store::Tables;
-use saltern_wire::api::Submit;
-use saltern_wire::plan::{HASH_KEY, PlanId, Startup};
-use saltern_wire::session::{Answer, CallError};
+use saltern_wire::api::SubmitJobRequest;
+use saltern_wire::plan::{HASH_KEY, PlanId, StartupStates};
+use saltern_wire::session::{CallError, CallResponse};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{LogIndex, Map, Ordinal, RequestId};
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ const USER: &str = "startup_states";
 const NAMES_BYTES_MAX: usize = 4096;
 
 /// The minimum time between two `startup_states` jobs of one minion at one master.
-const STARTUP_PAUSE: Duration = Duration::from_secs(30);
+const STARTUP_INTERVAL_MIN: Duration = Duration::from_secs(30);
 
 /// The time that a minion has to accept its `startup_states` job, in milliseconds. It is generous
 /// because all minions start at once after a power cut.
@@ -45,16 +45,16 @@ const STARTUP_TTL_MS: u64 = 3_600_000;
 
 /// The state needed to submit `startup_states` jobs and to limit their rate.
 #[derive(Default)]
-pub(super) struct Startups {
+pub(super) struct StartupJobs {
     jobs: OnceLock<Arc<Jobs>>,
     /// The monotonic time of each minion's last admitted request.
-    asked: Mutex<BTreeMap<Ordinal, Duration>>,
+    last_request: Mutex<BTreeMap<Ordinal, Duration>>,
 }
 
 impl Sessions {
     /// Enables `startup_states` by providing the handle through which their jobs are submitted.
     /// Until then, such requests are refused as busy.
-    pub fn submit_through(&self, jobs: Arc<Jobs>) {
+    pub fn enable_startup_states(&self, jobs: Arc<Jobs>) {
         self.shared.startups.jobs.get_or_init(|| jobs);
     }
 }
@@ -64,11 +64,11 @@ impl Sessions {
 /// Fails with `Invalid` if the minion has no timely return for the plan, or if it has more than
 /// [`HASHES_MAX`] states.
 pub(super) async fn plan(
-    shared: &Shared,
+    shared: &SessionsState,
     caller: &Caller<'_>,
     id: PlanId,
-) -> Result<(Answer, LogIndex), CallError> {
-    let read = || hashes(shared.replica.tables(), id, caller.ordinal);
+) -> Result<(CallResponse, LogIndex), CallError> {
+    let read = || read_plan_hashes(shared.replica.tables(), id, caller.ordinal);
     let mut hashes = read()?;
     if hashes.is_none() {
         // This master may be behind the one that offered the job.
@@ -79,7 +79,7 @@ pub(super) async fn plan(
 
     let reason = match hashes {
         Some(hashes) if hashes.len() <= HASHES_MAX => {
-            return Ok((Answer::Plan(hashes), shared.replica.revision()));
+            return Ok((CallResponse::Plan(hashes), shared.replica.revision()));
         }
         Some(_) => format!(
             "the plan has more than {HASHES_MAX} states for this minion; plan fewer SLS at a time"
@@ -96,14 +96,20 @@ pub(super) async fn plan(
 ///
 /// Returns `None` if the return is missing, was recorded later than `id.within` after the job
 /// opened, or lacks a hash for any state.
-fn hashes(tables: &Tables, id: PlanId, ordinal: Ordinal) -> Result<Option<Vec<String>>, CallError> {
-    let Some(record) = tables.return_of(&id.jid, ordinal).map_err(|error| unreadable(&error))?
+fn read_plan_hashes(
+    tables: &Tables,
+    id: PlanId,
+    ordinal: Ordinal,
+) -> Result<Option<Vec<String>>, CallError> {
+    let Some(record) =
+        tables.return_of(&id.jid, ordinal).map_err(|error| unreadable_table_error(&error))?
     else {
         return Ok(None);
     };
 
     if let Some(within) = id.within {
-        let opened = tables.opened(&id.jid).map_err(|error| unreadable(&error))?;
+        let opened =
+            tables.job_opened_at(&id.jid).map_err(|error| unreadable_table_error(&error))?;
         if opened.is_none_or(|opened| record.recorded.since(opened) > within) {
             return Ok(None);
         }
@@ -122,18 +128,18 @@ fn hashes(tables: &Tables, id: PlanId, ordinal: Ordinal) -> Result<Option<Vec<St
 /// Fails with `Busy` if the master cannot take the job now. Fails with `Invalid` if an earlier
 /// startup job is still open or very recent, or if the submission is refused.
 pub(super) async fn startup(
-    shared: &Shared,
+    shared: &SessionsState,
     caller: &Caller<'_>,
     agent: u64,
-    startup: Startup,
-) -> Result<(Answer, LogIndex), CallError> {
+    startup: StartupStates,
+) -> Result<(CallResponse, LogIndex), CallError> {
     let tables = shared.replica.tables();
     let submit = submission(caller, startup)?;
     let jobs =
         shared.startups.jobs.get().ok_or(CallError::Busy { retry_after_ms: RETRY_AFTER_MS })?;
 
     let Some(request) = unused_request(tables, caller, agent)? else {
-        return Ok((Answer::Done, shared.replica.revision()));
+        return Ok((CallResponse::Done, shared.replica.revision()));
     };
 
     // When a whole fleet starts at once, leave half of the open-job limit for operators' jobs.
@@ -145,7 +151,7 @@ pub(super) async fn startup(
     let mut open_jobs = tables
         .open_jobs_for(caller.ordinal)
         .into_iter()
-        .filter_map(|open| tables.signed_job(&open.jid).ok()??.peek().ok());
+        .filter_map(|open| tables.signed_job(&open.jid).ok()??.decode_unverified().ok());
 
     if open_jobs.any(|job| job.user == USER)
         || !shared.startups.admit(caller.ordinal, shared.io.clock.monotonic())
@@ -156,7 +162,7 @@ pub(super) async fn startup(
     }
 
     match jobs.submit(submit, USER, request).await {
-        Ok((_, revision)) => Ok((Answer::Done, revision)),
+        Ok((_, revision)) => Ok((CallResponse::Done, revision)),
         Err(failure) => Err(CallError::Invalid(failure.message)),
     }
 }
@@ -174,7 +180,7 @@ fn unused_request(
     let mut hash = blake3::hash(format!("{USER} {} {agent}", caller.minion).as_bytes());
     loop {
         let request = RequestId::from_bytes(std::array::from_fn(|at| hash.as_bytes()[at]));
-        match tables.answer_to(request).map_err(|error| unreadable(&error))? {
+        match tables.stored_reply(request).map_err(|error| unreadable_table_error(&error))? {
             None => return Ok(Some(request)),
             Some((_, Ok(_))) => return Ok(None),
             Some((_, Err(_))) => hash = blake3::hash(hash.as_bytes()),
@@ -182,12 +188,13 @@ fn unused_request(
     }
 }
 
-impl Startups {
+impl StartupJobs {
     /// Records a startup request and returns `true`, unless the minion's previous request was too
     /// recent.
     fn admit(&self, ordinal: Ordinal, now: Duration) -> bool {
-        let mut last_request = self.asked.lock();
-        let is_due = last_request.get(&ordinal).is_none_or(|last| now >= *last + STARTUP_PAUSE);
+        let mut last_request = self.last_request.lock();
+        let is_due =
+            last_request.get(&ordinal).is_none_or(|last| now >= *last + STARTUP_INTERVAL_MIN);
         if is_due {
             last_request.insert(ordinal, now);
         }
@@ -196,11 +203,11 @@ impl Startups {
 }
 
 /// Builds the submission of the state job for `startup`, targeted at the calling minion only.
-fn submission(caller: &Caller<'_>, startup: Startup) -> Result<Submit, CallError> {
+fn submission(caller: &Caller<'_>, startup: StartupStates) -> Result<SubmitJobRequest, CallError> {
     let (function, names) = match startup {
-        Startup::Highstate => ("state.highstate", None),
-        Startup::Sls(names) => ("state.sls", Some(names)),
-        Startup::Top(file) => ("state.top", Some(file)),
+        StartupStates::Highstate => ("state.highstate", None),
+        StartupStates::Sls(names) => ("state.sls", Some(names)),
+        StartupStates::Top(file) => ("state.top", Some(file)),
     };
     if names.as_ref().is_some_and(|names| names.len() > NAMES_BYTES_MAX) {
         return Err(CallError::Invalid(format!(
@@ -208,7 +215,7 @@ fn submission(caller: &Caller<'_>, startup: Startup) -> Result<Submit, CallError
         )));
     }
 
-    Ok(Submit {
+    Ok(SubmitJobRequest {
         target: Target { kind: TargetKind::List, expression: caller.minion.to_string() },
         function: function.into(),
         arguments: names.into_iter().map(Into::into).collect(),

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn one_minion_holds_a_few_large_calls_and_leaves_room_for_others() {
+    fn one_minion_cannot_use_up_the_memory_for_large_calls() {
         let memory = ValueMemory::new();
         let largest = grains(FACTS_BYTES_MAX / 2);
 

@@ -4,12 +4,12 @@
 //! time.
 
 use super::roster::{QueueReceiver, SendQueue};
-use super::{RETRY_AFTER_MS, Shared};
+use super::{RETRY_AFTER_MS, SessionsState};
 use saltern_pubsub::channel::SessionError;
 use saltern_pubsub::serve::{ServedSender, ServedSession};
 use saltern_wire::fault_point;
 use saltern_wire::io::TransportError;
-use saltern_wire::session::{Answer, ToMinion};
+use saltern_wire::session::{CallResponse, ToMinion};
 use std::time::Duration;
 
 /// The time for which sending a message may make no progress before the minion is considered to
@@ -19,23 +19,23 @@ use std::time::Duration;
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The time allowed for finishing the current message after the session has been ended.
-const FINISH_WITHIN: Duration = Duration::from_secs(10);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time allowed for sending each of a session's closing messages.
-const LAST_WORDS_WITHIN: Duration = Duration::from_secs(1);
+const CLOSING_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends a `Bye` with `reason` to a minion that may not attach, and closes the connection.
 pub(super) async fn dismiss(mut served: ServedSession, reason: String) {
     let bye = ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS };
     // A failure does not matter, because the connection is closed either way.
-    let _ = tokio::time::timeout(LAST_WORDS_WITHIN, served.sender.send(&bye)).await;
+    let _ = tokio::time::timeout(CLOSING_MESSAGE_TIMEOUT, served.sender.send(&bye)).await;
 }
 
 /// Sends queued messages to the minion until the session ends, and then sends the closing messages.
 ///
 /// Ends the session if a send fails or stalls. A message that is too large is logged and skipped.
 pub(super) async fn write(
-    shared: &Shared,
+    shared: &SessionsState,
     mut sender: ServedSender,
     mut queue_receiver: QueueReceiver,
     send_queue: &SendQueue,
@@ -51,19 +51,19 @@ pub(super) async fn write(
 
         // Build the message only now, so that its time-dependent content is current.
         let has_quorum = || shared.replica.quorum().fresh;
-        let Some(message) = outbound.open(shared.io.clock.monotonic(), has_quorum) else {
+        let Some(message) = outbound.prepare(shared.io.clock.monotonic(), has_quorum) else {
             continue;
         };
         let sent = tokio::select! {
             biased;
             sent = sender.send_unless_stalled(&message, STALL_TIMEOUT) => sent,
             // A minion that reads slowly must not keep a session open that has been ended.
-            () = overdue(send_queue) => return,
+            () = finish_timeout_elapsed(send_queue) => return,
         };
 
         match sent {
             Ok(()) => {
-                if let ToMinion::Reply { result: Ok(Answer::Recorded(_)), .. } = &*message {
+                if let ToMinion::Reply { result: Ok(CallResponse::Recorded(_)), .. } = &*message {
                     fault_point!("return.acknowledge.after");
                 }
             }
@@ -77,7 +77,7 @@ pub(super) async fn write(
             }
             Err(error) => {
                 if matches!(error, SessionError::Transport(TransportError::TimedOut { .. })) {
-                    send_queue.note_unread();
+                    send_queue.mark_not_reading();
                 }
                 send_queue.end(Vec::new());
                 return;
@@ -90,13 +90,13 @@ pub(super) async fn write(
         reason: "this master ends the session".into(),
         retry_after_ms: RETRY_AFTER_MS,
     }];
-    let closing_messages = match send_queue.last_words() {
+    let closing_messages = match send_queue.final_messages() {
         [] => &default_bye,
         chosen => chosen,
     };
 
     for message in closing_messages {
-        match tokio::time::timeout(LAST_WORDS_WITHIN, sender.send(message)).await {
+        match tokio::time::timeout(CLOSING_MESSAGE_TIMEOUT, sender.send(message)).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) | Err(_) => return,
         }
@@ -105,7 +105,7 @@ pub(super) async fn write(
 
 /// Completes when the session has been ended and the time for finishing the current message has run
 /// out.
-async fn overdue(send_queue: &SendQueue) {
+async fn finish_timeout_elapsed(send_queue: &SendQueue) {
     send_queue.ended().await;
-    tokio::time::sleep(FINISH_WITHIN).await;
+    tokio::time::sleep(FINISH_TIMEOUT).await;
 }

@@ -5,15 +5,17 @@
 
 use roaring::RoaringBitmap;
 use saltern_wire::RequestId;
-use saltern_wire::api::{ApiError, ApiErrorCode, Submit};
-use saltern_wire::batch::{Batch, BatchPolicy, TURN_CLOSES_MS, WAIT_MS_MAX, WHOLE_MS};
+use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest};
+use saltern_wire::batch::{
+    BATCH_DURATION_MS_MAX, Batch, BatchPolicy, OFFER_CUTOFF_MS, WAIT_MS_MAX,
+};
 use saltern_wire::cast;
 
 /// Validates the batch and subset options of `submit`.
 ///
 /// Fails with `Invalid` if the subset is empty, the batch size is invalid, or the batch wait is too
 /// long.
-pub(super) fn check(submit: &Submit) -> Result<(), ApiError> {
+pub(super) fn check(submit: &SubmitJobRequest) -> Result<(), ApiError> {
     let refuse = |message: String| Err(ApiError::new(ApiErrorCode::Invalid, message));
     if submit.subset == Some(0) {
         return refuse("a subset of 0 minions is empty: give at least 1".into());
@@ -34,12 +36,12 @@ pub(super) fn check(submit: &Submit) -> Result<(), ApiError> {
 /// Builds the policy for a batch job. Once a minion gets a slot, it is offered the job for
 /// `ttl_ms`, and the slot times out slightly later.
 pub(super) fn policy(batch: Batch, ttl_ms: u64) -> BatchPolicy {
-    let slot_timeout_ms = ttl_ms.saturating_add(TURN_CLOSES_MS).min(WHOLE_MS);
+    let slot_timeout_ms = ttl_ms.saturating_add(OFFER_CUTOFF_MS).min(BATCH_DURATION_MS_MAX);
     BatchPolicy {
         size: batch.size,
         wait_ms: batch.wait_ms,
         failhard: batch.failhard,
-        slot_timeout_ms: slot_timeout_ms,
+        slot_timeout_ms,
     }
 }
 

@@ -4,10 +4,10 @@
 //! names would not fit in a job, and a job on many minions is the one that an operator most needs
 //! to stop. The kill job displays the target expression of the job being killed.
 
-use super::{Asker, Jobs};
+use super::{Jobs, Submitter};
 use roaring::RoaringBitmap;
 use saltern_wire::access::Actor;
-use saltern_wire::api::{ApiError, ApiErrorCode, Submit, Submitted};
+use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest, SubmittedJob};
 use saltern_wire::function::KILL_JOB;
 use saltern_wire::{JobId, LogIndex, Map, RequestId, Value};
 use std::time::Duration;
@@ -25,7 +25,7 @@ impl Jobs {
         actor: Actor,
         request: RequestId,
         timeout: Duration,
-    ) -> Result<(Submitted, LogIndex), ApiError> {
+    ) -> Result<(SubmittedJob, LogIndex), ApiError> {
         let record = self.replica.tables().job(&jid);
         let record =
             record.map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
@@ -36,7 +36,7 @@ impl Jobs {
             ));
         };
 
-        let submit = Submit {
+        let submit = SubmitJobRequest {
             target: record.job.target,
             function: KILL_JOB.into(),
             arguments: vec![Value::String(jid.to_string())],
@@ -48,8 +48,12 @@ impl Jobs {
         };
 
         let user = actor.name.clone();
-        let submitter =
-            Asker { actor: Some(actor), trace: None, user: &user, chosen: Some(running) };
+        let submitter = Submitter {
+            actor: Some(actor),
+            trace: None,
+            user: &user,
+            explicit_targets: Some(running),
+        };
         self.submit_for(submitter, submit, request, timeout).await
     }
 }
@@ -82,7 +86,7 @@ mod tests {
             running.insert(consensus.enrol(&minion, &Identity::from_seed(seed)).0);
         }
 
-        let submission = Submit {
+        let submission = SubmitJobRequest {
             target: Target::glob("*"),
             function: "cmd.run".into(),
             arguments: vec!["sleep 1000".into()],

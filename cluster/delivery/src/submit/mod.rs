@@ -26,8 +26,8 @@ use saltern_consensus::replica::Replica;
 use saltern_store::Tables;
 use saltern_store::command::{Command, CommandError, JobCommand, Reply};
 use saltern_wire::access::{Actor, Denied, Role};
-use saltern_wire::api::{ApiError, ApiErrorCode, Submit, Submitted};
-use saltern_wire::batch::{BatchPolicy, WHOLE_MS};
+use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest, SubmittedJob};
+use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
@@ -50,19 +50,19 @@ const TICK_MICROS: u64 = 100;
 
 /// The number of jids that are tried for one submission. The first one can be taken only if this
 /// master's clock went back across a restart. Each further attempt skips further ahead.
-const NAMING_ATTEMPTS: u8 = 3;
+const JID_ATTEMPTS: u8 = 3;
 
 /// The number of ticks (one second in total) by which a new attempt skips ahead of a jid that was
 /// taken.
-const NAMING_STEP_TICKS: u64 = 10_000;
+const JID_SKIP_TICKS: u64 = 10_000;
 
 /// The time allowed for a majority to confirm that the local tables are current. It is ample for
 /// one election.
-const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The minimum wait for a majority's confirmation, even without recent contact. A master that has
 /// just resumed receives a message from its leader within this time.
-const CUT_OFF: Duration = Duration::from_millis(150);
+const CONFIRM_TIMEOUT_MIN: Duration = Duration::from_millis(150);
 
 /// The maximum number of pillar targets that are resolved concurrently.
 const PILLAR_TARGETS_MAX: usize = 4;
@@ -75,13 +75,13 @@ pub const NO_MATCH: &str =
 
 /// A generator of unique, increasing jids for one master.
 #[derive(Debug)]
-pub struct Mint {
+pub struct JidGenerator {
     /// The last two digits of this master's jids, which distinguish them from other masters' jids.
     slot: u64,
     last_tick: u64,
 }
 
-impl Mint {
+impl JidGenerator {
     /// Creates the generator for the master `id`. All its jids have a time later than `after`.
     pub fn new(id: MasterId, after: LogicalTime) -> Self {
         Self {
@@ -92,7 +92,7 @@ impl Mint {
 
     /// Returns the next jid and the time that it encodes. That time is the tick of `now`, or the
     /// first unused tick if that is later.
-    pub fn mint(&mut self, now: LogicalTime) -> (JobId, LogicalTime) {
+    pub fn next_jid(&mut self, now: LogicalTime) -> (JobId, LogicalTime) {
         let tick = (now.unix_micros() / TICK_MICROS).max(self.last_tick + 1);
         self.last_tick = tick;
         let time = LogicalTime::from_unix_micros(tick * TICK_MICROS);
@@ -107,16 +107,16 @@ impl Mint {
 
 /// The originator of a job, with the details of a submission that do not come from the request
 /// body.
-struct Asker<'a> {
+struct Submitter<'a> {
     actor: Option<Actor>,
     trace: Option<TraceParent>,
     user: &'a str,
     /// An explicit set of minion ordinals. If set, the target expression is not resolved.
-    chosen: Option<RoaringBitmap>,
+    explicit_targets: Option<RoaringBitmap>,
 }
 
 /// A signed job that is ready to be proposed to the log.
-struct Opening {
+struct JobProposal {
     job: Signed<Job>,
     batch_policy: Option<BatchPolicy>,
     actor: Option<Actor>,
@@ -128,7 +128,7 @@ pub struct Jobs {
     replica: Arc<dyn Replica>,
     cluster: ClusterId,
     identity: Arc<Identity>,
-    mint: Mutex<Mint>,
+    mint: Mutex<JidGenerator>,
     pillar: Option<saltern_pillar::Pillars>,
     /// The threads that match operators' targets. Minions' targets run on other threads, so they
     /// cannot delay a job.
@@ -149,7 +149,7 @@ impl Jobs {
         cluster: ClusterId,
         identity: Arc<Identity>,
     ) -> Self {
-        let mint = Mutex::new(Mint::new(replica.id(), LogicalTime::ZERO));
+        let mint = Mutex::new(JidGenerator::new(replica.id(), LogicalTime::ZERO));
         let matching = FairWorkers::new(replica.blocking_runtime());
         let pillar_targets = FairSemaphore::new(PILLAR_TARGETS_MAX, PILLAR_TARGETS_WAITING_MAX);
         Self { replica, cluster, identity, mint, pillar: None, matching, pillar_targets }
@@ -162,12 +162,12 @@ impl Jobs {
     /// Fails in the same cases as [`Self::submit_as`], but no permissions are checked.
     pub async fn submit(
         &self,
-        submit: Submit,
+        submit: SubmitJobRequest,
         user: &str,
         request: RequestId,
-    ) -> Result<(Submitted, LogIndex), ApiError> {
+    ) -> Result<(SubmittedJob, LogIndex), ApiError> {
         self.submit_for(
-            Asker { actor: None, trace: None, user, chosen: None },
+            Submitter { actor: None, trace: None, user, explicit_targets: None },
             submit,
             request,
             PROPOSE_TIMEOUT,
@@ -188,12 +188,13 @@ impl Jobs {
         &self,
         actor: Actor,
         trace: Option<TraceParent>,
-        submit: Submit,
+        submit: SubmitJobRequest,
         request: RequestId,
         timeout: Duration,
-    ) -> Result<(Submitted, LogIndex), ApiError> {
+    ) -> Result<(SubmittedJob, LogIndex), ApiError> {
         let user = actor.name.clone();
-        let submitter = Asker { actor: Some(actor), trace, user: &user, chosen: None };
+        let submitter =
+            Submitter { actor: Some(actor), trace, user: &user, explicit_targets: None };
         self.submit_for(submitter, submit, request, timeout).await
     }
 
@@ -201,11 +202,11 @@ impl Jobs {
     /// submitting a job end here.
     async fn submit_for(
         &self,
-        Asker { actor, trace, user, chosen }: Asker<'_>,
-        submit: Submit,
+        Submitter { actor, trace, user, explicit_targets: chosen }: Submitter<'_>,
+        submit: SubmitJobRequest,
         request: RequestId,
         timeout: Duration,
-    ) -> Result<(Submitted, LogIndex), ApiError> {
+    ) -> Result<(SubmittedJob, LogIndex), ApiError> {
         check(&submit, user)?;
         let mut call = invocation(&submit)?;
         let tables = self.replica.tables();
@@ -218,14 +219,14 @@ impl Jobs {
         // Without contact, an election may be in progress. The longer contact has been lost, the
         // less it is worth waiting.
         let confirm_timeout = if quorum.contact {
-            CONFIRM_WITHIN
+            CONFIRM_TIMEOUT
         } else {
-            CONFIRM_WITHIN.saturating_sub(without_contact).max(CUT_OFF)
+            CONFIRM_TIMEOUT.saturating_sub(without_contact).max(CONFIRM_TIMEOUT_MIN)
         };
-        self.replica.confirm(confirm_timeout.min(timeout)).await.map_err(failure_of)?;
+        self.replica.confirm(confirm_timeout.min(timeout)).await.map_err(propose_error_to_api)?;
 
         // A retried request returns the job that it opened the first time.
-        if let Some(first) = self.recall(request)? {
+        if let Some(first) = self.find_earlier_submission(request)? {
             return Ok(first);
         }
 
@@ -235,7 +236,7 @@ impl Jobs {
             Some(chosen) => (chosen, Vec::new()),
             None => self.resolve(actor.as_ref(), &submit.target).await?,
         };
-        let planned = match plan::complete(tables, &mut call, &mut targets) {
+        let planned = match plan::fill_in_from_plan(tables, &mut call, &mut targets) {
             // Let the state machine refuse and audit this job, so that a caller without permission
             // learns nothing about plans.
             Err(_) if plan::is_forbidden(tables, actor.as_ref(), &call, &targets) => None,
@@ -258,7 +259,9 @@ impl Jobs {
         targets.optimize();
 
         // Only a current member of the cluster may sign a job.
-        let Some(master_list) = tables.master_list().and_then(|signed| signed.peek().ok()) else {
+        let Some(master_list) =
+            tables.master_list().and_then(|signed| signed.decode_unverified().ok())
+        else {
             return Err(ApiError::new(
                 ApiErrorCode::NoQuorum,
                 "this master has not caught up with its cluster yet",
@@ -282,7 +285,7 @@ impl Jobs {
             master: self.replica.id(),
             nested: call.nested(),
             revisions: revisions
-                .or_else(|| Revisions::are_named_for(&call).then(|| tables.revisions())),
+                .or_else(|| Revisions::are_needed_by(&call).then(|| tables.revisions())),
             function: call.function,
             arguments: call.arguments,
             keywords: call.keywords,
@@ -294,14 +297,14 @@ impl Jobs {
             opened: LogicalTime::ZERO,
             // A batch ends when its last slot does. The timeout of each slot is in the batch
             // policy.
-            ttl_ms: if batch_policy.is_some() { WHOLE_MS } else { ttl_ms },
+            ttl_ms: if batch_policy.is_some() { BATCH_DURATION_MS_MAX } else { ttl_ms },
             batched: batch_policy.is_some(),
             trace,
         };
 
         // Sign and propose the job, and try a later jid if this one is taken.
-        for attempt in 0..NAMING_ATTEMPTS {
-            (job.jid, job.opened) = self.name(attempt);
+        for attempt in 0..JID_ATTEMPTS {
+            (job.jid, job.opened) = self.generate_jid(attempt);
             let signed = Signed::new(&job, &self.identity);
             if signed.len() > JOB_BYTES_MAX {
                 let message = format!(
@@ -311,22 +314,26 @@ impl Jobs {
                 return Err(ApiError::new(ApiErrorCode::Invalid, message));
             }
 
-            let proposal = Opening { job: signed, batch_policy, actor: actor.clone() };
-            if let Some(opened) = self.open(proposal, named(request, attempt), timeout).await? {
+            let proposal = JobProposal { job: signed, batch_policy, actor: actor.clone() };
+            if let Some(opened) =
+                self.open(proposal, request_id_for_attempt(request, attempt), timeout).await?
+            {
                 return Ok(opened);
             }
         }
 
-        let message =
-            format!("no free job id after {NAMING_ATTEMPTS} attempts: submit the job again");
+        let message = format!("no free job id after {JID_ATTEMPTS} attempts: submit the job again");
         Err(ApiError::new(ApiErrorCode::Busy, message))
     }
 
     /// Returns the job that `request` has already opened, with its log index, or `None` if the
     /// local tables have no such job. A retry thus finds its job even if the target now matches
     /// other minions.
-    fn recall(&self, request: RequestId) -> Result<Option<(Submitted, LogIndex)>, ApiError> {
-        let answered = self.replica.tables().answer_to(request);
+    fn find_earlier_submission(
+        &self,
+        request: RequestId,
+    ) -> Result<Option<(SubmittedJob, LogIndex)>, ApiError> {
+        let answered = self.replica.tables().stored_reply(request);
         let answered =
             answered.map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
         Ok(answered.and_then(|(revision, applied)| match applied {
@@ -345,21 +352,21 @@ impl Jobs {
     }
 
     /// Generates the jid and opening time for the given attempt. Later attempts skip ahead in time.
-    fn name(&self, attempt: u8) -> (JobId, LogicalTime) {
+    fn generate_jid(&self, attempt: u8) -> (JobId, LogicalTime) {
         let now = self.replica.now().max(self.replica.tables().time());
         let mut mint = self.mint.lock();
-        mint.skip(u64::from(attempt) * NAMING_STEP_TICKS);
-        mint.mint(now)
+        mint.skip(u64::from(attempt) * JID_SKIP_TICKS);
+        mint.next_jid(now)
     }
 
     /// Proposes a signed job to the log, and converts the outcome to an API result. Returns `None`
     /// if the jid is already taken.
     async fn open(
         &self,
-        Opening { job, batch_policy, actor }: Opening,
+        JobProposal { job, batch_policy, actor }: JobProposal,
         request: RequestId,
         timeout: Duration,
-    ) -> Result<Option<(Submitted, LogIndex)>, ApiError> {
+    ) -> Result<Option<(SubmittedJob, LogIndex)>, ApiError> {
         let command = Command::Job(match batch_policy {
             None => JobCommand::Open { job },
             Some(batch_policy) => JobCommand::OpenBatch { job, policy: batch_policy },
@@ -368,7 +375,7 @@ impl Jobs {
         let proposal =
             ProposeRequest::control(command).with_id(request).on_behalf_of(actor).within(timeout);
         let committed = self.replica.propose(proposal).await;
-        let committed = committed.map_err(failure_of)?;
+        let committed = committed.map_err(propose_error_to_api)?;
 
         let api_error = match committed.applied {
             Ok(Reply::Opened { jid, minions }) => {
@@ -415,9 +422,10 @@ impl Jobs {
 
 /// Builds the API response for the opened job `jid`, with an explanation for each listed id that
 /// matched no minion.
-pub fn submitted(tables: &Tables, jid: JobId, targeted: Vec<MinionId>) -> Submitted {
-    let job = tables.signed_job(&jid).ok().flatten().and_then(|signed| signed.peek().ok());
-    Submitted {
+pub fn submitted(tables: &Tables, jid: JobId, targeted: Vec<MinionId>) -> SubmittedJob {
+    let job =
+        tables.signed_job(&jid).ok().flatten().and_then(|signed| signed.decode_unverified().ok());
+    SubmittedJob {
         jid,
         targeted,
         unmatched: explain_unmatched(tables, &job.map(|job| job.unmatched).unwrap_or_default()),
@@ -442,7 +450,7 @@ fn no_match(actor: Option<&Actor>) -> ApiError {
 ///
 /// Fails with `Invalid` if the function name, the user name, the arguments, the batch options or
 /// the time to live are malformed or out of range.
-pub fn check(submit: &Submit, user: &str) -> Result<(), ApiError> {
+pub fn check(submit: &SubmitJobRequest, user: &str) -> Result<(), ApiError> {
     let refuse = |message: String| Err(ApiError::new(ApiErrorCode::Invalid, message));
     let function = &submit.function;
     let is_identifier = |part: &str| {
@@ -487,8 +495,8 @@ pub fn check(submit: &Submit, user: &str) -> Result<(), ApiError> {
 
 /// Builds the function call for a submission. This is the only place where a job's raw command-line
 /// arguments are split into positional and keyword arguments.
-fn invocation(submit: &Submit) -> Result<Invocation, ApiError> {
-    let Submit { function, arguments, keywords, raw_arguments: words, .. } = submit;
+fn invocation(submit: &SubmitJobRequest) -> Result<Invocation, ApiError> {
+    let SubmitJobRequest { function, arguments, keywords, raw_arguments: words, .. } = submit;
     if words.is_empty() {
         return Ok(Invocation {
             function: function.clone(),
@@ -505,7 +513,7 @@ fn invocation(submit: &Submit) -> Result<Invocation, ApiError> {
 ///
 /// The state machine stores a refusal under its request id, so each further attempt needs a new id.
 /// The ids are deterministic, so a retried request makes the same attempts and finds their replies.
-fn named(request: RequestId, attempt: u8) -> RequestId {
+fn request_id_for_attempt(request: RequestId, attempt: u8) -> RequestId {
     if attempt == 0 {
         return request;
     }
@@ -517,9 +525,9 @@ fn named(request: RequestId, attempt: u8) -> RequestId {
 
 /// Converts the error of a failed proposal into an API error whose message states whether anything
 /// was written.
-pub fn failure_of(error: ProposeError) -> ApiError {
+pub fn propose_error_to_api(error: ProposeError) -> ApiError {
     let (code, message) = match error {
-        ProposeError::NoRoom(room) => {
+        ProposeError::NoDiskSpace(room) => {
             return ApiError::new(ApiErrorCode::Busy, format!("{room}; nothing was written"));
         }
         ProposeError::NoQuorum => {
@@ -542,35 +550,35 @@ mod tests {
     use saltern_wire::{Map, Value};
 
     #[test]
-    fn a_mint_never_uses_a_tick_twice_and_never_goes_back() {
+    fn jids_strictly_increase_even_if_the_clock_goes_back() {
         let time = |micros: u64| LogicalTime::from_unix_micros(1_795_392_390_000_000 + micros);
-        let mut mint = Mint::new(MasterId(107), LogicalTime::ZERO);
-        let mut last = mint.mint(time(0)).0;
+        let mut mint = JidGenerator::new(MasterId(107), LogicalTime::ZERO);
+        let mut last = mint.next_jid(time(0)).0;
         assert_eq!(last.to_string(), "20261123000630000007", "the slot is the id modulo 100");
 
         for micros in [0, 50, 99, 100, 5_000, 10, 5_100] {
-            let (jid, opened) = mint.mint(time(micros));
+            let (jid, opened) = mint.next_jid(time(micros));
             assert!(jid > last, "{jid} after {last}");
             assert_eq!(JobId::mint(opened, 7), jid, "the job opened when its name says");
             last = jid;
         }
 
-        mint.skip(NAMING_STEP_TICKS);
-        assert!(mint.mint(time(0)).1 > time(1_000_000), "a second later");
+        mint.skip(JID_SKIP_TICKS);
+        assert!(mint.next_jid(time(0)).1 > time(1_000_000), "a second later");
     }
 
     #[test]
-    fn attempts_have_names_of_their_own_that_a_retry_finds_again() {
+    fn each_attempt_has_its_own_deterministic_request_id() {
         let request = RequestId::from_bytes([9; 16]);
-        assert_eq!(named(request, 0), request);
-        assert_eq!(named(request, 1), named(request, 1));
-        assert_ne!(named(request, 1), named(request, 2));
-        assert_ne!(named(request, 1), request);
+        assert_eq!(request_id_for_attempt(request, 0), request);
+        assert_eq!(request_id_for_attempt(request, 1), request_id_for_attempt(request, 1));
+        assert_ne!(request_id_for_attempt(request, 1), request_id_for_attempt(request, 2));
+        assert_ne!(request_id_for_attempt(request, 1), request);
     }
 
     #[test]
-    fn wrong_submissions_are_refused_with_what_is_wrong() {
-        let submit = |function: &str, ttl_ms| Submit {
+    fn invalid_submissions_are_refused_with_the_reason() {
+        let submit = |function: &str, ttl_ms| SubmitJobRequest {
             target: Target::glob("*"),
             function: function.into(),
             arguments: vec![Value::Null],
@@ -602,8 +610,10 @@ mod tests {
         }
 
         assert!(check(&submit("test.ping", None), "").is_err());
-        let both =
-            check(&Submit { raw_arguments: vec!["a".into()], ..submit("test.arg", None) }, "root");
+        let both = check(
+            &SubmitJobRequest { raw_arguments: vec!["a".into()], ..submit("test.arg", None) },
+            "root",
+        );
         assert!(both.expect_err("both").message.contains("words beside arguments or keywords"));
     }
 }

@@ -15,7 +15,7 @@ use saltern_wire::plan::{APPLY_PLAN, PLAN, PlanId};
 use saltern_wire::{Ordinal, Value};
 
 /// The properties, other than arguments, that a `state.apply_plan` job inherits from its plan.
-pub(super) struct Planned {
+pub(super) struct PlanProperties {
     pub revisions: Revisions,
     /// Whether an admin made the plan. An operator's `pillar=` argument does not become trusted
     /// just because an admin applies the plan.
@@ -26,17 +26,17 @@ pub(super) struct Planned {
 /// minions. Returns the properties that the job inherits, or `None` for any other function.
 ///
 /// Fails with `Invalid` if the call is malformed, and with `NotFound` if the plan does not exist.
-pub(super) fn complete(
+pub(super) fn fill_in_from_plan(
     tables: &Tables,
     call: &mut Invocation,
     targets: &mut RoaringBitmap,
-) -> Result<Option<Planned>, ApiError> {
+) -> Result<Option<PlanProperties>, ApiError> {
     if call.function != APPLY_PLAN {
         return Ok(None);
     }
 
     let PlanId { jid, within } =
-        id_in(call).map_err(|message| ApiError::new(ApiErrorCode::Invalid, message))?;
+        parse_plan_id(call).map_err(|message| ApiError::new(ApiErrorCode::Invalid, message))?;
     let record = tables
         .job(&jid)
         .map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
@@ -81,7 +81,7 @@ pub(super) fn complete(
         });
     }
 
-    Ok(Some(Planned { revisions, by_admin: plan.job.by_admin }))
+    Ok(Some(PlanProperties { revisions, by_admin: plan.job.by_admin }))
 }
 
 /// Returns whether `actor` uses a token that does not permit `call` on `targets`.
@@ -97,7 +97,7 @@ pub(super) fn is_forbidden(
 }
 
 /// Parses the plan id, which must be the only argument of `call`.
-fn id_in(call: &Invocation) -> Result<PlanId, String> {
+fn parse_plan_id(call: &Invocation) -> Result<PlanId, String> {
     match call.arguments.first().or(call.keywords.get("plan")) {
         Some(Value::String(text)) if call.arguments.len() + call.keywords.len() == 1 => {
             text.parse::<PlanId>().map_err(|error| error.to_string())

@@ -10,14 +10,14 @@
 //! target requires permission to read the pillar.
 
 use super::Jobs;
-use crate::target::failure_of_selection;
+use crate::target::selection_api_error;
 use roaring::RoaringBitmap;
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_pillar::Pillars;
 use saltern_store::Tables;
 use saltern_store::view::SelectError;
 use saltern_wire::MinionId;
-use saltern_wire::access::{Actor, Grant, Sight};
+use saltern_wire::access::{Actor, Grant, ReadScope};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::function::Invocation;
 use saltern_wire::target::{Budget, Matcher, Target, TargetError};
@@ -28,13 +28,13 @@ use std::sync::Arc;
 type Resolved = (RoaringBitmap, Vec<MinionId>);
 
 /// A target to resolve, with the permissions of the caller who submitted it.
-struct Request {
+struct ResolveRequest {
     tables: Arc<Tables>,
     target: Target,
     caller: String,
     grant: Grant,
     /// The minions whose data the caller may read.
-    sight: Sight,
+    scope: ReadScope,
 }
 
 impl Jobs {
@@ -58,7 +58,7 @@ impl Jobs {
         actor: Option<&Actor>,
         target: &Target,
     ) -> Result<Resolved, ApiError> {
-        let request = Arc::new(Request::new(self.replica.tables(), actor, target));
+        let request = Arc::new(ResolveRequest::new(self.replica.tables(), actor, target));
         if let Some(resolved) = request.resolve_quickly() {
             return Ok(resolved);
         }
@@ -71,7 +71,7 @@ impl Jobs {
             (Err(SelectError::Target(TargetError::PillarIsPrivate)), Some(pillar)) => {
                 self.resolve_by_pillar(pillar, request).await
             }
-            (resolved, _) => resolved.map_err(failure_of_selection),
+            (resolved, _) => resolved.map_err(selection_api_error),
         }
     }
 
@@ -79,11 +79,11 @@ impl Jobs {
     async fn resolve_by_pillar(
         &self,
         pillar: &Pillars,
-        request: Arc<Request>,
+        request: Arc<ResolveRequest>,
     ) -> Result<Resolved, ApiError> {
         // The compiled target stays in memory while pillars are rendered, so only a few may exist
         // at a time.
-        let permit = self.pillar_targets.enter(request.caller.clone()).await;
+        let permit = self.pillar_targets.acquire(request.caller.clone()).await;
         let _permit = permit.map_err(|full| {
             ApiError::new(ApiErrorCode::Busy, format!("{full}: ask for less at once"))
         })?;
@@ -93,27 +93,27 @@ impl Jobs {
             self.matching.run(&request.caller, move || queued.compile_for_pillar()).await??;
 
         let found = pillar
-            .resolve(matcher, budget, &request.sight, &self.matching, &request.caller)
+            .resolve(matcher, budget, &request.scope, &self.matching, &request.caller)
             .await?;
         Ok((found, unmatched))
     }
 }
 
-impl Request {
+impl ResolveRequest {
     fn new(tables: &Arc<Tables>, actor: Option<&Actor>, target: &Target) -> Self {
         let token = actor.and_then(|actor| tables.token(actor.token?));
-        let sight = token.as_ref().map(|token| token.record.grant.sight()).unwrap_or_default();
+        let sight = token.as_ref().map(|token| token.record.grant.read_scope()).unwrap_or_default();
 
         let grant = match actor {
             Some(Actor { token: Some(_), .. }) => {
                 token.map_or_else(Grant::viewer, |token| token.record.grant)
             }
-            Some(actor) => Grant::of(actor.role),
+            Some(actor) => Grant::from_role(actor.role),
             None => Grant::admin(),
         };
 
         let caller = actor.map(|actor| actor.name.clone()).unwrap_or_default();
-        Self { tables: Arc::clone(tables), target: target.clone(), caller, grant, sight }
+        Self { tables: Arc::clone(tables), target: target.clone(), caller, grant, scope: sight }
     }
 
     /// Resolves a target that needs only minion ids and fits the small budget for inline work.
@@ -134,7 +134,7 @@ impl Request {
     fn select(&self, matcher: &Matcher, budget: &mut Budget) -> Result<Resolved, SelectError> {
         // A target by id also selects minions outside the caller's scope, so that the state machine
         // refuses and audits the job.
-        let among = if matcher.needs_grains() { self.sight.clone() } else { Sight::default() };
+        let among = if matcher.needs_grains() { self.scope.clone() } else { ReadScope::default() };
         let found = self.tables.select(matcher, &among, budget)?;
         Ok((found, self.unmatched(matcher, budget)?))
     }
@@ -148,8 +148,10 @@ impl Request {
         matcher: &Matcher,
         budget: &mut Budget,
     ) -> Result<Vec<MinionId>, SelectError> {
-        Ok(matcher
-            .unmatched(|id| self.tables.ordinal_of(id).is_some() && self.sight.has(id), budget)?)
+        Ok(matcher.unmatched(
+            |id| self.tables.ordinal_of(id).is_some() && self.scope.contains(id),
+            budget,
+        )?)
     }
 
     /// Compiles a pillar target, and returns its matcher, the listed ids that match no minion, and
@@ -159,7 +161,8 @@ impl Request {
     /// scope.
     fn compile_for_pillar(&self) -> Result<(Matcher, Vec<MinionId>, Budget), ApiError> {
         let accepted = self.tables.accepted();
-        let in_scope = accepted.iter().map(|(_, id)| id).filter(|id| self.sight.has(id)).map(Some);
+        let in_scope =
+            accepted.iter().map(|(_, id)| id).filter(|id| self.scope.contains(id)).map(Some);
         let keywords = [("unmask".to_owned(), true.into())].into_iter().collect();
         let read_pillar =
             Invocation { function: "pillar.items".into(), keywords, ..Invocation::default() };
@@ -174,8 +177,8 @@ impl Request {
         let matcher = self
             .target
             .job_matcher(&mut budget)
-            .map_err(|error| failure_of_selection(error.into()))?;
-        let unmatched = self.unmatched(&matcher, &mut budget).map_err(failure_of_selection)?;
+            .map_err(|error| selection_api_error(error.into()))?;
+        let unmatched = self.unmatched(&matcher, &mut budget).map_err(selection_api_error)?;
         Ok((matcher, unmatched, budget))
     }
 }

@@ -10,9 +10,9 @@ use crate::presence::Presence;
 use crate::target::explain_unmatched;
 use roaring::RoaringBitmap;
 use saltern_store::{StoreError, Tables};
-use saltern_wire::access::Sight;
-use saltern_wire::api::Missing;
-use saltern_wire::api::changes::{Change, Changes, Drift, StateStatus, StateSummary};
+use saltern_wire::access::ReadScope;
+use saltern_wire::api::MissingMinion;
+use saltern_wire::api::changes::{Drift, GroupedChange, JobChanges, StateStatus, StateSummary};
 use saltern_wire::catalog;
 use saltern_wire::job::ReturnRecord;
 use saltern_wire::plan::{CAUSE_KEY, PLAN, PlanId, REFUSED};
@@ -36,22 +36,22 @@ const JOBS_PER_PAGE: usize = 64;
 const PAGES_MAX: usize = 64;
 
 /// An accumulator that groups equal state results from many minions into one summary.
-struct Grouping {
-    changes: Changes,
+struct ChangesBuilder {
+    changes: JobChanges,
     /// The distinct results, keyed by their JSON text. Each has its highest position in any
     /// minion's run order, and its entry in the summary.
-    distinct: BTreeMap<String, (usize, Change)>,
+    distinct: BTreeMap<String, (usize, GroupedChange)>,
     /// The approximate size of the summary so far.
     bytes: usize,
 }
 
 /// Parses the state results in a return's `value`, in the order in which they ran. Returns `None`
 /// if the value is not a map of state results, or has too many.
-pub fn states_of(value: &Value) -> Option<Vec<StateSummary>> {
+pub fn parse_state_results(value: &Value) -> Option<Vec<StateSummary>> {
     let mut entries: Vec<_> =
         value.as_object().filter(|states| states.len() <= STATES_MAX)?.iter().collect();
     entries.sort_by_key(|(_, entry)| entry["__run_num__"].as_u64());
-    entries.into_iter().map(|(tag, entry)| state_of(tag, entry)).collect()
+    entries.into_iter().map(|(tag, entry)| parse_state_result(tag, entry)).collect()
 }
 
 /// Summarises what the job `id` changed, or would change if it is a plan, on the minions in
@@ -63,8 +63,8 @@ pub fn changes(
     tables: &Tables,
     presence: &Presence,
     id: PlanId,
-    scope: &Sight,
-) -> Result<Option<Changes>, ViewError> {
+    scope: &ReadScope,
+) -> Result<Option<JobChanges>, ViewError> {
     let jid = id.jid;
     let Some(stored) = tables.job(&jid)? else { return Ok(None) };
 
@@ -75,13 +75,13 @@ pub fn changes(
 
     let mut minions = tables.progress(&jid)?;
     let targeted = minions.len();
-    minions.retain(|(_, minion, _)| scope.has(minion));
+    minions.retain(|(_, minion, _)| scope.contains(minion));
     minions.sort_by(|one, other| one.1.cmp(&other.1));
     if minions.is_empty() {
         return Ok(None);
     }
 
-    let changes = Changes {
+    let changes = JobChanges {
         jid,
         plan: None,
         revisions: stored.job.revisions.unwrap_or_default(),
@@ -93,7 +93,7 @@ pub fn changes(
     };
 
     // Group the returns recorded before the cut-off, and list all other minions as missing.
-    let mut grouping = Grouping { changes, distinct: BTreeMap::new(), bytes: 0 };
+    let mut grouping = ChangesBuilder { changes, distinct: BTreeMap::new(), bytes: 0 };
     let mut latest_return = stored.opened;
     for (ordinal, minion, progress) in minions.iter().cloned() {
         match tables.return_of(&jid, ordinal)? {
@@ -104,7 +104,7 @@ pub fn changes(
             late => {
                 let mut absent = missing(tables, presence, minion, progress, jid, stored.opened);
                 if late.is_some() {
-                    absent = Missing::new(absent.minion, absent.state, "it answered later");
+                    absent = MissingMinion::new(absent.minion, absent.state, "it answered later");
                 }
                 grouping.changes.missing.push(absent);
             }
@@ -124,7 +124,7 @@ pub fn changes(
     changes.missing.extend(
         explain_unmatched(tables, &stored.job.unmatched)
             .into_iter()
-            .filter(|one| scope.has(&one.minion)),
+            .filter(|one| scope.contains(&one.minion)),
     );
     Ok(Some(changes))
 }
@@ -135,8 +135,8 @@ pub fn changes(
 /// from the newest such plan. Only the newest few thousand jobs are searched.
 ///
 /// Fails with `Large` if the result is too large, and with `Store` if the tables cannot be read.
-pub fn drift(tables: &Tables, scope: &Sight) -> Result<Vec<Drift>, ViewError> {
-    let in_scope = tables.accepted().into_iter().filter(|(_, id)| scope.has(id));
+pub fn drift(tables: &Tables, scope: &ReadScope) -> Result<Vec<Drift>, ViewError> {
+    let in_scope = tables.accepted().into_iter().filter(|(_, id)| scope.contains(id));
     let in_scope: RoaringBitmap = in_scope.map(|(ordinal, _)| ordinal.0).collect();
 
     // For each set of plan arguments, the minions whose newest plan has not been found yet.
@@ -198,7 +198,7 @@ fn drift_of(
     later_jobs: &[JobId],
 ) -> Result<Option<Drift>, StoreError> {
     let Some(record) = tables.return_of(&jid, ordinal)? else { return Ok(None) };
-    let Some(mut states) = states_of(&record.outcome.value) else { return Ok(None) };
+    let Some(mut states) = parse_state_results(&record.outcome.value) else { return Ok(None) };
     states.retain(StateSummary::is_drift);
 
     for run in later_jobs {
@@ -206,8 +206,9 @@ fn drift_of(
             break;
         }
 
-        let later =
-            tables.return_of(run, ordinal)?.and_then(|record| states_of(&record.outcome.value));
+        let later = tables
+            .return_of(run, ordinal)?
+            .and_then(|record| parse_state_results(&record.outcome.value));
         let newer = later.iter().flatten().filter(|summary| {
             summary.is_drift()
                 || matches!(summary.status, StateStatus::Changed | StateStatus::Unchanged)
@@ -229,17 +230,21 @@ fn check_size(jid: JobId, bytes: usize) -> Result<(), ViewError> {
     }
 }
 
-impl Grouping {
+impl ChangesBuilder {
     /// Adds one minion's return to the summary.
     fn add(&mut self, ReturnRecord { minion, outcome, .. }: &ReturnRecord) {
-        let Some(states) = states_of(&outcome.value) else {
+        let Some(states) = parse_state_results(&outcome.value) else {
             // The return has no state results, so list its text as an error of this minion.
             let messages = outcome
                 .value
                 .as_array()
                 .map_or(std::slice::from_ref(&outcome.value), Vec::as_slice);
-            let message =
-                messages.iter().take(ERROR_CHARS_MAX).map(text).collect::<Vec<_>>().join("\n");
+            let message = messages
+                .iter()
+                .take(ERROR_CHARS_MAX)
+                .map(value_to_text)
+                .collect::<Vec<_>>()
+                .join("\n");
             let truncated = format!("{message:.ERROR_CHARS_MAX$}");
             self.bytes += list_under(&mut self.changes.errors, truncated, minion);
             return;
@@ -250,7 +255,7 @@ impl Grouping {
         let lists =
             entries.flat_map(|entry| [&entry["__template_commands__"], &entry["__commands__"]]);
         for command in lists.filter_map(Value::as_array).flatten().take(STATES_MAX) {
-            self.bytes += list_under(&mut self.changes.commands, text(command), minion);
+            self.bytes += list_under(&mut self.changes.commands, value_to_text(command), minion);
         }
 
         if states.iter().all(|state| state.status == StateStatus::Unchanged) {
@@ -266,7 +271,7 @@ impl Grouping {
             let (last_position, change) =
                 self.distinct.entry(json!(state).to_string()).or_insert_with_key(|text| {
                     self.bytes += text.len();
-                    (position, Change { state, minions: Vec::new() })
+                    (position, GroupedChange { state, minions: Vec::new() })
                 });
             *last_position = position.max(*last_position);
             self.bytes += minion.as_str().len();
@@ -276,11 +281,11 @@ impl Grouping {
 
     /// Returns the summary, with its entries in run order. At equal positions, the entry with more
     /// minions comes first.
-    fn finish(self) -> Changes {
+    fn finish(self) -> JobChanges {
         let mut distinct: Vec<_> = self.distinct.into_values().collect();
         distinct
             .sort_by_key(|(position, change)| (*position, std::cmp::Reverse(change.minions.len())));
-        Changes {
+        JobChanges {
             changes: distinct.into_iter().map(|(_, change)| change).collect(),
             ..self.changes
         }
@@ -304,12 +309,12 @@ fn list_under(
 
 /// Parses one entry of a state return, whose `tag` has Salt's form `module_|-id_|-name_|-function`.
 /// Returns `None` if the entry is malformed.
-fn state_of(tag: &str, entry: &Value) -> Option<StateSummary> {
+fn parse_state_result(tag: &str, entry: &Value) -> Option<StateSummary> {
     let module = tag.split_once("_|-")?.0;
     let function = tag.rsplit_once("_|-")?.1;
 
     let [id, name, source, comment] =
-        ["__id__", "name", "__source__", "comment"].map(|key| text(&entry[key]));
+        ["__id__", "name", "__source__", "comment"].map(|key| value_to_text(&entry[key]));
     let mut changes = entry.get("changes")?.clone();
     let cause = serde_json::from_value(entry[CAUSE_KEY].clone()).ok();
     let status = match entry.get("result")?.as_bool() {
@@ -342,7 +347,7 @@ fn state_of(tag: &str, entry: &Value) -> Option<StateSummary> {
 }
 
 /// Converts a JSON value to text. A string has no quotes, and `null` becomes an empty string.
-fn text(value: &Value) -> String {
+fn value_to_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Null => String::new(),

@@ -7,8 +7,8 @@
 //! exceed limits. Their events have revision zero. They reflect only this master's view, and have
 //! no defined order relative to the other events.
 
-use crate::presence::{Change, Presence};
-use crate::watch::presence::of_change;
+use crate::presence::{Presence, PresenceChange};
+use crate::watch::presence::presence_events;
 use crate::watch::ring::{Cursor, Gap, Ring};
 use futures::Stream;
 use parking_lot::Mutex;
@@ -32,19 +32,19 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
 /// The number of log entries that a stream reads from the ring buffer at a time.
-const PAGE: usize = 64;
+const ENTRIES_PER_READ: usize = 64;
 
 /// A shared buffer of the newest applied log entries, from which event streams read.
 #[derive(Clone)]
-pub struct Newest {
+pub struct RecentEntries {
     ring: Arc<Mutex<Ring>>,
     /// The signal that wakes the streams when entries are added.
     pushed: Arc<watch::Sender<()>>,
 }
 
-impl Newest {
+impl RecentEntries {
     /// Creates a buffer that receives every entry that `replica` applies from now on.
-    pub fn of(replica: &dyn Replica) -> Self {
+    pub fn observing(replica: &dyn Replica) -> Self {
         let newest = Self { ring: Arc::new(Mutex::new(Ring::new(0))), pushed: Arc::default() };
         let observer = newest.clone();
         replica.observe(Box::new(move |entries| observer.push(entries)));
@@ -68,12 +68,12 @@ impl Newest {
 }
 
 /// The state of one event stream: its position in the log and its subscriptions.
-struct Source {
+struct EventStream {
     replica: Arc<dyn Replica>,
-    newest: Newest,
+    newest: RecentEntries,
     cursor: Cursor,
     pushed: watch::Receiver<()>,
-    changes: broadcast::Receiver<Change>,
+    changes: broadcast::Receiver<PresenceChange>,
     notices: broadcast::Receiver<Notice>,
     quarantined: Option<broadcast::Receiver<(MasterId, String)>>,
     /// The events that are ready to be sent.
@@ -87,7 +87,7 @@ struct Source {
 /// presence changes.
 pub fn events(
     replica: Arc<dyn Replica>,
-    newest: Newest,
+    newest: RecentEntries,
     presence: &Presence,
     rejections: &RejectionLog,
     from: Option<Cursor>,
@@ -97,8 +97,8 @@ pub fn events(
 
     let notices = rejections.subscribe();
     let quarantined = replica.quarantined();
-    let cursor = from.unwrap_or_else(|| Cursor::behind(newest.ring.lock().newest()));
-    let source = Source {
+    let cursor = from.unwrap_or_else(|| Cursor::after_entry(newest.ring.lock().newest()));
+    let source = EventStream {
         replica,
         newest,
         cursor,
@@ -114,7 +114,7 @@ pub fn events(
     })
 }
 
-impl Source {
+impl EventStream {
     /// Waits for the next event. Returns `None` once the master shuts down.
     async fn next(&mut self) -> Option<Event> {
         loop {
@@ -125,7 +125,7 @@ impl Source {
             // Mark the signal as seen before reading, so that entries pushed during the read wake
             // this stream again.
             self.pushed.borrow_and_update();
-            if self.read() {
+            if self.read_entries() {
                 continue;
             }
 
@@ -134,21 +134,21 @@ impl Source {
             tokio::select! {
                 pushed = self.pushed.changed() => pushed.ok()?,
                 notice = self.notices.recv() => match notice {
-                    Ok(notice) => self.queue.push_back(of_notice(notice, now)),
-                    Err(RecvError::Lagged(missed)) => self.queue.push_back(lag(missed, now)),
+                    Ok(notice) => self.queue.push_back(notice_event(notice, now)),
+                    Err(RecvError::Lagged(missed)) => self.queue.push_back(lag_event(missed, now)),
                     Err(RecvError::Closed) => return None,
                 },
                 change = self.changes.recv() => match change {
                     Ok(change) => {
-                        let events = of_change(&change, self.replica.tables(), self.replica.now());
+                        let events = presence_events(&change, self.replica.tables(), self.replica.now());
                         self.queue.extend(events);
                     }
-                    Err(RecvError::Lagged(missed)) => self.queue.push_back(lag(missed, now)),
+                    Err(RecvError::Lagged(missed)) => self.queue.push_back(lag_event(missed, now)),
                     Err(RecvError::Closed) => return None,
                 },
                 (master, cause) = next_quarantined(&mut self.quarantined) => {
                     let tables = self.replica.tables();
-                    self.queue.extend(of_quarantined(master, &cause, tables, self.replica.now()));
+                    self.queue.extend(quarantine_event(master, &cause, tables, self.replica.now()));
                 }
             }
         }
@@ -156,8 +156,8 @@ impl Source {
 
     /// Queues the events of the next buffered log entries after the cursor, or a gap event if those
     /// entries were dropped. Returns `false` if there was nothing to read.
-    fn read(&mut self) -> bool {
-        let page = self.newest.ring.lock().after(self.cursor, PAGE);
+    fn read_entries(&mut self) -> bool {
+        let page = self.newest.ring.lock().after(self.cursor, ENTRIES_PER_READ);
         match page {
             Ok(page) if page.is_empty() => false,
             Ok(page) => {
@@ -166,15 +166,16 @@ impl Source {
                     let unseen = |event: &Event| {
                         Cursor { revision: entry.index, position: event.position } > seen
                     };
-                    self.queue
-                        .extend(of_entry(&entry, self.replica.tables()).into_iter().filter(unseen));
-                    self.cursor = Cursor::behind(entry.index);
+                    self.queue.extend(
+                        events_of_entry(&entry, self.replica.tables()).into_iter().filter(unseen),
+                    );
+                    self.cursor = Cursor::after_entry(entry.index);
                 }
                 true
             }
             Err(Gap { floor }) => {
-                self.queue.push_back(gap(self.cursor, floor, self.replica.now()));
-                self.cursor = Cursor::behind(floor);
+                self.queue.push_back(gap_event(self.cursor, floor, self.replica.now()));
+                self.cursor = Cursor::after_entry(floor);
                 true
             }
         }
@@ -183,14 +184,14 @@ impl Source {
 
 /// Returns the id with which `event` is sent, which is its position in the log. Returns `None` for
 /// an event that does not come from the log.
-pub fn id_of(event: &Event) -> Option<Cursor> {
+pub fn event_id(event: &Event) -> Option<Cursor> {
     (event.revision.0 > 0)
         .then_some(Cursor { revision: event.revision.0, position: event.position })
 }
 
 /// Builds the `salt/gap` event, which reports that the events between `after` and the entry `floor`
 /// are no longer buffered. The event's own id is the cursor at which the watcher can resume.
-fn gap(after: Cursor, floor: u64, time: LogicalTime) -> Event {
+fn gap_event(after: Cursor, floor: u64, time: LogicalTime) -> Event {
     let data = json!({
         "after": after.to_string(),
         "upto": floor,
@@ -199,7 +200,7 @@ fn gap(after: Cursor, floor: u64, time: LogicalTime) -> Event {
         "_stamp": time,
     });
 
-    let Cursor { revision, position } = Cursor::behind(floor);
+    let Cursor { revision, position } = Cursor::after_entry(floor);
     Event { tag: "salt/gap".into(), revision: LogIndex(revision), position, time, data }
 }
 
@@ -224,13 +225,13 @@ async fn next_quarantined(
 
 /// Builds the event for a master that has quarantined itself. Returns `None` if the master list
 /// does not contain it.
-fn of_quarantined(
+fn quarantine_event(
     master: MasterId,
     reason: &str,
     tables: &Tables,
     time: LogicalTime,
 ) -> Option<Event> {
-    let master_list = tables.master_list()?.peek().ok()?;
+    let master_list = tables.master_list()?.decode_unverified().ok()?;
     let name = &master_list.master(master)?.name;
     let data = json!({ "id": master, "name": name, "quarantined": reason, "_stamp": time });
     Some(Event {
@@ -244,7 +245,7 @@ fn of_quarantined(
 
 /// Builds the `salt/lag` event, which reports the number of missed messages that are not in the
 /// log.
-fn lag(missed: u64, time: LogicalTime) -> Event {
+fn lag_event(missed: u64, time: LogicalTime) -> Event {
     Event {
         tag: "salt/lag".into(),
         revision: LogIndex(0),
@@ -256,13 +257,13 @@ fn lag(missed: u64, time: LogicalTime) -> Event {
 
 /// Builds the event for one of this master's notices, about a client or minion that exceeds a limit
 /// or about the master itself.
-fn of_notice(notice: Notice, time: LogicalTime) -> Event {
+fn notice_event(notice: Notice, time: LogicalTime) -> Event {
     Event { tag: notice.tag, revision: LogIndex(0), position: 0, time, data: notice.data }
 }
 
 /// Converts the effects of one applied log entry into events. Details that the effects lack, such
 /// as function names, users and minion ids, are read from `tables`.
-pub fn of_entry(entry: &AppliedEntry, tables: &Tables) -> Vec<Event> {
+pub fn events_of_entry(entry: &AppliedEntry, tables: &Tables) -> Vec<Event> {
     let mut events = Vec::new();
     let mut emit = |tag: String, mut data: Value| {
         if let Value::Object(fields) = &mut data {
@@ -278,8 +279,8 @@ pub fn of_entry(entry: &AppliedEntry, tables: &Tables) -> Vec<Event> {
         match effect {
             Effect::Key { record, deleted } => emit("salt/key".into(), key_data(record, *deleted)),
             Effect::JobOpened { job, jid } => {
-                if let Ok(job) = job.peek() {
-                    emit(format!("salt/job/{jid}/new"), new_data(&job, tables));
+                if let Ok(job) = job.decode_unverified() {
+                    emit(format!("salt/job/{jid}/new"), new_job_data(&job, tables));
                 }
             }
             Effect::Returned { record } => {
@@ -313,7 +314,7 @@ pub fn of_entry(entry: &AppliedEntry, tables: &Tables) -> Vec<Event> {
             Effect::Released { jid, ordinals } => {
                 emit(format!("salt/job/{jid}/batch"), batch_data(*jid, ordinals, tables));
             }
-            Effect::JobStands { jid, stand, by } => {
+            Effect::JobStatusChanged { jid, status: stand, by } => {
                 let action = match (stand.end_reason, stand.paused) {
                     (Some(EndReason::Killed), _) => "killed",
                     (Some(EndReason::Failhard), _) => "failhard",
@@ -325,7 +326,7 @@ pub fn of_entry(entry: &AppliedEntry, tables: &Tables) -> Vec<Event> {
             Effect::JobDone { jid } => emit(format!("salt/job/{jid}/done"), json!({ "jid": jid })),
             // The intermediate steps of a job produce no events. An installed snapshot is reported
             // as a gap instead.
-            Effect::JobAccepted { .. } | Effect::Settled { .. } | Effect::Replaced => {}
+            Effect::JobAccepted { .. } | Effect::Settled { .. } | Effect::SnapshotInstalled => {}
         }
     }
 
@@ -353,7 +354,7 @@ fn key_data(record: &KeyRecord, deleted: bool) -> Value {
 }
 
 /// Builds the data of a `salt/job/<jid>/new` event.
-fn new_data(job: &Job, tables: &Tables) -> Value {
+fn new_job_data(job: &Job, tables: &Tables) -> Value {
     let mut minions: Vec<MinionId> =
         job.targets.iter().filter_map(|ordinal| tables.name_of(Ordinal(ordinal))).collect();
     minions.sort();
@@ -383,7 +384,7 @@ fn put_trace(data: &mut Value, job: &Job) {
 }
 
 fn job_of(jid: JobId, tables: &Tables) -> Option<Job> {
-    tables.signed_job(&jid).ok().flatten().and_then(|signed| signed.peek().ok())
+    tables.signed_job(&jid).ok().flatten().and_then(|signed| signed.decode_unverified().ok())
 }
 
 /// Builds the data of a `salt/job/<jid>/ret/<minion>` event. `job` is `None` if the job was purged,
@@ -429,7 +430,7 @@ fn batch_data(jid: JobId, ordinals: &RoaringBitmap, tables: &Tables) -> Value {
 
 /// Builds the tag and data of one `salt/master/<name>` event for each master in the list.
 fn master_list_data(master_list: &Signed<MasterList>) -> Vec<(String, Value)> {
-    let Ok(master_list) = master_list.peek() else { return Vec::new() };
+    let Ok(master_list) = master_list.decode_unverified() else { return Vec::new() };
     let version = (master_list.generation, master_list.version);
     let data = |master: &MasterRecord| {
         let data = json!({
@@ -452,11 +453,11 @@ mod tests {
     use saltern_store::command::{Command, KeyCommand};
 
     #[tokio::test]
-    async fn a_burst_longer_than_a_subscriber_may_lag_leaves_no_gap() {
+    async fn a_burst_that_overflows_a_subscription_leaves_no_gap_in_the_buffer() {
         let consensus = MemoryReplica::bootstrap(1).remove(0);
         let before = consensus.revision().0;
         let public_key = master_key(9).public_key();
-        let newest = Newest::of(&consensus);
+        let newest = RecentEntries::observing(&consensus);
         let mut subscriber = consensus.subscribe();
 
         let submit = |number| {
@@ -475,7 +476,8 @@ mod tests {
         );
 
         // The buffer still has all of them, but nothing from before its creation.
-        let entries_after = |index| newest.ring.lock().after(Cursor::behind(index), usize::MAX);
+        let entries_after =
+            |index| newest.ring.lock().after(Cursor::after_entry(index), usize::MAX);
         assert_eq!(
             entries_after(before)
                 .expect("no gap")

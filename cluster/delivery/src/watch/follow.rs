@@ -29,7 +29,7 @@ enum Sent {
 }
 
 /// An item that waits to be sent to a job's watcher.
-enum Telling {
+enum QueuedItem {
     Event(JobEvent),
     /// A recorded return, which is read from the tables only when it is sent. A job's returns
     /// together may not fit in memory, and a watcher may read arbitrarily slowly.
@@ -37,7 +37,7 @@ enum Telling {
 }
 
 /// The state of one job's stream.
-struct Follower {
+struct JobFollower {
     replica: Arc<dyn Replica>,
     presence: Presence,
     jid: JobId,
@@ -46,8 +46,8 @@ struct Follower {
     effects: broadcast::Receiver<Arc<AppliedEntry>>,
     names: BTreeMap<Ordinal, MinionId>,
     /// The last event queued for each minion, used to avoid duplicates.
-    told: BTreeMap<Ordinal, Sent>,
-    queue: VecDeque<Telling>,
+    reported: BTreeMap<Ordinal, Sent>,
+    queue: VecDeque<QueuedItem>,
     done: bool,
 }
 
@@ -61,7 +61,7 @@ pub fn follow(
     jid: JobId,
 ) -> Result<Option<impl Stream<Item = JobEvent> + Send + 'static>, StoreError> {
     let effects = replica.subscribe();
-    let mut follower = Follower {
+    let mut follower = JobFollower {
         replica,
         presence,
         jid,
@@ -69,7 +69,7 @@ pub fn follow(
         master_list: None,
         effects,
         names: BTreeMap::new(),
-        told: BTreeMap::new(),
+        reported: BTreeMap::new(),
         queue: VecDeque::new(),
         done: false,
     };
@@ -78,20 +78,20 @@ pub fn follow(
         return Ok(None);
     }
 
-    let next = |mut follower: Follower| async move {
+    let next = |mut follower: JobFollower| async move {
         follower.next().await.map(|event| (event, follower))
     };
     Ok(Some(futures::stream::unfold(follower, next)))
 }
 
-impl Follower {
+impl JobFollower {
     /// Waits for the job's next event. Returns `None` after `Done`, or if the job can no longer be
     /// read.
     async fn next(&mut self) -> Option<JobEvent> {
         loop {
             match self.queue.pop_front() {
-                Some(Telling::Event(event)) => return Some(event),
-                Some(Telling::Recorded(ordinal)) => {
+                Some(QueuedItem::Event(event)) => return Some(event),
+                Some(QueuedItem::Recorded(ordinal)) => {
                     match self.replica.tables().return_of(&self.jid, ordinal) {
                         Ok(Some(record)) => {
                             let view = return_view(&record, self.master_list.as_ref());
@@ -149,8 +149,8 @@ impl Follower {
         for (ordinal, minion, progress) in minions {
             let recorded =
                 matches!(progress, Progress::Returned | Progress::Failed | Progress::Interrupted);
-            if recorded && self.told.insert(ordinal, Sent::Returned) != Some(Sent::Returned) {
-                self.queue.push_back(Telling::Recorded(ordinal));
+            if recorded && self.reported.insert(ordinal, Sent::Returned) != Some(Sent::Returned) {
+                self.queue.push_back(QueuedItem::Recorded(ordinal));
             }
             self.names.insert(ordinal, minion);
             self.handle_settled(ordinal, progress);
@@ -171,12 +171,12 @@ impl Follower {
         let mut replaced = false;
         for effect in &entry.effects {
             match effect {
-                Effect::Replaced => replaced = true,
+                Effect::SnapshotInstalled => replaced = true,
                 Effect::Returned { record } if record.jid == self.jid => self.handle_return(record),
                 Effect::Settled { jid, ordinal, progress } if *jid == self.jid => {
                     self.handle_settled(*ordinal, *progress);
                 }
-                Effect::Released { jid, .. } | Effect::JobStands { jid, .. }
+                Effect::Released { jid, .. } | Effect::JobStatusChanged { jid, .. }
                     if *jid == self.jid =>
                 {
                     self.handle_batch()
@@ -188,7 +188,7 @@ impl Follower {
                 | Effect::Key { .. }
                 | Effect::JobOpened { .. }
                 | Effect::Released { .. }
-                | Effect::JobStands { .. }
+                | Effect::JobStatusChanged { .. }
                 | Effect::JobAccepted { .. }
                 | Effect::Facts { .. }
                 | Effect::Mine { .. }
@@ -202,9 +202,9 @@ impl Follower {
     }
 
     fn handle_return(&mut self, record: &ReturnRecord) {
-        if self.told.insert(record.ordinal, Sent::Returned) != Some(Sent::Returned) {
+        if self.reported.insert(record.ordinal, Sent::Returned) != Some(Sent::Returned) {
             let view = return_view(record, self.master_list.as_ref());
-            self.queue.push_back(Telling::Event(JobEvent::Return {
+            self.queue.push_back(QueuedItem::Event(JobEvent::Return {
                 minion: record.minion.clone(),
                 view,
             }));
@@ -227,7 +227,7 @@ impl Follower {
         }
 
         let Some(minion) = self.names.get(&ordinal) else { return };
-        if let Entry::Vacant(unreported) = self.told.entry(ordinal) {
+        if let Entry::Vacant(unreported) = self.reported.entry(ordinal) {
             unreported.insert(Sent::Missing);
             let missing = missing(
                 self.replica.tables(),
@@ -237,7 +237,7 @@ impl Follower {
                 self.jid,
                 self.opened,
             );
-            self.queue.push_back(Telling::Event(JobEvent::Missing(missing)));
+            self.queue.push_back(QueuedItem::Event(JobEvent::Missing(missing)));
         }
     }
 
@@ -245,17 +245,17 @@ impl Follower {
     /// it is overwritten, so that a slow watcher gets only the newest.
     fn handle_batch(&mut self) {
         let Some(batch) = self.replica.tables().batch_of(&self.jid) else { return };
-        if let Some(Telling::Event(JobEvent::Batch(last))) = self.queue.back_mut() {
+        if let Some(QueuedItem::Event(JobEvent::Batch(last))) = self.queue.back_mut() {
             *last = batch;
             return;
         }
-        self.queue.push_back(Telling::Event(JobEvent::Batch(batch)));
+        self.queue.push_back(QueuedItem::Event(JobEvent::Batch(batch)));
     }
 
     fn finish(&mut self, revision: LogIndex) {
         if !self.done {
             self.done = true;
-            self.queue.push_back(Telling::Event(JobEvent::Done { revision }));
+            self.queue.push_back(QueuedItem::Event(JobEvent::Done { revision }));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The step-by-step history of one minion's part in a job.
 //!
-//! [`known`] gathers the facts. Decisions and their times come from the replicated tables, and the
+//! [`gather_facts`] gathers the facts. Decisions and their times come from the replicated tables, and the
 //! minion's location comes from presence. The pure function [`history`] turns these facts into a
 //! [`JobHistory`].
 //!
@@ -8,10 +8,10 @@
 //! change. The time of acceptance is therefore lost once the return arrives. The history then shows
 //! how long the function ran instead.
 
-use crate::presence::Whereabouts;
+use crate::presence::MinionPresence;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::api::{HistoryStep, HistoryStepKind, JobHistory, Presence as Presentness};
-use saltern_wire::batch::TURN_CLOSES_MS;
+use saltern_wire::batch::OFFER_CUTOFF_MS;
 use saltern_wire::job::{Progress, ReturnRecord};
 use saltern_wire::key::{CLONED, remedy_for_clone};
 use saltern_wire::master::MasterList;
@@ -19,7 +19,7 @@ use saltern_wire::{JobId, LogIndex, LogicalTime, MinionId};
 
 /// The facts about one minion's part in a job, from which its history is built.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Known {
+pub struct HistoryFacts {
     /// The job's id.
     pub jid: JobId,
     /// The minion's id.
@@ -29,7 +29,7 @@ pub struct Known {
     /// The user who submitted the job.
     pub user: String,
     /// The name of the master at which the job was submitted.
-    pub by: String,
+    pub submitted_at: String,
     /// The time at which the job was opened.
     pub opened: LogicalTime,
     /// The index of the log entry that opened the job.
@@ -46,16 +46,16 @@ pub struct Known {
     /// The time at which the minion's current incarnation (its installation) was first recorded.
     pub enrolled: Option<LogicalTime>,
     /// The minion's recorded return, with the name of the master that wrote it to the log.
-    pub answer: Option<(ReturnRecord, String)>,
+    pub recorded_return: Option<(ReturnRecord, String)>,
     /// The number of parts of later returns that contradict the recorded one.
     pub conflicts: usize,
     /// The time at which two agents were found to use the minion's key, unless an operator has
     /// resolved that since.
     pub cloned: Option<LogicalTime>,
     /// The minion's presence.
-    pub whereabouts: Whereabouts,
+    pub whereabouts: MinionPresence,
     /// The name of the master to which the minion is or was last attached.
-    pub at: Option<String>,
+    pub attached_to: Option<String>,
     /// The interval at which masters repeat the offer of a job, in milliseconds.
     pub offer_again_ms: u64,
 }
@@ -64,13 +64,13 @@ pub struct Known {
 /// not exist or does not target the minion.
 ///
 /// Fails if the tables cannot be read.
-pub fn known(
+pub fn gather_facts(
     tables: &Tables,
-    whereabouts: Whereabouts,
+    whereabouts: MinionPresence,
     master_list: Option<&MasterList>,
     jid: JobId,
     minion: &MinionId,
-) -> Result<Option<Known>, StoreError> {
+) -> Result<Option<HistoryFacts>, StoreError> {
     let Some(ordinal) = tables.ordinal_of(minion) else { return Ok(None) };
     let (Some(job), Some(progress)) = (tables.job(&jid)?, tables.progress_of(&jid, ordinal)?)
     else {
@@ -83,25 +83,25 @@ pub fn known(
         (record, via)
     });
 
-    Ok(Some(Known {
+    Ok(Some(HistoryFacts {
         jid,
         minion: minion.clone(),
         function: job.job.function.clone(),
         user: job.job.user.clone(),
-        by: name(job.job.master),
+        submitted_at: name(job.job.master),
         opened: job.opened,
         revision: job.revision,
         targeted: job.expected.len(),
         ttl_ms: job.batch.map_or(job.job.ttl_ms, |batch| {
-            batch.policy.slot_timeout_ms.saturating_sub(TURN_CLOSES_MS)
+            batch.policy.slot_timeout_ms.saturating_sub(OFFER_CUTOFF_MS)
         }),
         batched: job.batch.is_some(),
         progress,
         enrolled: tables.facts(minion)?.map(|facts| facts.enrolled),
-        answer,
+        recorded_return: answer,
         conflicts: tables.conflicts_of(&jid, ordinal)?,
         cloned: tables.cloned_since(minion),
-        at: whereabouts.master.map(name),
+        attached_to: whereabouts.master.map(name),
         whereabouts,
         offer_again_ms: tables.settings().offer_again_ms,
     }))
@@ -109,11 +109,11 @@ pub fn known(
 
 /// Builds the history of a minion's part in a job, with advice for the operator if the job is stuck
 /// or has ended without a result.
-pub fn history(facts: &Known) -> JobHistory {
-    let Known { jid, minion, progress: (state, _), .. } = facts;
-    let mut steps = vec![opened(facts)];
-    steps.extend(turn(facts));
-    steps.extend(middle(facts));
+pub fn history(facts: &HistoryFacts) -> JobHistory {
+    let HistoryFacts { jid, minion, progress: (state, _), .. } = facts;
+    let mut steps = vec![opened_step(facts)];
+    steps.extend(slot_step(facts));
+    steps.extend(progress_steps(facts));
 
     if facts.conflicts > 0 {
         let text = format!(
@@ -125,7 +125,7 @@ pub fn history(facts: &Known) -> JobHistory {
     }
 
     // A cloned key matters only while the minion has not returned.
-    let cloned = facts.cloned.filter(|_| facts.answer.is_none());
+    let cloned = facts.cloned.filter(|_| facts.recorded_return.is_none());
     if let Some(since) = cloned {
         steps.push(step(Some(since), HistoryStepKind::Presence, format!("{minion} is {CLONED}")));
     }
@@ -143,8 +143,8 @@ fn step(at: Option<LogicalTime>, step: HistoryStepKind, text: impl Into<String>)
 }
 
 /// Returns the first step of a history, which describes the job's submission.
-fn opened(facts: &Known) -> HistoryStep {
-    let Known { user, by, function, targeted, revision, .. } = facts;
+fn opened_step(facts: &HistoryFacts) -> HistoryStep {
+    let HistoryFacts { user, submitted_at: by, function, targeted, revision, .. } = facts;
     let minions =
         if *targeted == 1 { "1 minion".to_owned() } else { format!("{targeted} minions") };
     let text = format!(
@@ -156,7 +156,7 @@ fn opened(facts: &Known) -> HistoryStep {
 
 /// Returns the step that describes whether the minion has had its slot in the batch, or `None` if
 /// the job is not batched.
-fn turn(facts: &Known) -> Option<HistoryStep> {
+fn slot_step(facts: &HistoryFacts) -> Option<HistoryStep> {
     if !facts.batched {
         return None;
     }
@@ -179,9 +179,9 @@ fn turn(facts: &Known) -> Option<HistoryStep> {
 }
 
 /// Returns the step that describes to which master the minion is attached, if any.
-fn presence(facts: &Known) -> HistoryStep {
+fn presence_step(facts: &HistoryFacts) -> HistoryStep {
     let minion = &facts.minion;
-    let at = facts.at.as_deref().unwrap_or("a master");
+    let at = facts.attached_to.as_deref().unwrap_or("a master");
     match (facts.whereabouts.presence, facts.whereabouts.since) {
         (Presentness::Connected, since) => step(
             since,
@@ -208,12 +208,12 @@ fn presence(facts: &Known) -> HistoryStep {
 
 /// Returns the steps that describe the minion's current progress in the job: what is still awaited,
 /// or how the job ended for it.
-fn middle(facts: &Known) -> Vec<HistoryStep> {
+fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
     let (progress, since) = facts.progress;
     let minion = &facts.minion;
     match progress {
-        Progress::Returned | Progress::Failed | Progress::Interrupted => answered(facts),
-        Progress::Held => vec![presence(facts)],
+        Progress::Returned | Progress::Failed | Progress::Interrupted => return_steps(facts),
+        Progress::Held => vec![presence_step(facts)],
         Progress::Waiting => {
             let ttl_start = if facts.batched { "its turn came" } else { "the job was opened" };
             let text = match facts.whereabouts.presence {
@@ -228,7 +228,7 @@ fn middle(facts: &Known) -> Vec<HistoryStep> {
                     facts.ttl_ms
                 ),
             };
-            vec![presence(facts), step(None, HistoryStepKind::Delivery, text)]
+            vec![presence_step(facts), step(None, HistoryStepKind::Delivery, text)]
         }
         Progress::Accepted => vec![
             step(
@@ -236,7 +236,7 @@ fn middle(facts: &Known) -> Vec<HistoryStep> {
                 HistoryStepKind::Accepted,
                 format!("{minion} had it on its disk, and runs it or is about to"),
             ),
-            presence(facts),
+            presence_step(facts),
             step(
                 None,
                 HistoryStepKind::Delivery,
@@ -254,7 +254,7 @@ fn middle(facts: &Known) -> Vec<HistoryStep> {
                 "expired: {minion} did not claim its slot within {} ms, so it never started",
                 facts.ttl_ms
             );
-            vec![presence(facts), step(Some(since), HistoryStepKind::Ended, text)]
+            vec![presence_step(facts), step(Some(since), HistoryStepKind::Ended, text)]
         }
         Progress::Expired => {
             let text = format!(
@@ -262,7 +262,7 @@ fn middle(facts: &Known) -> Vec<HistoryStep> {
                  a result that comes later still counts",
                 facts.ttl_ms
             );
-            vec![presence(facts), step(Some(since), HistoryStepKind::Ended, text)]
+            vec![presence_step(facts), step(Some(since), HistoryStepKind::Ended, text)]
         }
         Progress::Unreachable if facts.enrolled.is_some_and(|enrolled| enrolled > facts.opened) => {
             let text = format!(
@@ -307,9 +307,9 @@ fn middle(facts: &Known) -> Vec<HistoryStep> {
 
 /// Returns the steps for a minion that has returned: how the function ended, and when its result
 /// was committed.
-fn answered(facts: &Known) -> Vec<HistoryStep> {
+fn return_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
     let minion = &facts.minion;
-    let Some((record, via)) = &facts.answer else {
+    let Some((record, via)) = &facts.recorded_return else {
         // A return is purged before its progress row. Both are removed within one retention period.
         return vec![step(
             Some(facts.progress.1),
@@ -341,8 +341,8 @@ fn answered(facts: &Known) -> Vec<HistoryStep> {
 
 /// Returns advice for the operator that fits the minion's progress and presence, or `None` if no
 /// action is needed.
-fn remedy(facts: &Known) -> Option<String> {
-    let Known { jid, minion, function, .. } = facts;
+fn remedy(facts: &HistoryFacts) -> Option<String> {
+    let HistoryFacts { jid, minion, function, .. } = facts;
     let again = format!("run it again: saltern run -L {minion} {function}");
     match (facts.progress.0, facts.whereabouts.presence) {
         (Progress::Returned, _) | (Progress::Failed, _) => None,
@@ -393,14 +393,14 @@ mod tests {
     }
 
     /// Returns the facts for a connected minion that has not accepted its job yet.
-    fn waiting() -> Known {
+    fn waiting() -> HistoryFacts {
         let presence = Presentness::Connected;
-        Known {
+        HistoryFacts {
             jid: "20261123000630290107".parse().expect("a jid"),
             minion: MinionId::new("web-b").expect("an id"),
             function: "cmd.run".into(),
             user: "root".into(),
-            by: "m1".into(),
+            submitted_at: "m1".into(),
             opened: at(0),
             revision: LogIndex(42),
             targeted: 2,
@@ -408,9 +408,9 @@ mod tests {
             batched: false,
             progress: (Progress::Waiting, at(0)),
             enrolled: None,
-            answer: None,
+            recorded_return: None,
             conflicts: 0,
-            whereabouts: Whereabouts {
+            whereabouts: MinionPresence {
                 presence,
                 master: None,
                 since: Some(at(1)),
@@ -421,23 +421,23 @@ mod tests {
                 congestion_refusal: None,
                 progress: None,
             },
-            at: Some("m2".into()),
+            attached_to: Some("m2".into()),
             offer_again_ms: 2_000,
             cloned: None,
         }
     }
 
     /// Returns the kind and the text of each step in the history.
-    fn told(facts: &Known) -> Vec<(&'static str, String)> {
+    fn step_texts(facts: &HistoryFacts) -> Vec<(&'static str, String)> {
         history(facts).steps.into_iter().map(|step| (step.step.as_str(), step.text)).collect()
     }
 
-    fn kinds(facts: &Known) -> Vec<&'static str> {
-        told(facts).into_iter().map(|(kind, _)| kind).collect()
+    fn kinds(facts: &HistoryFacts) -> Vec<&'static str> {
+        step_texts(facts).into_iter().map(|(kind, _)| kind).collect()
     }
 
     #[test]
-    fn a_history_goes_from_the_opening_to_what_is_waited_for() {
+    fn the_history_of_a_waiting_job_shows_opening_presence_and_delivery() {
         let facts = waiting();
         let expect = [
             (
@@ -453,7 +453,7 @@ mod tests {
             ),
         ];
 
-        assert_eq!(told(&facts), expect.map(|(kind, text)| (kind, text.to_owned())));
+        assert_eq!(step_texts(&facts), expect.map(|(kind, text)| (kind, text.to_owned())));
         assert_eq!(history(&facts).remedy, None);
     }
 
@@ -524,7 +524,8 @@ mod tests {
     #[test]
     fn a_batch_explains_expired_kept_and_lost_slots() {
         let in_batch = |progress| {
-            let mut facts = Known { batched: true, progress: (progress, at(9)), ..waiting() };
+            let mut facts =
+                HistoryFacts { batched: true, progress: (progress, at(9)), ..waiting() };
             facts.whereabouts.presence = Presentness::Disconnected;
             format!("{:?}", history(&facts))
         };
@@ -536,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn a_result_says_which_way_it_came() {
+    fn the_history_of_a_return_names_the_master_that_committed_it() {
         let outcome = Outcome {
             kind: OutcomeKind::Finished,
             success: true,
@@ -545,7 +546,7 @@ mod tests {
             duration_ms: 120,
         };
 
-        let mut facts = Known { batched: true, conflicts: 2, ..waiting() };
+        let mut facts = HistoryFacts { batched: true, conflicts: 2, ..waiting() };
         let record = ReturnRecord {
             jid: facts.jid,
             minion: facts.minion.clone(),
@@ -556,26 +557,26 @@ mod tests {
         };
 
         facts.progress = (Progress::Returned, at(5));
-        facts.answer = Some((record, "m3".into()));
-        let told = told(&facts);
+        facts.recorded_return = Some((record, "m3".into()));
+        let told = step_texts(&facts);
         assert_eq!(kinds(&facts), ["opened", "slot", "accepted", "committed", "conflict"]);
         assert_eq!(told[2].1, "web-b accepted it, and it ended after 120 ms with 0");
         assert_eq!(told[3].1, "its result came through m3, and a majority had it on disk");
         assert_eq!(history(&facts).steps[3].at, Some(at(5)));
 
         facts.progress.0 = Progress::Interrupted;
-        assert!(told_contains(&facts, "a crash took it"));
+        assert!(any_step_contains(&facts, "a crash took it"));
     }
 
     #[test]
-    fn a_minion_that_was_installed_anew_is_told_from_one_whose_key_is_gone() {
-        let mut facts = Known { progress: (Progress::Unreachable, at(9)), ..waiting() };
-        assert!(told_contains(&facts, "the key of web-b was rejected or deleted"));
+    fn a_reinstalled_minion_is_distinguished_from_one_with_a_revoked_key() {
+        let mut facts = HistoryFacts { progress: (Progress::Unreachable, at(9)), ..waiting() };
+        assert!(any_step_contains(&facts, "the key of web-b was rejected or deleted"));
         facts.enrolled = Some(at(3));
-        assert!(told_contains(&facts, "installed anew"));
+        assert!(any_step_contains(&facts, "installed anew"));
     }
 
-    fn told_contains(facts: &Known, part: &str) -> bool {
-        told(facts).iter().any(|(_, text)| text.contains(part))
+    fn any_step_contains(facts: &HistoryFacts, part: &str) -> bool {
+        step_texts(facts).iter().any(|(_, text)| text.contains(part))
     }
 }

@@ -19,12 +19,12 @@ mod presence;
 pub mod ring;
 pub mod view;
 
-pub use events::id_of;
+pub use events::event_id;
 pub use ring::Cursor;
 pub use view::{Returns, ViewError, job_view};
 
 use crate::presence::Presence;
-use crate::watch::events::Newest;
+use crate::watch::events::RecentEntries;
 use futures::Stream;
 use saltern_consensus::admission::rejections::RejectionLog;
 use saltern_consensus::replica::Replica;
@@ -40,7 +40,7 @@ pub struct Watch {
     replica: Arc<dyn Replica>,
     presence: Presence,
     rejections: Arc<RejectionLog>,
-    newest: Newest,
+    newest: RecentEntries,
 }
 
 impl Watch {
@@ -51,7 +51,7 @@ impl Watch {
         presence: Presence,
         rejections: Arc<RejectionLog>,
     ) -> Self {
-        Self { newest: Newest::of(&*replica), replica, presence, rejections }
+        Self { newest: RecentEntries::observing(&*replica), replica, presence, rejections }
     }
 
     /// Streams the returns of the job `jid`: first the recorded ones, then new ones as they arrive,

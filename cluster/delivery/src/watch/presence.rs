@@ -12,7 +12,7 @@
 //! Presence collects changes for a moment before it publishes them, so a fleet that moves within a
 //! second causes about ten rounds of a few events each.
 
-use crate::presence::Change;
+use crate::presence::PresenceChange;
 use saltern_store::Tables;
 use saltern_wire::event::Event;
 use saltern_wire::master::master_name;
@@ -21,7 +21,7 @@ use serde_json::json;
 
 /// The maximum number of minions listed in one event. This makes a line of about 50 KiB, which any
 /// reader of the stream can handle.
-const NAMED_MAX: usize = 500;
+const MINIONS_PER_EVENT_MAX: usize = 500;
 
 /// The maximum number of simultaneously connecting minions that each get the `start` event that
 /// Salt's reactors expect.
@@ -33,8 +33,12 @@ const STARTS_MAX: usize = 100;
 
 /// Converts one change of presence into events: Salt's `salt/presence/change`, the lists of
 /// connected, disconnected and moved minions, and the individual `start` events.
-pub(super) fn of_change(change: &Change, tables: &Tables, time: LogicalTime) -> Vec<Event> {
-    let master_list = tables.master_list().and_then(|signed| signed.peek().ok());
+pub(super) fn presence_events(
+    change: &PresenceChange,
+    tables: &Tables,
+    time: LogicalTime,
+) -> Vec<Event> {
+    let master_list = tables.master_list().and_then(|signed| signed.decode_unverified().ok());
     let name = |master| master_name(master_list.as_ref(), master);
 
     let event = |tag: &str, data: Value| Event {
@@ -49,12 +53,12 @@ pub(super) fn of_change(change: &Change, tables: &Tables, time: LogicalTime) -> 
 
     // Salt's event lists new and lost minions, but not moves. The flag is `true` for a new minion.
     let changed: Vec<(&MinionId, bool)> = {
-        let new = change.new().map(|(id, _)| (id, true));
+        let new = change.arrived().map(|(id, _)| (id, true));
         let lost = change.lost().map(|(id, _)| (id, false));
         new.chain(lost).collect()
     };
 
-    for chunk in changed.chunks(NAMED_MAX) {
+    for chunk in changed.chunks(MINIONS_PER_EVENT_MAX) {
         let ids_where = |is_new| {
             chunk.iter().filter(|(_, new)| *new == is_new).map(|(id, _)| *id).collect::<Vec<_>>()
         };
@@ -64,7 +68,7 @@ pub(super) fn of_change(change: &Change, tables: &Tables, time: LogicalTime) -> 
 
     // Saltern's own events also name the masters involved.
     let at = |(id, master): (&MinionId, MasterId)| json!({ "id": id, "master": name(master) });
-    let connected: Vec<Value> = change.new().map(at).collect();
+    let connected: Vec<Value> = change.arrived().map(at).collect();
     let disconnected: Vec<Value> = change.lost().map(at).collect();
     let moved = change
         .moved()
@@ -76,13 +80,13 @@ pub(super) fn of_change(change: &Change, tables: &Tables, time: LogicalTime) -> 
         ("salt/minion/disconnected", &disconnected),
         ("salt/minion/moved", &moved),
     ] {
-        for chunk in minions.chunks(NAMED_MAX) {
+        for chunk in minions.chunks(MINIONS_PER_EVENT_MAX) {
             events.push(event(tag, json!({ "minions": chunk, "_stamp": time })));
         }
     }
 
     if connected.len() <= STARTS_MAX {
-        for (minion, _) in change.new() {
+        for (minion, _) in change.arrived() {
             let text = format!("Minion {minion} started at {time}");
             let data = json!({
                 "id": minion,
@@ -106,8 +110,8 @@ mod tests {
 
     /// Builds a change of presence from tuples of a minion's number, its old master and its new
     /// master.
-    fn change(steps: impl Iterator<Item = (usize, Option<u64>, Option<u64>)>) -> Change {
-        let mut change = Change::default();
+    fn change(steps: impl Iterator<Item = (usize, Option<u64>, Option<u64>)>) -> PresenceChange {
+        let mut change = PresenceChange::default();
         for (number, from, to) in steps {
             let minion = MinionId::new(format!("web-{number}")).expect("an id");
             change.note(minion, from.map(MasterId), to.map(MasterId));
@@ -115,9 +119,9 @@ mod tests {
         change
     }
 
-    fn events(change: &Change) -> Vec<Event> {
+    fn events(change: &PresenceChange) -> Vec<Event> {
         let consensus = MemoryReplica::bootstrap(1).remove(0);
-        of_change(change, consensus.replica().tables(), LogicalTime::ZERO)
+        presence_events(change, consensus.replica().tables(), LogicalTime::ZERO)
     }
 
     fn tags(events: &[Event]) -> BTreeMap<&str, usize> {
@@ -127,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn who_came_left_and_moved_is_said_with_the_masters() {
+    fn presence_events_name_the_minions_and_their_masters() {
         let steps = [(1, None, Some(1)), (2, Some(7), None), (3, Some(7), Some(1))];
         let events = events(&change(steps.into_iter()));
         let data = |tag: &str| &events.iter().find(|event| event.tag == tag).expect(tag).data;
@@ -149,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fleet_that_moves_is_a_few_events_that_leave_no_minion_out() {
+    fn a_moving_fleet_causes_few_events_that_list_every_minion() {
         let fleet = events(&change((0..2_000).map(|number| (number, Some(1), Some(2)))));
         assert_eq!(tags(&fleet), BTreeMap::from([("salt/minion/moved", 4)]));
         let named =

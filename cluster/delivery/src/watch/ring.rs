@@ -53,7 +53,7 @@ pub struct CursorError(String);
 
 impl Cursor {
     /// Returns the cursor just after all events of the log entry `revision`.
-    pub fn behind(revision: u64) -> Self {
+    pub fn after_entry(revision: u64) -> Self {
         Self { revision, position: u32::MAX }
     }
 }
@@ -125,15 +125,15 @@ impl Ring {
         }
 
         self.newest = entry.index;
-        if entry.effects.iter().any(|effect| matches!(effect, Effect::Replaced)) {
+        if entry.effects.iter().any(|effect| matches!(effect, Effect::SnapshotInstalled)) {
             self.reset(entry.index);
             return;
         }
-        if !entry.effects.iter().any(is_told) {
+        if !entry.effects.iter().any(produces_event) {
             return;
         }
 
-        let size = entry.effects.iter().map(weigh).sum();
+        let size = entry.effects.iter().map(estimate_size).sum();
         self.bytes += size;
         self.entries.push_back((entry, size));
 
@@ -159,7 +159,7 @@ impl Ring {
     ///
     /// Fails with [`Gap`] if such entries have already been evicted.
     pub fn after(&self, cursor: Cursor, limit: usize) -> Result<Vec<Arc<AppliedEntry>>, Gap> {
-        if cursor < Cursor::behind(self.floor) {
+        if cursor < Cursor::after_entry(self.floor) {
             return Err(Gap { floor: self.floor });
         }
 
@@ -180,53 +180,53 @@ impl Ring {
 }
 
 /// Returns whether `effect` can produce an event.
-fn is_told(effect: &Effect) -> bool {
+fn produces_event(effect: &Effect) -> bool {
     match effect {
         Effect::JobAccepted { .. } | Effect::Settled { .. } => false,
         Effect::Key { .. }
         | Effect::JobOpened { .. }
         | Effect::Returned { .. }
         | Effect::Released { .. }
-        | Effect::JobStands { .. }
+        | Effect::JobStatusChanged { .. }
         | Effect::JobDone { .. }
         | Effect::Facts { .. }
         | Effect::Mine { .. }
         | Effect::MasterList { .. }
         | Effect::Files { .. }
         | Effect::Settings { .. }
-        | Effect::Replaced => true,
+        | Effect::SnapshotInstalled => true,
     }
 }
 
 /// Estimates the memory that `effect` uses, in bytes.
-fn weigh(effect: &Effect) -> usize {
+fn estimate_size(effect: &Effect) -> usize {
     let content_bytes = match effect {
         Effect::JobOpened { job, .. } => job.len(),
-        Effect::Returned { record } => weigh_value(&record.outcome.value),
+        Effect::Returned { record } => estimate_value_size(&record.outcome.value),
         Effect::JobAccepted { accepted } => accepted.len() * 24,
         Effect::MasterList { master_list } => master_list.len(),
         Effect::Released { ordinals, .. } => ordinals.serialized_size(),
         Effect::Mine { functions, .. } => functions.iter().map(String::len).sum(),
         Effect::Key { .. }
         | Effect::Settled { .. }
-        | Effect::JobStands { .. }
+        | Effect::JobStatusChanged { .. }
         | Effect::JobDone { .. }
         | Effect::Facts { .. }
         | Effect::Files { .. }
         | Effect::Settings { .. }
-        | Effect::Replaced => 0,
+        | Effect::SnapshotInstalled => 0,
     };
     EFFECT_BYTES + content_bytes
 }
 
 /// Estimates the memory that `value` uses, in bytes. The recursion is bounded, because the parser
 /// limits the depth of values.
-fn weigh_value(value: &Value) -> usize {
+fn estimate_value_size(value: &Value) -> usize {
     match value {
         Value::String(text) => text.len() + 32,
-        Value::Array(values) => values.iter().map(weigh_value).sum::<usize>() + 32,
+        Value::Array(values) => values.iter().map(estimate_value_size).sum::<usize>() + 32,
         Value::Object(fields) => {
-            fields.iter().map(|(name, value)| name.len() + weigh_value(value) + 32).sum()
+            fields.iter().map(|(name, value)| name.len() + estimate_value_size(value) + 32).sum()
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => 32,
     }
@@ -253,7 +253,7 @@ mod tests {
     }
 
     /// Returns a deterministic pseudo-random generator that yields numbers below its argument.
-    fn dice(seed: u64) -> impl FnMut(u64) -> u64 {
+    fn seeded_random(seed: u64) -> impl FnMut(u64) -> u64 {
         let mut state = seed;
         move |below| {
             state = state
@@ -279,26 +279,25 @@ mod tests {
                         seen.push(at);
                     }
                 }
-                *cursor = Cursor::behind(entry.index);
+                *cursor = Cursor::after_entry(entry.index);
             }
         }
     }
 
     #[test]
-    fn a_reader_that_goes_from_master_to_master_sees_every_event_once_and_in_order_or_hears_of_a_gap()
-     {
+    fn a_reader_that_switches_masters_sees_each_event_once_in_order_or_a_gap() {
         let mut gaps = 0;
         let mut events_checked = 0;
         for seed in 0..300 {
             // Three masters apply the same log at different speeds, each into a small buffer.
-            let mut random_below = dice(seed);
+            let mut random_below = seeded_random(seed);
             let mut rings: Vec<Ring> = (0..3).map(|_| Ring::bounded(0, 12, usize::MAX)).collect();
             let mut log: Vec<Arc<AppliedEntry>> = Vec::new();
             let mut applied = [0_usize; 3];
 
             // The reader has seen the events in `seen` since its last gap, which ended at `from`.
             let mut reader_master = 0;
-            let mut cursor = Cursor::behind(0);
+            let mut cursor = Cursor::after_entry(0);
             let mut seen = Vec::new();
             let mut from = cursor;
 
@@ -338,8 +337,8 @@ mod tests {
                         let ring = &rings[reader_master];
                         if let Err(Gap { floor }) = read(ring, &mut cursor, &mut seen) {
                             gaps += 1;
-                            assert!(cursor < Cursor::behind(floor), "a gap that is none");
-                            cursor = Cursor::behind(floor);
+                            assert!(cursor < Cursor::after_entry(floor), "a gap that is none");
+                            cursor = Cursor::after_entry(floor);
                             from = cursor;
                             seen = Vec::new();
                         }
@@ -365,16 +364,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_is_bounded_and_a_snapshot_is_a_gap() {
+    fn the_buffer_is_bounded_and_a_snapshot_causes_a_gap() {
         let mut ring = Ring::bounded(0, usize::MAX, 10 * EFFECT_BYTES);
         (1..=100).for_each(|index| ring.push(entry(index, 1)));
-        assert_eq!(ring.after(Cursor::behind(90), 99).map(|page| page.len()), Ok(10));
+        assert_eq!(ring.after(Cursor::after_entry(90), 99).map(|page| page.len()), Ok(10));
         assert_eq!(
             ring.after(Cursor { revision: 90, position: 0 }, 99).map(|page| page.len()),
             Err(Gap { floor: 90 })
         );
         assert_eq!(
-            ring.after(Cursor::behind(500), 99).map(|page| page.len()),
+            ring.after(Cursor::after_entry(500), 99).map(|page| page.len()),
             Ok(0),
             "not applied here yet"
         );
@@ -385,20 +384,20 @@ mod tests {
 
         // A snapshot empties the buffer.
         let mut replaced = AppliedEntry::clone(&entry(200, 0));
-        replaced.effects = vec![Effect::Replaced];
+        replaced.effects = vec![Effect::SnapshotInstalled];
         ring.push(Arc::new(replaced));
         assert_eq!(
-            ring.after(Cursor::behind(101), 99).map(|page| page.len()),
+            ring.after(Cursor::after_entry(101), 99).map(|page| page.len()),
             Err(Gap { floor: 200 })
         );
-        assert_eq!(ring.after(Cursor::behind(200), 99).map(|page| page.len()), Ok(0));
+        assert_eq!(ring.after(Cursor::after_entry(200), 99).map(|page| page.len()), Ok(0));
     }
 
     #[test]
     fn a_cursor_is_two_numbers() {
         for good in [
             Cursor { revision: 0, position: 0 },
-            Cursor::behind(u64::MAX),
+            Cursor::after_entry(u64::MAX),
             Cursor { revision: 4711, position: 2 },
         ] {
             assert_eq!(good.to_string().parse(), Ok(good));

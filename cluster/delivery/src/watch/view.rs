@@ -1,12 +1,12 @@
 //! The complete view of one job: the returns so far and, for every other minion, its progress and
 //! the reason why it has not returned.
 
-use crate::presence::{Presence, Whereabouts};
+use crate::presence::{MinionPresence, Presence};
 use crate::target::explain_unmatched;
 use saltern_store::view::JobSummary as JobSummaryRecord;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::api::{
-    JobState, JobSummary, JobView, Missing, Presence as Presentness, ReturnView,
+    JobState, JobSummary, JobView, MissingMinion, Presence as Presentness, ReturnView,
 };
 use saltern_wire::cast;
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnRecord};
@@ -187,12 +187,12 @@ pub fn summary(record: &JobSummaryRecord) -> (JobSummary, MasterId) {
 /// Returns the current master list, decoded without verifying its signature. Returns `None` before
 /// the cluster is bootstrapped.
 pub fn master_list_of(tables: &Tables) -> Option<MasterList> {
-    tables.master_list().and_then(|signed| signed.peek().ok())
+    tables.master_list().and_then(|signed| signed.decode_unverified().ok())
 }
 
 /// Returns a short explanation of why a minion has not returned, given its `progress` in the job
 /// and its presence.
-pub fn reason(progress: Progress, whereabouts: &Whereabouts) -> String {
+pub fn reason(progress: Progress, whereabouts: &MinionPresence) -> String {
     // Describes a problem with the minion's connection, if there is one.
     let problem = || match (whereabouts.presence, whereabouts.since) {
         (Presentness::Connected, _) => whereabouts.trouble.clone(),
@@ -251,20 +251,20 @@ pub fn missing(
     progress: Progress,
     jid: JobId,
     opened: LogicalTime,
-) -> Missing {
+) -> MissingMinion {
     // A minion that was reinstalled after the job opened has no record of whether it ran the job.
     if progress == Progress::Unreachable
         && let Ok(Some(facts)) = tables.facts(&minion)
         && facts.enrolled > opened
     {
-        return Missing::new(minion, progress, "reinstalled: unknown whether it ran");
+        return MissingMinion::new(minion, progress, "reinstalled: unknown whether it ran");
     }
 
     let depends_on_presence =
         matches!(progress, Progress::Waiting | Progress::Accepted | Progress::Expired);
     if depends_on_presence && tables.cloned_since(&minion).is_some() {
-        let missing = Missing::new(minion, progress, format!("disconnected, {CLONED}"));
-        return Missing { presence: Some(Presentness::Disconnected), ..missing };
+        let missing = MissingMinion::new(minion, progress, format!("disconnected, {CLONED}"));
+        return MissingMinion { presence: Some(Presentness::Disconnected), ..missing };
     }
 
     let whereabouts = presence.where_is(&minion);
@@ -274,14 +274,14 @@ pub fn missing(
         None => reason(progress, &whereabouts),
     };
     let presence = depends_on_presence.then_some(whereabouts.presence);
-    Missing { minion, state: progress, reason, presence, activity }
+    MissingMinion { minion, state: progress, reason, presence, activity }
 }
 
 /// Describes how far a minion has come with the job `jid`.
 ///
 /// Returns `None` unless the minion has accepted the job, is connected, and either reports its
 /// progress or reports no trouble.
-fn activity(progress: Progress, whereabouts: &Whereabouts, jid: JobId) -> Option<String> {
+fn activity(progress: Progress, whereabouts: &MinionPresence, jid: JobId) -> Option<String> {
     if progress != Progress::Accepted || whereabouts.presence != Presentness::Connected {
         return None;
     }
@@ -335,7 +335,7 @@ mod tests {
             (Progress::Held, Disconnected, Some(since), "its turn has not come"),
             (Progress::Skipped, Connected, None, "skipped: failhard"),
         ] {
-            let whereabouts = Whereabouts {
+            let whereabouts = MinionPresence {
                 presence,
                 master: None,
                 since,

@@ -6,7 +6,7 @@
 //! cache, and also after a crash.
 
 use crate::handle::Files;
-use saltern_repository::{Recent, RepositoryError};
+use saltern_repository::{ObjectCache, RepositoryError};
 use saltern_wire::files::{ObjectId, TreeKind};
 use std::fs::File;
 use std::io::{self, Write};
@@ -31,14 +31,14 @@ const WRITERS_MAX: usize = 2;
 
 /// The time for which an extracted file is retained. A rollout is over by then, and the Raft log
 /// needs the space on the same disk.
-const KEEP: Duration = Duration::from_secs(30 * 60);
+const RETENTION: Duration = Duration::from_secs(30 * 60);
 
 /// A cache of large git blobs that have been extracted into temporary files.
 #[derive(Clone)]
 pub(super) struct LargeFiles {
     files: Files,
     dir: PathBuf,
-    plain: Arc<Recent<Plain>>,
+    extracted: Arc<ObjectCache<ExtractedFile>>,
     writers: Arc<Semaphore>,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -46,14 +46,14 @@ pub(super) struct LargeFiles {
 
 /// A temporary file that a blob is extracted into, with the number of bytes written so far.
 #[derive(Clone)]
-struct Plain {
+struct ExtractedFile {
     file: Arc<File>,
     written: watch::Receiver<u64>,
 }
 
 /// The writer of an [`ExtractedFile`]. Writing fails once the file is neither cached nor being
 /// read, or the master stops.
-struct Writer {
+struct ExtractionWriter {
     file: Arc<File>,
     written: watch::Sender<u64>,
     stop: CancellationToken,
@@ -66,9 +66,16 @@ impl LargeFiles {
         tasks: &TaskTracker,
         stop: &CancellationToken,
     ) -> Self {
-        let plain = Arc::new(Recent::new(BYTES_MAX));
+        let plain = Arc::new(ObjectCache::new(BYTES_MAX));
         let writers = Arc::new(Semaphore::new(WRITERS_MAX));
-        Self { files, dir: dir.into(), plain, writers, tasks: tasks.clone(), stop: stop.clone() }
+        Self {
+            files,
+            dir: dir.into(),
+            extracted: plain,
+            writers,
+            tasks: tasks.clone(),
+            stop: stop.clone(),
+        }
     }
 
     /// Returns the bytes in `range` of the blob `id`, whose total size is `size`. Starts extracting
@@ -81,8 +88,8 @@ impl LargeFiles {
         size: u64,
         range: Range<u64>,
     ) -> Result<Vec<u8>, RepositoryError> {
-        let Plain { file, mut written } =
-            self.plain.get(id).map_or_else(|| self.begin(id, size), Ok)?;
+        let ExtractedFile { file, mut written } =
+            self.extracted.get(id).map_or_else(|| self.start_extraction(id, size), Ok)?;
         written
             .wait_for(|written| *written >= range.end)
             .await
@@ -90,7 +97,7 @@ impl LargeFiles {
 
         let mut body = vec![0; (range.end - range.start) as usize];
         self.files
-            .with(TreeKind::Files, move |_| {
+            .with_repository(TreeKind::Files, move |_| {
                 Ok(file.read_exact_at(&mut body, range.start).map(|()| body)?)
             })
             .await
@@ -98,39 +105,48 @@ impl LargeFiles {
 
     /// Starts extracting the blob `id` in a background task, and adds the file to the cache. Fails
     /// if that would use the disk's reserve.
-    fn begin(&self, id: ObjectId, size: u64) -> io::Result<Plain> {
+    fn start_extraction(&self, id: ObjectId, size: u64) -> io::Result<ExtractedFile> {
         // The reserve is for the Raft log, which is on the same disk.
-        let disk = self.files.consensus().space().room();
+        let disk = self.files.consensus().space().disk_space();
         if disk.free_bytes.saturating_sub(size) < disk.reserve_bytes {
             return Err(io::ErrorKind::StorageFull.into());
         }
 
         let file = Arc::new(tempfile::tempfile_in(&self.dir)?);
         let (progress, written) = watch::channel(0);
-        let writer = Writer { file: Arc::clone(&file), written: progress, stop: self.stop.clone() };
+        let writer = ExtractionWriter {
+            file: Arc::clone(&file),
+            written: progress,
+            stop: self.stop.clone(),
+        };
 
         // Every file has a minimum weight in the cache, which also limits the number of files.
-        let extracted =
-            self.plain.insert(id, Plain { file, written }, size.max(BYTES_MAX / FILES_MAX));
+        let extracted = self.extracted.insert(
+            id,
+            ExtractedFile { file, written },
+            size.max(BYTES_MAX / FILES_MAX),
+        );
         self.tasks
-            .spawn(self.stop.clone().run_until_cancelled_owned(self.clone().lay_out(id, writer)));
+            .spawn(self.stop.clone().run_until_cancelled_owned(self.clone().extract(id, writer)));
         Ok(extracted)
     }
 
     /// Extracts the blob `id` through `writer`, and removes it from the cache after the retention
     /// time or a failure. Returns early if the file is evicted and has no readers.
-    async fn lay_out(self, id: ObjectId, mut writer: Writer) {
+    async fn extract(self, id: ObjectId, mut writer: ExtractionWriter) {
         let readers = writer.written.clone();
         let write_and_keep = async {
             let permit = self.writers.acquire().await;
             let copied = self
                 .files
-                .with(TreeKind::Files, move |repository| repository.copy(id, &mut writer))
+                .with_repository(TreeKind::Files, move |repository| {
+                    repository.copy(id, &mut writer)
+                })
                 .await;
             drop(permit);
 
             match copied {
-                Ok(()) => tokio::time::sleep(KEEP).await,
+                Ok(()) => tokio::time::sleep(RETENTION).await,
                 Err(error) => {
                     tracing::warn!(%id, %error, "a large file cannot be laid out for minions")
                 }
@@ -140,12 +156,12 @@ impl LargeFiles {
         tokio::select! {
             biased;
             () = readers.closed() => {}
-            () = write_and_keep => self.plain.remove(id),
+            () = write_and_keep => self.extracted.remove(id),
         }
     }
 }
 
-impl Write for Writer {
+impl Write for ExtractionWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.written.is_closed() || self.stop.is_cancelled() {
             return Err(io::ErrorKind::BrokenPipe.into());

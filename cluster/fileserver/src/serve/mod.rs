@@ -12,11 +12,13 @@
 mod large;
 mod received;
 
-use crate::handle::{Files, Unavailable};
+use crate::handle::{Files, RevisionUnavailable};
 use large::LargeFiles;
-use saltern_repository::{Recent, Repository, RepositoryError, TreeCache, View, read_commit};
+use saltern_repository::{ObjectCache, Repository, RepositoryError, TreeCache, View, read_commit};
 use saltern_wire::MinionId;
-use saltern_wire::fetch::{FileAnswer, FileCall, ObjectName, Part, Push, Read};
+use saltern_wire::fetch::{
+    FileRequest, FileResponse, FileUploadPart, ObjectName, ObjectPart, ObjectReadRequest,
+};
 use saltern_wire::files::{ObjectId, ObjectKind, TreeKind};
 use saltern_wire::limits::{FETCH_PART_BYTES_MAX, OBJECTS_PER_READ_MAX};
 use std::path::{Path, PathBuf};
@@ -43,42 +45,42 @@ const VIEWS_MAX: u64 = 8;
 const READERS_MAX: usize = 4;
 
 /// The longest time to wait for a majority to confirm which revisions are current.
-const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The reason why this master does not serve a minion's file request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Unserved {
+pub enum ServeError {
     /// The request is invalid, and every master would reject it.
     Invalid(String),
     /// This master cannot serve the request, but another master may.
-    Elsewhere(String),
+    TryAnotherMaster(String),
 }
 
-impl From<Unavailable> for Unserved {
-    fn from(unavailable: Unavailable) -> Self {
+impl From<RevisionUnavailable> for ServeError {
+    fn from(unavailable: RevisionUnavailable) -> Self {
         match unavailable {
-            Unavailable::Unusable(_) => Self::Invalid(unavailable.to_string()),
-            Unavailable::Lacking(_) => Self::Elsewhere(unavailable.to_string()),
+            RevisionUnavailable::Unusable(_) => Self::Invalid(unavailable.to_string()),
+            RevisionUnavailable::Missing(_) => Self::TryAnotherMaster(unavailable.to_string()),
         }
     }
 }
 
-impl From<RepositoryError> for Unserved {
+impl From<RepositoryError> for ServeError {
     fn from(error: RepositoryError) -> Self {
         if let RepositoryError::Refused(cause) = error {
             Self::Invalid(cause)
         } else {
-            Self::Elsewhere(error.to_string())
+            Self::TryAnotherMaster(error.to_string())
         }
     }
 }
 
-/// The server that handles the [`FileCall`]s of this master's minions.
+/// The server that handles the [`FileRequest`]s of this master's minions.
 pub struct FileServer {
     files: Files,
     /// The name of this master.
     name: String,
-    objects: Arc<Objects>,
+    objects: Arc<ServedObjects>,
     large: LargeFiles,
     readers: Semaphore,
     /// The directory for files that minions upload with `cp.push`. The lock allows only one write
@@ -87,17 +89,17 @@ pub struct FileServer {
 }
 
 /// The caches of what was recently read from the repository.
-struct Objects {
+struct ServedObjects {
     /// The open revisions by commit id, each with the id of its root tree and a view of its
     /// directories.
-    views: Recent<(ObjectId, Arc<View>)>,
+    views: ObjectCache<(ObjectId, Arc<View>)>,
     trees: Arc<TreeCache>,
-    contents: Recent<Content>,
+    contents: ObjectCache<CachedObject>,
 }
 
 /// A cached git object: its bytes if it is small, or only its id and size if it is a large file.
 #[derive(Clone)]
-enum Content {
+enum CachedObject {
     Small(Arc<[u8]>),
     Large { id: ObjectId, size: u64 },
 }
@@ -117,10 +119,10 @@ impl FileServer {
             large: LargeFiles::new(files.clone(), data_dir, tasks, stop),
             files,
             name: name.into(),
-            objects: Arc::new(Objects {
-                views: Recent::new(VIEWS_MAX),
+            objects: Arc::new(ServedObjects {
+                views: ObjectCache::new(VIEWS_MAX),
                 trees,
-                contents: Recent::new(MEMORY_BYTES_MAX),
+                contents: ObjectCache::new(MEMORY_BYTES_MAX),
             }),
             readers: Semaphore::new(READERS_MAX),
             received: Arc::new(Mutex::new(data_dir.join("minions"))),
@@ -132,20 +134,25 @@ impl FileServer {
     ///
     /// Fails with `Invalid` if the call is rejected, and with `TryAnotherMaster` if this master has
     /// no quorum, is missing the revision, or cannot read its repository.
-    pub async fn answer(&self, minion: &MinionId, call: FileCall) -> Result<FileAnswer, Unserved> {
+    pub async fn handle_call(
+        &self,
+        minion: &MinionId,
+        call: FileRequest,
+    ) -> Result<FileResponse, ServeError> {
         match call {
-            FileCall::Revisions => {
+            FileRequest::Revisions => {
                 let consensus = self.files.consensus();
                 consensus
-                    .confirm(CONFIRM_WITHIN)
+                    .confirm(CONFIRM_TIMEOUT)
                     .await
-                    .map_err(|error| Unserved::Elsewhere(error.to_string()))?;
-                Ok(FileAnswer::Revisions(consensus.tables().revisions()))
+                    .map_err(|error| ServeError::TryAnotherMaster(error.to_string()))?;
+                Ok(FileResponse::Revisions(consensus.tables().revisions()))
             }
-            FileCall::Read(read) => self.read(read).await.map(FileAnswer::Parts),
-            FileCall::Push(push) => {
-                let bytes = self.receive(minion.clone(), push).await.map_err(Unserved::Invalid)?;
-                Ok(FileAnswer::Received { master: self.name.clone(), bytes })
+            FileRequest::Read(read) => self.read(read).await.map(FileResponse::Parts),
+            FileRequest::Push(push) => {
+                let bytes =
+                    self.receive(minion.clone(), push).await.map_err(ServeError::Invalid)?;
+                Ok(FileResponse::Received { master: self.name.clone(), bytes })
             }
         }
     }
@@ -155,10 +162,10 @@ impl FileServer {
     ///
     /// The offset applies only to the first object. A length of zero returns just the sizes of all
     /// objects.
-    async fn read(&self, read: Read) -> Result<Vec<Part>, Unserved> {
+    async fn read(&self, read: ObjectReadRequest) -> Result<Vec<ObjectPart>, ServeError> {
         if !(1..=OBJECTS_PER_READ_MAX).contains(&read.objects.len()) {
             let count = read.objects.len();
-            return Err(Unserved::Invalid(format!(
+            return Err(ServeError::Invalid(format!(
                 "a read names {count} objects: ask for 1 to {OBJECTS_PER_READ_MAX}"
             )));
         }
@@ -174,12 +181,14 @@ impl FileServer {
             if remaining_bytes == 0 {
                 return Ok(self
                     .files
-                    .with(TreeKind::Files, move |repository| objects.sizes(repository, &read))
+                    .with_repository(TreeKind::Files, move |repository| {
+                        objects.sizes(repository, &read)
+                    })
                     .await?);
             }
 
             self.files
-                .with(TreeKind::Files, move |repository| {
+                .with_repository(TreeKind::Files, move |repository| {
                     objects.find(repository, &read, remaining_bytes)
                 })
                 .await?
@@ -192,11 +201,11 @@ impl FileServer {
             let start = std::mem::take(&mut offset).min(size);
             let end = size.min(start + remaining_bytes);
             let body = match content {
-                Content::Small(bytes) => bytes[start as usize..end as usize].to_vec(),
-                Content::Large { id, size } => self.large.read(id, size, start..end).await?,
+                CachedObject::Small(bytes) => bytes[start as usize..end as usize].to_vec(),
+                CachedObject::Large { id, size } => self.large.read(id, size, start..end).await?,
             };
             remaining_bytes -= end - start;
-            parts.push(Part { size, body });
+            parts.push(ObjectPart { size, body });
         }
 
         Ok(parts)
@@ -206,7 +215,7 @@ impl FileServer {
     /// of the file this master now has.
     ///
     /// Fails with a message for the minion if uploads are disabled or the part cannot be stored.
-    async fn receive(&self, minion: MinionId, push: Push) -> Result<u64, String> {
+    async fn receive(&self, minion: MinionId, push: FileUploadPart) -> Result<u64, String> {
         let quota = self.files.consensus().tables().settings().file_recv_bytes_max;
         if quota == 0 {
             return Err("masters take no files from minions: allow it with `saltern config set \
@@ -215,9 +224,9 @@ impl FileServer {
         }
 
         let dir = Arc::clone(&self.received).lock_owned().await;
-        let limits = received::Limits {
+        let limits = received::UploadLimits {
             quota,
-            room_bytes: self.files.local(TreeKind::Files).room_bytes(),
+            free_bytes: self.files.local(TreeKind::Files).writable_bytes(),
             now: UNIX_EPOCH
                 + Duration::from_micros(self.files.consensus().clock().wall_unix_micros()),
         };
@@ -229,18 +238,19 @@ impl FileServer {
     }
 }
 
-impl Objects {
+impl ServedObjects {
     /// Looks up the objects that `read` names, in order, until their total size reaches
     /// `remaining_bytes`.
     fn find(
         &self,
         repository: &Arc<dyn Repository>,
-        read: &Read,
+        read: &ObjectReadRequest,
         mut remaining_bytes: u64,
-    ) -> Result<Vec<Content>, RepositoryError> {
+    ) -> Result<Vec<CachedObject>, RepositoryError> {
         let mut contents = Vec::new();
         for name in &read.objects {
-            let content = self.content(&**repository, self.id(repository, read.revision, name)?)?;
+            let content =
+                self.content(&**repository, self.resolve(repository, read.revision, name)?)?;
             remaining_bytes = remaining_bytes.saturating_sub(content.size());
             contents.push(content);
             if remaining_bytes == 0 {
@@ -255,21 +265,24 @@ impl Objects {
     fn sizes(
         &self,
         repository: &Arc<dyn Repository>,
-        read: &Read,
-    ) -> Result<Vec<Part>, RepositoryError> {
-        let ids = read.objects.iter().map(|name| self.id(repository, read.revision, name));
+        read: &ObjectReadRequest,
+    ) -> Result<Vec<ObjectPart>, RepositoryError> {
+        let ids = read.objects.iter().map(|name| self.resolve(repository, read.revision, name));
         let ids = ids.collect::<Result<Vec<_>, _>>()?;
         let infos = repository.infos(&ids)?.into_iter().zip(ids);
         infos
             .map(|(info, id)| {
-                Ok(Part { size: info.ok_or(RepositoryError::Missing(id))?.size, body: Vec::new() })
+                Ok(ObjectPart {
+                    size: info.ok_or(RepositoryError::Missing(id))?.size,
+                    body: Vec::new(),
+                })
             })
             .collect()
     }
 
     /// Resolves `name` to a git object id within `revision`. Fails with `Refused` if the revision
     /// has no such object.
-    fn id(
+    fn resolve(
         &self,
         repository: &Arc<dyn Repository>,
         revision: ObjectId,
@@ -309,25 +322,29 @@ impl Objects {
         &self,
         repository: &dyn Repository,
         id: ObjectId,
-    ) -> Result<Content, RepositoryError> {
+    ) -> Result<CachedObject, RepositoryError> {
         if let Some(content) = self.contents.get(id) {
             return Ok(content);
         }
 
         let info = repository.infos(&[id])?.pop().flatten().ok_or(RepositoryError::Missing(id))?;
         Ok(if info.kind == ObjectKind::Blob && info.size > SMALL_BYTES_MAX {
-            self.contents.insert(id, Content::Large { id, size: info.size }, OBJECT_OVERHEAD_BYTES)
+            self.contents.insert(
+                id,
+                CachedObject::Large { id, size: info.size },
+                OBJECT_OVERHEAD_BYTES,
+            )
         } else {
             self.contents.insert(
                 id,
-                Content::Small(repository.read(id)?.content.into()),
+                CachedObject::Small(repository.read(id)?.content.into()),
                 info.size + OBJECT_OVERHEAD_BYTES,
             )
         })
     }
 }
 
-impl Content {
+impl CachedObject {
     fn size(&self) -> u64 {
         match self {
             Self::Small(bytes) => bytes.len() as u64,
@@ -345,30 +362,31 @@ mod tests {
     const TREE: TreeKind = TreeKind::Files;
 
     /// Sends one call from the minion `web-1` to a new file server.
-    async fn call(cluster: &TestCluster, call: FileCall) -> Result<FileAnswer, Unserved> {
+    async fn call(cluster: &TestCluster, call: FileRequest) -> Result<FileResponse, ServeError> {
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
         let data_dir = cluster.data_dir.path();
         let server = FileServer::new(cluster.files.clone(), "m1", data_dir, &tasks, &stop);
-        server.answer(&MinionId::new("web-1").unwrap(), call).await
+        server.handle_call(&MinionId::new("web-1").unwrap(), call).await
     }
 
     /// Builds a request to read `paths` from the beginning, without a length limit.
-    fn read_of(revision: ObjectId, paths: &[&str]) -> Read {
+    fn read_of(revision: ObjectId, paths: &[&str]) -> ObjectReadRequest {
         let objects = paths.iter().map(|path| ObjectName::Path((*path).into())).collect();
-        Read { revision, objects, offset: 0, length: usize::MAX }
+        ObjectReadRequest { revision, objects, offset: 0, length: usize::MAX }
     }
 
     /// Builds the expected response from pairs of an object's total size and the bytes returned.
-    fn parts(parts: &[(u64, &str)]) -> Result<FileAnswer, Unserved> {
-        let part = |(size, body): &(u64, &str)| Part { size: *size, body: body.as_bytes().into() };
-        Ok(FileAnswer::Parts(parts.iter().map(part).collect()))
+    fn parts(parts: &[(u64, &str)]) -> Result<FileResponse, ServeError> {
+        let part =
+            |(size, body): &(u64, &str)| ObjectPart { size: *size, body: body.as_bytes().into() };
+        Ok(FileResponse::Parts(parts.iter().map(part).collect()))
     }
 
-    fn push_of(path: &str, content: &str) -> FileCall {
+    fn push_of(path: &str, content: &str) -> FileRequest {
         let id = ObjectId::of(ObjectKind::Blob, content.as_bytes()).unwrap();
-        let part = Part { size: content.len() as u64, body: content.into() };
-        FileCall::Push(Push { path: path.into(), id, offset: 0, part })
+        let part = ObjectPart { size: content.len() as u64, body: content.into() };
+        FileRequest::Push(FileUploadPart { path: path.into(), id, offset: 0, part })
     }
 
     async fn allow_pushes(cluster: &TestCluster) {
@@ -377,8 +395,8 @@ mod tests {
     }
 
     #[track_caller]
-    fn assert_invalid(answer: Result<FileAnswer, Unserved>, expected_message: &str) {
-        let Err(Unserved::Invalid(cause)) = answer else { panic!("{answer:?}") };
+    fn assert_invalid(answer: Result<FileResponse, ServeError>, expected_message: &str) {
+        let Err(ServeError::Invalid(cause)) = answer else { panic!("{answer:?}") };
         assert!(cause.contains(expected_message), "{cause}");
     }
 
@@ -388,7 +406,7 @@ mod tests {
         let earlier = cluster.push(TREE, "base", &[("web/motd", "old")]).await;
         cluster.push(TREE, "base", &[("web/motd", "newer")]).await;
 
-        let answer = call(&cluster, FileCall::Read(read_of(earlier, &["web/motd"]))).await;
+        let answer = call(&cluster, FileRequest::Read(read_of(earlier, &["web/motd"]))).await;
 
         assert_eq!(answer, parts(&[(3, "old")]));
     }
@@ -398,7 +416,7 @@ mod tests {
         let cluster = TestCluster::start().await;
         let pillar = cluster.push(TreeKind::Pillar, "base", &[("db.sls", "password: x")]).await;
 
-        let answer = call(&cluster, FileCall::Read(read_of(pillar, &["db.sls"]))).await;
+        let answer = call(&cluster, FileRequest::Read(read_of(pillar, &["db.sls"]))).await;
 
         assert_invalid(answer, "is not a usable revision");
     }
@@ -409,7 +427,7 @@ mod tests {
         let commit = cluster.store(TREE, &[("motd", "hello")]);
         cluster.repository(TREE).hold(commit).unwrap();
 
-        let answer = call(&cluster, FileCall::Read(read_of(commit, &["motd"]))).await;
+        let answer = call(&cluster, FileRequest::Read(read_of(commit, &["motd"]))).await;
 
         assert_invalid(answer, "is not a usable revision");
     }
@@ -419,7 +437,8 @@ mod tests {
         let cluster = TestCluster::start().await;
         let revision = cluster.push(TREE, "base", &[("web/motd", "hello")]).await;
 
-        let answer = call(&cluster, FileCall::Read(read_of(revision, &["web/../../motd"]))).await;
+        let answer =
+            call(&cluster, FileRequest::Read(read_of(revision, &["web/../../motd"]))).await;
 
         assert_invalid(answer, "contains `..`");
     }
@@ -430,7 +449,7 @@ mod tests {
         let revision = cluster.push(TREE, "base", &[("motd", "hello")]).await;
 
         let read = read_of(revision, &["motd"; OBJECTS_PER_READ_MAX + 1]);
-        let answer = call(&cluster, FileCall::Read(read)).await;
+        let answer = call(&cluster, FileRequest::Read(read)).await;
 
         assert_invalid(answer, "objects: ask for 1 to");
     }
@@ -441,8 +460,9 @@ mod tests {
         let revision =
             cluster.push(TREE, "base", &[("a", "abcd"), ("b", "efgh"), ("c", "i")]).await;
 
-        let read = Read { offset: 1, length: 5, ..read_of(revision, &["a", "b", "c"]) };
-        let answer = call(&cluster, FileCall::Read(read)).await;
+        let read =
+            ObjectReadRequest { offset: 1, length: 5, ..read_of(revision, &["a", "b", "c"]) };
+        let answer = call(&cluster, FileRequest::Read(read)).await;
 
         assert_eq!(answer, parts(&[(4, "bcd"), (4, "ef")]));
     }
@@ -452,8 +472,8 @@ mod tests {
         let cluster = TestCluster::start().await;
         let revision = cluster.push(TREE, "base", &[("a", "abcd"), ("b", "ef")]).await;
 
-        let read = Read { length: 0, ..read_of(revision, &["a", "b"]) };
-        let answer = call(&cluster, FileCall::Read(read)).await;
+        let read = ObjectReadRequest { length: 0, ..read_of(revision, &["a", "b"]) };
+        let answer = call(&cluster, FileRequest::Read(read)).await;
 
         assert_eq!(answer, parts(&[(4, ""), (2, "")]));
     }
@@ -464,8 +484,8 @@ mod tests {
         let content = "0123456789".repeat(110_000);
         let revision = cluster.push(TREE, "base", &[("large", &content)]).await;
 
-        let read = Read { offset: 3, ..read_of(revision, &["large"]) };
-        let answer = call(&cluster, FileCall::Read(read)).await;
+        let read = ObjectReadRequest { offset: 3, ..read_of(revision, &["large"]) };
+        let answer = call(&cluster, FileRequest::Read(read)).await;
 
         let expected = parts(&[(1_100_000, &content[3..3 + FETCH_PART_BYTES_MAX])]);
         assert!(answer == expected, "the part differs");
@@ -477,9 +497,9 @@ mod tests {
         let revision = cluster.push(TREE, "base", &[("motd", "hello")]).await;
         cluster.repository(TREE).damage(ObjectId::of(ObjectKind::Blob, b"hello").unwrap());
 
-        let answer = call(&cluster, FileCall::Read(read_of(revision, &["motd"]))).await;
+        let answer = call(&cluster, FileRequest::Read(read_of(revision, &["motd"]))).await;
 
-        assert!(matches!(answer, Err(Unserved::Elsewhere(_))), "{answer:?}");
+        assert!(matches!(answer, Err(ServeError::TryAnotherMaster(_))), "{answer:?}");
     }
 
     #[tokio::test(start_paused = true)]
@@ -499,7 +519,7 @@ mod tests {
         let answer = call(&cluster, push_of("/etc/motd", "hello")).await;
 
         let kept = cluster.data_dir.path().join("minions/web-1/files/etc/motd");
-        assert_eq!(answer, Ok(FileAnswer::Received { master: "m1".into(), bytes: 5 }));
+        assert_eq!(answer, Ok(FileResponse::Received { master: "m1".into(), bytes: 5 }));
         assert_eq!(std::fs::read_to_string(kept).unwrap(), "hello");
     }
 

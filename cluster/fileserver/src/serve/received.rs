@@ -7,7 +7,7 @@
 //! These files are neither replicated nor included in backups.
 
 use saltern_wire::MinionId;
-use saltern_wire::fetch::{Part, Push};
+use saltern_wire::fetch::{FileUploadPart, ObjectPart};
 use saltern_wire::files::{ObjectHasher, ObjectId, ObjectKind, check_name, split_path};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufRead, BufReader, Write};
@@ -29,11 +29,11 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(600);
 
 /// The limits that an uploaded part is checked against.
 #[derive(Clone, Copy)]
-pub(super) struct Limits {
+pub(super) struct UploadLimits {
     /// The maximum number of bytes that one minion may store on this master.
     pub quota: u64,
     /// The number of free bytes on the disk, not counting its reserve.
-    pub room_bytes: u64,
+    pub free_bytes: u64,
     /// The current time, for detecting abandoned uploads.
     pub now: SystemTime,
 }
@@ -50,11 +50,11 @@ pub(super) struct Limits {
 pub(super) fn store(
     root: &Path,
     minion: &MinionId,
-    push: &Push,
-    limits: Limits,
+    push: &FileUploadPart,
+    limits: UploadLimits,
 ) -> io::Result<u64> {
-    let Limits { quota, room_bytes, now } = limits;
-    let Push { path, id, offset, part: Part { size, body } } = push;
+    let UploadLimits { quota, free_bytes: room_bytes, now } = limits;
+    let FileUploadPart { path, id, offset, part: ObjectPart { size, body } } = push;
     let minion_dir = root.join(check_name(minion.as_str().as_bytes()).map_err(io::Error::other)?);
     let names = split_path(path).map_err(io::Error::other)?;
     if names.is_empty() || offset.saturating_add(body.len() as u64) > *size {
@@ -84,7 +84,8 @@ pub(super) fn store(
         Err(io::Error::other(cause))
     };
 
-    if used(&minion_dir, [&partial, &dest], entry_bytes_min)?.saturating_add(needed) > quota {
+    if quota_usage(&minion_dir, [&partial, &dest], entry_bytes_min)?.saturating_add(needed) > quota
+    {
         return refuse(format!(
             "{size} more bytes from {minion} exceed file_recv_bytes_max ({quota}): raise it, \
              or clear minions/{minion} on the master. A broken push counts for ten minutes"
@@ -156,14 +157,14 @@ fn finish(partial: &Path, id: ObjectId, dest: &Path, minion_dir: &Path) -> io::R
 
 /// Returns the bytes that `dir` counts against the quota, leaving out the files in `replaced`. Each
 /// file and directory counts as at least `entry_bytes_min`.
-fn used(dir: &Path, replaced: [&Path; 2], entry_bytes_min: u64) -> io::Result<u64> {
+fn quota_usage(dir: &Path, replaced: [&Path; 2], entry_bytes_min: u64) -> io::Result<u64> {
     let mut bytes = 0u64;
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let path = entry.path();
         let metadata = entry.metadata()?;
         if metadata.is_dir() {
-            bytes = bytes.saturating_add(entry_bytes_min).saturating_add(used(
+            bytes = bytes.saturating_add(entry_bytes_min).saturating_add(quota_usage(
                 &path,
                 replaced,
                 entry_bytes_min,
@@ -180,19 +181,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pushes_leave_room_for_the_log_and_only_broken_ones_lose_their_parts() {
+    fn uploads_respect_disk_space_and_quota_and_only_abandoned_parts_are_deleted() {
         let dir = tempfile::tempdir().unwrap();
         let minion = MinionId::new("web").unwrap();
         let now = dir.path().metadata().unwrap().modified().unwrap();
-        let ample = Limits { quota: 1000, room_bytes: u64::MAX, now };
+        let ample = UploadLimits { quota: 1000, free_bytes: u64::MAX, now };
         let send = |path: &str, offset, limits| {
             let id = path.repeat(40).parse().unwrap();
-            let part = Part { size: 900, body: vec![0; 200] };
-            store(dir.path(), &minion, &Push { path: path.into(), id, offset, part }, limits)
+            let part = ObjectPart { size: 900, body: vec![0; 200] };
+            store(
+                dir.path(),
+                &minion,
+                &FileUploadPart { path: path.into(), id, offset, part },
+                limits,
+            )
         };
 
         // An upload that would use the headroom is rejected.
-        let error = send("a", 0, Limits { room_bytes: HEADROOM_BYTES + 899, ..ample }).unwrap_err();
+        let error =
+            send("a", 0, UploadLimits { free_bytes: HEADROOM_BYTES + 899, ..ample }).unwrap_err();
         assert!(error.to_string().contains("would leave the master less than 1 GiB"), "{error}");
 
         // While the upload of "a" is in progress, it keeps its parts and "b" does not fit.
@@ -201,15 +208,23 @@ mod tests {
         assert_eq!(send("a", 200, ample).unwrap(), 400);
 
         // Once "a" is abandoned, its parts are deleted and "b" fits.
-        assert_eq!(send("b", 0, Limits { now: now + 2 * ABANDONED_AFTER, ..ample }).unwrap(), 200);
+        assert_eq!(
+            send("b", 0, UploadLimits { now: now + 2 * ABANDONED_AFTER, ..ample }).unwrap(),
+            200
+        );
     }
 
     /// Uploads `body` as the part at `offset` of a file whose declared content is `abcd`.
     fn send_part(directory: &Path, offset: u64, body: &str) -> io::Result<u64> {
         let id = ObjectId::of(ObjectKind::Blob, b"abcd").unwrap();
-        let push =
-            Push { path: "motd".into(), id, offset, part: Part { size: 4, body: body.into() } };
-        let limits = Limits { quota: 4096, room_bytes: u64::MAX, now: SystemTime::UNIX_EPOCH };
+        let push = FileUploadPart {
+            path: "motd".into(),
+            id,
+            offset,
+            part: ObjectPart { size: 4, body: body.into() },
+        };
+        let limits =
+            UploadLimits { quota: 4096, free_bytes: u64::MAX, now: SystemTime::UNIX_EPOCH };
         store(directory, &MinionId::new("web").unwrap(), &push, limits)
     }
 

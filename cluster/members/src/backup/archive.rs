@@ -29,12 +29,12 @@ pub enum ArchiveWriteError {
     NotBootstrapped,
     /// The receiver stopped reading.
     #[error("the archive's receiver has gone away")]
-    Unwanted,
+    ReceiverGone,
 }
 
 /// The summary of an archive that was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Written {
+pub struct ArchiveSummary {
     /// The log index at which the archive was taken.
     pub revision: LogIndex,
     /// The cluster's logical time at that index.
@@ -43,7 +43,7 @@ pub struct Written {
     pub bytes: u64,
     /// The number of environments whose current revision is missing from the archive, because no
     /// master has it or this master's copy is corrupt.
-    pub environments_lacking: u64,
+    pub incomplete_environments: u64,
 }
 
 /// Writes the current replicated state and the usable file revisions as an archive, and passes it
@@ -57,7 +57,7 @@ pub fn write(
     files: &Files,
     credentials: &Credentials,
     sink: &mut dyn FnMut(Vec<u8>) -> ControlFlow<()>,
-) -> Result<Written, ArchiveWriteError> {
+) -> Result<ArchiveSummary, ArchiveWriteError> {
     // Take a consistent view of the file revisions and the tables.
     let machine = files.consensus().group().machine();
     let revisions = Export::begin(files);
@@ -88,22 +88,22 @@ pub fn write(
     };
     let (mut writer, header) = Writer::new(&head);
     if emit(header).is_break() {
-        return Err(ArchiveWriteError::Unwanted);
+        return Err(ArchiveWriteError::ReceiverGone);
     }
 
     let mut write_row =
-        |table: &'static str, key: &[u8], value: &[u8]| match writer.row(table, key, value) {
+        |table: &'static str, key: &[u8], value: &[u8]| match writer.add_row(table, key, value) {
             Some(section) => emit(section),
             None => ControlFlow::Continue(()),
         };
 
-    let mut counts = export.rows(&mut write_row)?.ok_or(ArchiveWriteError::Unwanted)?;
+    let mut counts = export.visit_rows(&mut write_row)?.ok_or(ArchiveWriteError::ReceiverGone)?;
 
     // Append the usable revisions of each tree, and count the environments whose current revision
     // is missing.
     let mut environments_lacking = 0;
     for tree in TreeKind::ALL {
-        let usable = export.usable(tree);
+        let usable = export.usable_revisions(tree);
         let commits = revisions.select(tree, &usable)?;
         for record in machine.tables().environments().iter().filter(|record| record.tree == tree) {
             if usable.contains(&record.current.commit) && !commits.contains(&record.current.commit)
@@ -119,9 +119,9 @@ pub fn write(
         }
 
         revisions
-            .rows(tree, &commits, &mut write_row)?
+            .write_rows(tree, &commits, &mut write_row)?
             .continue_value()
-            .ok_or(ArchiveWriteError::Unwanted)?;
+            .ok_or(ArchiveWriteError::ReceiverGone)?;
         counts.insert(format!("{tree}_revisions"), commits.len() as u64);
     }
 
@@ -130,10 +130,15 @@ pub fn write(
     let trailer =
         writer.finish(counts, certificate, |seal| Signed::new(seal, &credentials.identity));
     if emit(trailer).is_break() {
-        return Err(ArchiveWriteError::Unwanted);
+        return Err(ArchiveWriteError::ReceiverGone);
     }
 
-    Ok(Written { revision: head.revision, time: head.time, bytes, environments_lacking })
+    Ok(ArchiveSummary {
+        revision: head.revision,
+        time: head.time,
+        bytes,
+        incomplete_environments: environments_lacking,
+    })
 }
 
 fn member(record: &MasterRecord) -> ArchiveMember {

@@ -24,14 +24,14 @@ use saltern_consensus::pki::credentials::{CredentialsError, MASTER_FILE};
 use saltern_consensus::pki::{Authority, PkiError};
 use saltern_consensus::raft::StoredEntry;
 use saltern_consensus::raft::force_new_cluster::{self, ForceNewClusterError};
-use saltern_fileserver::salvage::{Losses, Wanted};
+use saltern_fileserver::salvage::{ExpectedRevisions, Losses};
 use saltern_fileserver::{Repositories, backup};
 use saltern_repository::RepositoryError;
 use saltern_store::archive::{Import, check_row};
 use saltern_store::dir::{LOG, SNAPSHOTS, STATE};
 use saltern_store::kv::Engine;
 use saltern_store::{FlushBy, Log, StoreError, StoreHealth, Tables};
-use saltern_wire::archive::{ArchiveError, Part, Reader, Verified};
+use saltern_wire::archive::{ArchiveError, ArchiveSection, Reader, VerifiedArchive};
 use saltern_wire::crypto::Identity;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::io::{Clock, Disk, Entropy, draw};
@@ -48,7 +48,7 @@ use zeroize::Zeroizing;
 const RESTORING_FILE: &str = "restoring";
 
 /// The files and directories that an interrupted restore may have left, besides the credentials.
-const REMAINS: [&str; 5] = [STATE, LOG, SNAPSHOTS, Repositories::DIR, "mark"];
+const LEFTOVERS: [&str; 5] = [STATE, LOG, SNAPSHOTS, Repositories::DIR, "mark"];
 
 /// The amount by which a restore raises the archive's generation. Each recovery since the backup
 /// has raised the generation by one, and minions follow only a higher one.
@@ -176,7 +176,7 @@ pub struct Restored {
     /// This master's name.
     pub name: String,
     /// The metadata of the verified archive.
-    pub archive: Verified,
+    pub archive: VerifiedArchive,
     /// The revisions of files and pillar that could not be restored.
     pub files: Losses,
     /// The data directory.
@@ -284,7 +284,7 @@ pub fn restore(
     // Import the tables and the file revisions, and create the new cluster's credentials.
     begin(disk, dir, was_interrupted)?;
     let tables = import(request, Arc::clone(engine), dir)?;
-    let files = Wanted::of(&tables).gather(dir, &[])?;
+    let files = ExpectedRevisions::of(&tables).gather(dir, &[])?;
     let new_cluster =
         new_cluster(config, request, &tables, &archive, generation, (entropy, clock))?;
     let cluster = new_cluster.cluster;
@@ -294,9 +294,9 @@ pub fn restore(
     // Start a log in which this master is the only voter of the new generation.
     let log: Log<StoredEntry> =
         Log::open(engine.as_ref(), &dir.join(LOG), FlushBy::Thread, StoreHealth::new())?;
-    force_new_cluster::begin(&log, &tables)?;
+    force_new_cluster::start_log_after_tables(&log, &tables)?;
 
-    force_new_cluster::carry_on(
+    force_new_cluster::continue_as_sole_voter(
         &log,
         &tables,
         master,
@@ -331,7 +331,7 @@ fn new_cluster(
     config: &Config,
     request: &RestoreRequest,
     tables: &Tables,
-    archive: &Verified,
+    archive: &VerifiedArchive,
     generation: u64,
     (entropy, clock): (&dyn Entropy, &dyn Clock),
 ) -> Result<NewCluster, RestoreError> {
@@ -355,7 +355,7 @@ fn new_cluster(
     }
 
     // Without the root key, the cluster gets a new CA and is only for practice.
-    let generate_practice_key = || Share::whole(&Zeroizing::new(draw(entropy)));
+    let generate_practice_key = || Share::from_seed(&Zeroizing::new(draw(entropy)));
     let authority =
         Authority::new(cluster, request.root_key.clone().unwrap_or_else(generate_practice_key));
     let sharing = tables.ca_custody()?.map_or(1, |stored| stored.next_number());
@@ -398,7 +398,7 @@ fn begin(disk: &dyn Disk, dir: &Path, was_interrupted: bool) -> Result<(), Resto
     disk.make_dir(dir).map_err(file_error(dir.into()))?;
 
     if was_interrupted {
-        for name in REMAINS {
+        for name in LEFTOVERS {
             let path = dir.join(name);
             let removed =
                 if path.is_dir() { std::fs::remove_dir_all(&path) } else { disk.remove(&path) };
@@ -413,7 +413,7 @@ fn begin(disk: &dyn Disk, dir: &Path, was_interrupted: bool) -> Result<(), Resto
 
 /// Verifies the checksums of the whole archive, and checks that this build can decode every table
 /// row.
-fn verify(request: &RestoreRequest) -> Result<Verified, RestoreError> {
+fn verify(request: &RestoreRequest) -> Result<VerifiedArchive, RestoreError> {
     let mut rows: BTreeMap<String, u64> = BTreeMap::new();
     read(request, &mut |table, key, value| {
         *rows.entry(table.to_owned()).or_default() += 1;
@@ -435,11 +435,11 @@ fn import(
         Some(tree) => packs
             .row(tree, value)
             .map_err(|source| StoreError::Directory { path: dir.into(), source }),
-        None => import.row(table, key, value),
+        None => import.add_row(table, key, value),
     })?;
 
     let tables = import.finish()?;
-    packs.finish(|tree| tables.usable(tree))?;
+    packs.finish(|tree| tables.usable_revisions(tree))?;
     Ok(tables)
 }
 
@@ -448,7 +448,7 @@ fn import(
 fn read(
     request: &RestoreRequest,
     on_row: &mut dyn FnMut(&str, &[u8], &[u8]) -> Result<(), StoreError>,
-) -> Result<Verified, RestoreError> {
+) -> Result<VerifiedArchive, RestoreError> {
     let path = request.archive.as_path();
     let mut file = &request.file;
     let archive_error = |source| RestoreError::Archive { path: path.into(), source };
@@ -471,7 +471,7 @@ fn read(
         }
 
         for part in reader.push(&buffer[..len]).map_err(archive_error)? {
-            let Part::Rows { table, rows } = part else { continue };
+            let ArchiveSection::Rows { table, rows } = part else { continue };
             rows.iter()
                 .try_for_each(|(key, value)| on_row(&table, key, value))
                 .map_err(unreadable)?;

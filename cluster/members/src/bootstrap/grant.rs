@@ -14,14 +14,14 @@
 //! id, and a master list that already contains the joiner is left alone. A join never changes a
 //! master that is already serving.
 
-use super::init::WEIGHT_ORDINARY;
+use super::init::DEFAULT_MASTER_WEIGHT;
 use super::token;
-use crate::master_list::{PlaceError, place, settle};
+use crate::master_list::{MasterListChangeError, change_master_list, install_planned_list};
 use saltern_config::{Host, Name};
 use saltern_consensus::handle::ProposeRequest;
 use saltern_consensus::mesh::message::RejoinRequest;
 use saltern_consensus::pki::signer::{CaError, Signable, certificate_of};
-use saltern_consensus::pki::{Bearer, Credentials};
+use saltern_consensus::pki::{CertificateSubject, Credentials};
 use saltern_consensus::replica::Replica;
 use saltern_store::command::{Command, CommandError, MasterCommand, Reply};
 use saltern_store::view::JoinedMaster;
@@ -79,11 +79,11 @@ pub async fn create_token(
     let proposal =
         ProposeRequest::control(Command::Master(command)).with_id(request_id).on_behalf_of(actor);
     let committed = replica.propose(proposal).await?;
-    let Reply::Token { expires } = committed.applied? else { return Err(unexpected()) };
+    let Reply::Token { expires } = committed.applied? else { return Err(request_id_reused()) };
 
     // If the state secret changed before a retry, the first attempt's token is no longer valid, and
     // the secret derived here was never committed.
-    if replica.tables().token_ends(&token::secret_hash(&secret))?.is_none() {
+    if replica.tables().join_token_expiry(&token::secret_hash(&secret))?.is_none() {
         let message = "the token that this request made has ended, \
                        because the state secret was changed: draw a new one";
         return Err(ApiError::new(ApiErrorCode::Conflict, message));
@@ -102,15 +102,15 @@ pub async fn create_token(
 /// master.
 pub struct Applicant<'a> {
     joiner: &'a Joiner,
-    right: Right,
+    authorization: JoinAuthorization,
 }
 
 /// The basis on which a machine may become a master.
-enum Right {
+enum JoinAuthorization {
     /// The machine has a join token whose secret has this BLAKE3 hash.
     Token([u8; 32]),
     /// The machine used to be this master and has lost its data.
-    Was(MasterId),
+    FormerMaster(MasterId),
 }
 
 /// Validates a join request, and returns the applicant to pass to [`issue`].
@@ -120,16 +120,17 @@ enum Right {
 /// Fails with `Invalid` for a malformed name or address, `Denied` for a bad signature or token, and
 /// `Conflict` if the joiner's feature level is too low. Also fails if an unknown token cannot be
 /// checked for lack of a quorum.
-pub async fn examine_join<'a>(
+pub async fn validate_join<'a>(
     replica: &dyn Replica,
     request: &'a JoinRequest,
 ) -> Result<Applicant<'a>, ApiError> {
     check(&request.joiner)?;
-    let joiner = request.verify().map_err(|error| forged(&request.joiner, &error))?;
+    let joiner =
+        request.verify().map_err(|error| invalid_signature_error(&request.joiner, &error))?;
     require_level(replica, joiner)?;
     let secret_hash = token::secret_hash(&request.secret);
     require_token(replica, &secret_hash, joiner).await?;
-    Ok(Applicant { joiner, right: Right::Token(secret_hash) })
+    Ok(Applicant { joiner, authorization: JoinAuthorization::Token(secret_hash) })
 }
 
 /// Validates the request of a master that has lost its data, and returns the applicant to pass to
@@ -138,13 +139,14 @@ pub async fn examine_join<'a>(
 /// Fails with `Invalid` for a malformed name or address, and with `Conflict` if its feature level
 /// is too low. Fails with `Denied` if the request is not signed with the new key, or if `old_id` is
 /// no longer a member.
-pub fn examine_rejoin<'a>(
+pub fn validate_rejoin<'a>(
     replica: &dyn Replica,
     old_id: MasterId,
     request: &'a RejoinRequest,
 ) -> Result<Applicant<'a>, ApiError> {
     check(&request.joiner)?;
-    let joiner = request.verify(old_id).map_err(|error| forged(&request.joiner, &error))?;
+    let joiner =
+        request.verify(old_id).map_err(|error| invalid_signature_error(&request.joiner, &error))?;
     require_level(replica, joiner)?;
 
     // The old id must be in the master list, unless this repeats a rejoin that already replaced it.
@@ -152,7 +154,7 @@ pub fn examine_rejoin<'a>(
     let is_retry = |joined: &JoinedMaster| {
         joined.replaces == Some(old_id)
             && joined.public_key == joiner.public_key
-            && !joined.serves()
+            && !joined.is_serving()
     };
     if master_list(replica)?.master(old_id).is_none()
         && !replica.tables().masters()?.iter().any(is_retry)
@@ -163,11 +165,11 @@ pub fn examine_rejoin<'a>(
         return Err(ApiError::new(ApiErrorCode::Denied, message));
     }
 
-    Ok(Applicant { joiner, right: Right::Was(old_id) })
+    Ok(Applicant { joiner, authorization: JoinAuthorization::FormerMaster(old_id) })
 }
 
 /// Returns the error for a join request whose signature does not match the key that it names.
-fn forged(joiner: &Joiner, error: &SignatureError) -> ApiError {
+fn invalid_signature_error(joiner: &Joiner, error: &SignatureError) -> ApiError {
     let message = format!(
         "{} does not hold the key that it names ({error}): run `saltern-master join` there",
         joiner.name
@@ -188,12 +190,16 @@ pub async fn issue(
     applicant: &Applicant<'_>,
     request: Option<RequestId>,
 ) -> Result<(JoinGrant, LogIndex), ApiError> {
-    let Applicant { joiner, right: authorization } = applicant;
+    let Applicant { joiner, authorization: authorization } = applicant;
     let name = joiner.name.clone();
     let public_key = joiner.public_key;
     let (command, gone) = match *authorization {
-        Right::Token(secret_hash) => (MasterCommand::Join { secret_hash, name, public_key }, None),
-        Right::Was(gone) => (MasterCommand::Rejoin { gone, name, public_key }, Some(gone)),
+        JoinAuthorization::Token(secret_hash) => {
+            (MasterCommand::Join { secret_hash, name, public_key }, None)
+        }
+        JoinAuthorization::FormerMaster(gone) => {
+            (MasterCommand::Rejoin { gone, name, public_key }, Some(gone))
+        }
     };
 
     // This master proposes the command in the joiner's name, so that the join appears in the audit
@@ -202,7 +208,7 @@ pub async fn issue(
     let proposal =
         ProposeRequest::control(Command::Master(command)).with_id(request).on_behalf_of(actor);
     let joined = replica.propose(proposal).await?;
-    let Reply::Joined { master } = joined.applied? else { return Err(unexpected()) };
+    let Reply::Joined { master } = joined.applied? else { return Err(request_id_reused()) };
     let granted = admit(replica, credentials, joiner, gone, master, joined.revision).await?;
     if let Some(gone) = gone {
         tracing::warn!(
@@ -233,7 +239,7 @@ async fn admit(
     let tables = replica.tables();
     let busy = |error: CaError| ApiError::new(ApiErrorCode::Busy, error.to_string());
     let signature = replica.sign(&Signable::Certificate(master)).await?;
-    let certificate = Signed::with(&certificate_of(tables, master).map_err(busy)?, signature);
+    let certificate = Signed::from_parts(&certificate_of(tables, master).map_err(busy)?, signature);
     let record = MasterRecord {
         id: master,
         name: newcomer.name.clone(),
@@ -241,19 +247,19 @@ async fn admit(
         endpoints: newcomer.endpoints.clone(),
         region: newcomer.region.clone(),
         zone: newcomer.zone.clone(),
-        weight: WEIGHT_ORDINARY,
+        weight: DEFAULT_MASTER_WEIGHT,
         certificate: certificate.clone(),
         public_key: newcomer.public_key,
         role: saltern_wire::master::Role::Voter,
     };
 
-    let (master_list, revision) = enter(replica, record, replaced, joined).await?;
+    let (master_list, revision) = add_to_master_list(replica, record, replaced, joined).await?;
 
     // Have a majority sign the TLS certificate.
     let signature = replica.sign(&Signable::Tls(master)).await?;
     let public_key = &newcomer.public_key;
     let endpoints = &newcomer.endpoints;
-    let bearer = Bearer { cluster: credentials.cluster, master, public_key, endpoints };
+    let bearer = CertificateSubject { cluster: credentials.cluster, master, public_key, endpoints };
     let internal_error = |error: saltern_consensus::pki::PkiError| {
         ApiError::new(ApiErrorCode::Internal, error.to_string())
     };
@@ -317,9 +323,9 @@ async fn require_token(
     let is_valid = || -> Result<bool, ApiError> {
         let is_retry = |joined: &JoinedMaster| {
             let same = joined.public_key == joiner.public_key && joined.name == joiner.name;
-            same && joined.token.as_ref() == Some(secret_hash) && !joined.serves()
+            same && joined.token.as_ref() == Some(secret_hash) && !joined.is_serving()
         };
-        let expires = tables.token_ends(secret_hash)?;
+        let expires = tables.join_token_expiry(secret_hash)?;
         Ok(expires.is_some_and(|expires| expires > tables.time())
             || tables.masters()?.iter().any(is_retry))
     };
@@ -344,7 +350,7 @@ async fn require_token(
 ///
 /// If the master is already listed as joining, only its addresses and location are updated. Retries
 /// when the list changes concurrently.
-async fn enter(
+async fn add_to_master_list(
     replica: &dyn Replica,
     mut record: MasterRecord,
     replaced: Option<MasterId>,
@@ -352,7 +358,7 @@ async fn enter(
 ) -> Result<(Signed<MasterList>, LogIndex), ApiError> {
     for _ in 0..MASTER_LIST_ATTEMPTS {
         // Finish any change of the list that is already planned.
-        settle(replica).await?;
+        install_planned_list(replica).await?;
 
         let (current, mut next) = signed_master_list(replica)?;
         if let Some(listed) = next.masters.iter_mut().find(|listed| listed.id == record.id) {
@@ -401,12 +407,12 @@ async fn enter(
         }
 
         next.version += 1;
-        match place(replica, None, &next, None).await {
+        match change_master_list(replica, None, &next, None).await {
             // The next iteration finds the record in the signed list and returns.
             Ok(()) => {}
             // Another request changed the list first. This master has applied that change, so
             // retry.
-            Err(PlaceError::Refused(CommandError::Conflict(_))) => {}
+            Err(MasterListChangeError::Refused(CommandError::Conflict(_))) => {}
             Err(error) => return Err(error.into()),
         }
     }
@@ -454,7 +460,7 @@ fn signed_master_list(replica: &dyn Replica) -> Result<(Signed<MasterList>, Mast
     let signed = replica.tables().master_list().ok_or_else(not_bootstrapped)?;
     let malformed =
         |error| ApiError::new(ApiErrorCode::Internal, format!("the master list: {error}"));
-    let read = signed.peek().map_err(malformed)?;
+    let read = signed.decode_unverified().map_err(malformed)?;
     Ok((signed, read))
 }
 
@@ -471,7 +477,7 @@ fn state_secret(
     let Some(ca) = replica.tables().ca() else { return Err(not_bootstrapped()) };
     let message =
         "this master has not been given the newest state secret yet: try again, or ask another one";
-    credentials.ring.in_force(&ca).ok_or_else(|| ApiError::new(ApiErrorCode::Busy, message))
+    credentials.ring.current_secret(&ca).ok_or_else(|| ApiError::new(ApiErrorCode::Busy, message))
 }
 
 fn not_bootstrapped() -> ApiError {
@@ -483,7 +489,7 @@ fn not_bootstrapped() -> ApiError {
 
 /// Returns the error for a reply that does not match its command, which means that the request id
 /// was already used for another write.
-fn unexpected() -> ApiError {
+fn request_id_reused() -> ApiError {
     ApiError::new(
         ApiErrorCode::Conflict,
         "this request id named another write before: draw a new one",

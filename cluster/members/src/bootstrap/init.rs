@@ -3,7 +3,7 @@
 use super::BootstrapError;
 use saltern_config::Config;
 use saltern_consensus::ca::root_key::RootKey;
-use saltern_consensus::pki::ring::{Keyring, check_of};
+use saltern_consensus::pki::ring::{Keyring, make_secret_check};
 use saltern_consensus::pki::{Authority, Credentials, certificate_from_pem};
 use saltern_store::command::{Command, MasterCommand, Proposal};
 use saltern_wire::crypto::{Fingerprint, Identity};
@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 pub const FIRST_MASTER: MasterId = MasterId(1);
 
 /// The default weight of a master, which determines its relative share of the minions.
-pub const WEIGHT_ORDINARY: u32 = 100;
+pub const DEFAULT_MASTER_WEIGHT: u32 = 100;
 
 /// The number of the initial sharing of the CA key, in which the first master holds the complete
 /// key. Each later split of the key into shares gets a higher number.
@@ -92,7 +92,7 @@ pub fn init(
         endpoints: endpoints.clone(),
         region: config.region.clone(),
         zone: config.zone.clone(),
-        weight: WEIGHT_ORDINARY,
+        weight: DEFAULT_MASTER_WEIGHT,
         certificate: certificate.clone(),
         public_key,
         role: saltern_wire::master::Role::Voter,
@@ -115,7 +115,7 @@ pub fn init(
     let bootstrap = MasterCommand::Bootstrap {
         cluster,
         ca: authority.public_key(),
-        secret_check: check_of(&state_secret, entropy),
+        secret_check: make_secret_check(&state_secret, entropy),
         ca_certificate_pem: ca_certificate_pem.clone(),
         master_list: master_list.clone(),
         settings: Box::new(config.seeds.clone()),

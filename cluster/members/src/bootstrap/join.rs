@@ -11,7 +11,7 @@ use saltern_wire::api::{
 };
 use saltern_wire::crypto::{Fingerprint, Identity};
 use saltern_wire::io::{Address, Disk, Entropy, draw};
-use saltern_wire::level::{LEVEL, Newer};
+use saltern_wire::level::{LEVEL, NewerVersionError};
 use saltern_wire::{ClusterId, MasterId, RequestId};
 use std::fmt;
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time allowed for one master's response. It covers two proposals, each with its own timeout,
 /// and the network delay.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The reason why this machine did not join the cluster. No files are left behind.
 #[derive(Debug, thiserror::Error)]
@@ -133,20 +133,20 @@ pub async fn join(
 
     // Try the masters in order until one grants the request or definitely refuses it.
     for address in &token.addresses {
-        let grant = match ask(address, Arc::clone(&client), &request, request_id).await {
+        let grant = match request_grant(address, Arc::clone(&client), &request, request_id).await {
             Ok(grant) => grant,
-            Err(Ask::Elsewhere(cause)) => {
+            Err(JoinAttemptError::TryAnother(cause)) => {
                 unreached.push(format!("{address}: {cause}"));
                 continue;
             }
-            Err(Ask::Refused(failure)) => {
+            Err(JoinAttemptError::Refused(failure)) => {
                 return Err(JoinError::Refused { address: address.clone(), failure });
             }
         };
 
         let unusable = |cause: String| JoinError::Grant { address: address.clone(), cause };
-        let credentials =
-            accept(config, identity, grant, token.ca_fingerprint).map_err(unusable)?;
+        let credentials = credentials_from_grant(config, identity, grant, token.ca_fingerprint)
+            .map_err(unusable)?;
         prepare(disk, entropy, config, &credentials, None)?;
 
         return Ok(Joined {
@@ -180,7 +180,7 @@ pub fn joiner(config: &Config, identity: &Identity, level: u32) -> Joiner {
 ///
 /// Fails with a message if the CA differs, the cluster's feature level is too new for this build,
 /// or the grant is malformed or inconsistent.
-pub fn accept(
+pub fn credentials_from_grant(
     config: &Config,
     identity: Identity,
     grant: JoinGrant,
@@ -194,7 +194,7 @@ pub fn accept(
     }
 
     if grant.level > LEVEL {
-        return Err(Newer::level("that cluster", grant.level).to_string());
+        return Err(NewerVersionError::level("that cluster", grant.level).to_string());
     }
 
     let mut state_secret = Zeroizing::new([0; 32]);
@@ -236,22 +236,22 @@ pub fn accept(
 }
 
 /// The reason why one master did not grant a join request.
-enum Ask {
+enum JoinAttemptError {
     /// The master was unreachable or had a temporary problem, so another master may grant the
     /// request.
-    Elsewhere(String),
+    TryAnother(String),
     /// Every master would refuse this request, so there is no point in trying another.
     Refused(ApiError),
 }
 
 /// Sends the join request to the master at `address` over TLS, and returns its grant.
-async fn ask(
+async fn request_grant(
     address: &Address,
     client: Arc<rustls::ClientConfig>,
     request: &JoinRequest,
     request_id: RequestId,
-) -> Result<JoinGrant, Ask> {
-    let try_another = |cause: &dyn fmt::Display| Ask::Elsewhere(cause.to_string());
+) -> Result<JoinGrant, JoinAttemptError> {
+    let try_another = |cause: &dyn fmt::Display| JoinAttemptError::TryAnother(cause.to_string());
     let server = rustls::pki_types::ServerName::try_from(address.host().to_owned())
         .map_err(|error| try_another(&error))?;
     let connect = async {
@@ -265,9 +265,9 @@ async fn ask(
 
     let host = address.to_string();
     let exchange = post_json(stream, &host, "/v1/cluster/join", Some(request_id), request);
-    let (status, body) = tokio::time::timeout(ANSWER_TIMEOUT, exchange)
+    let (status, body) = tokio::time::timeout(RESPONSE_TIMEOUT, exchange)
         .await
-        .map_err(|_| try_another(&format!("no answer within {} s", ANSWER_TIMEOUT.as_secs())))?
+        .map_err(|_| try_another(&format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs())))?
         .map_err(|error| try_another(&error))?;
 
     if status.is_success() {
@@ -291,6 +291,6 @@ async fn ask(
         | ApiErrorCode::NoMatch
         | ApiErrorCode::Denied
         | ApiErrorCode::Forbidden
-        | ApiErrorCode::Conflict => Err(Ask::Refused(failure)),
+        | ApiErrorCode::Conflict => Err(JoinAttemptError::Refused(failure)),
     }
 }

@@ -22,8 +22,8 @@ mod join;
 mod rejoin;
 pub mod token;
 
-pub use init::{Bootstrapped, WEIGHT_ORDINARY, init};
-pub use join::{JoinError, Joined, accept, join, joiner};
+pub use init::{Bootstrapped, DEFAULT_MASTER_WEIGHT, init};
+pub use join::{JoinError, Joined, credentials_from_grant, join, joiner};
 pub use rejoin::{RejoinError, Rejoined, rejoin};
 
 use crate::settings;
@@ -92,7 +92,7 @@ impl BootstrapError {
                 StoreError::is_full_io(source)
             }
             // The cause is the text of the system's error.
-            Self::RootKey { cause, .. } => StoreError::says_full(cause),
+            Self::RootKey { cause, .. } => StoreError::is_full_message(cause),
             Self::Occupied { .. } | Self::Credentials(_) | Self::Pki(_) => false,
         }
     }
@@ -102,7 +102,10 @@ impl BootstrapError {
 /// there is none.
 ///
 /// Fails if the file cannot be read or decoded.
-pub fn pending(disk: &dyn Disk, dir: &Path) -> Result<Option<Proposal>, BootstrapError> {
+pub fn read_pending_proposal(
+    disk: &dyn Disk,
+    dir: &Path,
+) -> Result<Option<Proposal>, BootstrapError> {
     let path = dir.join(BOOTSTRAP_FILE);
     let read = disk.read(&path, LOG_ENTRY_BYTES_MAX as u64);
     let Some(bytes) =
@@ -121,7 +124,7 @@ pub fn pending(disk: &dyn Disk, dir: &Path) -> Result<Option<Proposal>, Bootstra
 /// Deletes the stored bootstrap proposal. Call this once the proposal has been committed.
 ///
 /// Fails if the file cannot be removed.
-pub fn settle(disk: &dyn Disk, dir: &Path) -> Result<(), BootstrapError> {
+pub fn remove_pending_proposal(disk: &dyn Disk, dir: &Path) -> Result<(), BootstrapError> {
     disk.remove(&dir.join(BOOTSTRAP_FILE))
         .map_err(|source| BootstrapError::Directory { dir: dir.into(), source })
 }

@@ -17,7 +17,7 @@
 //! The command refuses to proceed if a master is running on the directory, if there is no other
 //! master, or if the directory is not quarantined.
 
-use super::{BOOTSTRAP_FILE, BootstrapError, accept, joiner};
+use super::{BOOTSTRAP_FILE, BootstrapError, credentials_from_grant, joiner};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use saltern_config::Config;
@@ -40,14 +40,15 @@ use zeroize::Zeroizing;
 
 /// The time allowed for a peer's response. It covers two proposals, each with its own timeout, and
 /// the network delay.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The files and directories that a rejoin moves aside, if they exist. The file `quarantine` is
 /// moved separately, last.
 ///
 /// The git repositories stay. They are verified at start-up, and may hold one of only two copies of
 /// a revision.
-const DOUBTED: [&str; 6] = ["log", "state", "snapshots", "mark", BOOTSTRAP_FILE, MASTER_LIST_FILE];
+const SUSPECT_FILES: [&str; 6] =
+    ["log", "state", "snapshots", "mark", BOOTSTRAP_FILE, MASTER_LIST_FILE];
 
 /// The file that stores the master's new key until a certificate has been issued for it.
 const FRESH_KEY_FILE: &str = "fresh.key";
@@ -160,7 +161,7 @@ pub struct Rejoined {
     /// grant.
     pub granted_by: Option<String>,
     /// The directory to which the suspect data was moved.
-    pub aside: PathBuf,
+    pub quarantine_dir: PathBuf,
     /// The reason for the quarantine.
     pub cause: String,
 }
@@ -168,7 +169,7 @@ pub struct Rejoined {
 impl fmt::Display for Rejoined {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "quarantined for {}", self.cause)?;
-        writeln!(f, "moved aside     {}", self.aside.display())?;
+        writeln!(f, "moved aside     {}", self.quarantine_dir.display())?;
         let by = self.granted_by.as_deref().unwrap_or("an earlier run of this command");
         writeln!(f, "granted by      {by}")?;
         writeln!(f, "master          {} is {} from now on", self.name, self.master)?;
@@ -191,41 +192,41 @@ pub async fn rejoin(
     clock: &dyn Clock,
 ) -> Result<Rejoined, RejoinError> {
     let dir = &config.data_dir;
-    let quarantine = doubt(dir, force, disk, clock)?;
+    let quarantine = ensure_quarantined(dir, force, disk, clock)?;
     let quarantine_dir = dir.join(format!("quarantined-{}", file_name_of(quarantine.since)));
     let staging_dir = quarantine_dir.join(NEXT_DIR);
-    disk.make_dir(&staging_dir).map_err(at(&staging_dir))?;
+    disk.make_dir(&staging_dir).map_err(file_error(&staging_dir))?;
 
     // Reuse the credentials that an interrupted run has staged, or else request new ones.
     let (fresh, granted_by) = match Credentials::load(disk, &staging_dir) {
         Ok(fresh) => (fresh, None),
         Err(CredentialsError::Absent { .. }) => {
-            let (fresh, peer) = obtain(config, &staging_dir, disk, entropy).await?;
+            let (fresh, peer) = obtain_credentials(config, &staging_dir, disk, entropy).await?;
             (fresh, Some(peer))
         }
         Err(error) => return Err(error.into()),
     };
 
-    settle(dir, &quarantine_dir, &fresh, disk)?;
+    install_credentials(dir, &quarantine_dir, &fresh, disk)?;
     Ok(Rejoined {
         master: fresh.master,
         name: fresh.name,
         granted_by,
-        aside: quarantine_dir,
+        quarantine_dir,
         cause: quarantine.cause,
     })
 }
 
 /// Returns the quarantine record of the data directory. Writes a new record first if the existing
 /// one is damaged, or if there is none and `force` is set.
-fn doubt(
+fn ensure_quarantined(
     dir: &Path,
     force: bool,
     disk: &dyn Disk,
     clock: &dyn Clock,
 ) -> Result<Quarantine, RejoinError> {
     let path = dir.join(QUARANTINE_FILE);
-    let cause = match Quarantine::read(disk, dir).map_err(at(&path))? {
+    let cause = match Quarantine::read(disk, dir).map_err(file_error(&path))? {
         Some(quarantine) if quarantine.since != LogicalTime::ZERO => return Ok(quarantine),
         // The record itself is damaged and has no time. Rewrite it, because the directory for the
         // old data is named after that time.
@@ -238,7 +239,7 @@ fn doubt(
     let since = LogicalTime::from_unix_micros(clock.wall_unix_micros());
     let quarantine =
         Quarantine { master: credentials.master, name: credentials.name, cause, since };
-    quarantine.replace(disk, dir).map_err(at(&path))?;
+    quarantine.replace(disk, dir).map_err(file_error(&path))?;
     Ok(quarantine)
 }
 
@@ -252,7 +253,7 @@ fn file_name_of(time: LogicalTime) -> String {
 
 /// Requests a grant from all peers, and stores the resulting credentials in `staging_dir`. Returns
 /// them with the name and address of the granting peer.
-async fn obtain(
+async fn obtain_credentials(
     config: &Config,
     staging_dir: &Path,
     disk: &dyn Disk,
@@ -270,12 +271,12 @@ async fn obtain(
     }
 
     // Store the new key before contacting any peer, so that a retry uses the same key.
-    let identity = match credentials::kept_identity(disk, staging_dir, FRESH_KEY_FILE)? {
+    let identity = match credentials::load_saved_identity(disk, staging_dir, FRESH_KEY_FILE)? {
         Some(identity) => identity,
         None => {
             let identity = Identity::from_seed(*Zeroizing::new(draw(entropy)));
             let path = staging_dir.join(FRESH_KEY_FILE);
-            credentials::keep_identity(disk, &path, &identity).map_err(at(&path))?;
+            credentials::save_identity(disk, &path, &identity).map_err(file_error(&path))?;
             identity
         }
     };
@@ -287,16 +288,17 @@ async fn obtain(
         &identity,
     );
     let mesh = Mesh::new(Arc::new(
-        TlsMesh::of(&old)?
+        TlsMesh::from_credentials(&old)?
             .from_interface(config.interface)
             .with_congestion(config.tcp_congestion.clone()),
     ));
-    mesh.learn(&master_list);
-    let (grant, granted_by) = ask_all(&mesh, &peers, request).await?;
+    mesh.update_addresses(&master_list);
+    let (grant, granted_by) = request_grant_from_peers(&mesh, &peers, request).await?;
 
     // The grant must be for the same cluster, and for an id that is really new.
     let unusable = |cause: String| RejoinError::Grant { master: granted_by.clone(), cause };
-    let fresh = accept(config, identity, grant, old.ca.fingerprint()).map_err(unusable)?;
+    let fresh =
+        credentials_from_grant(config, identity, grant, old.ca.fingerprint()).map_err(unusable)?;
     if fresh.cluster != old.cluster || master_list.master(fresh.master).is_some() {
         return Err(unusable(format!("master {} of cluster {}", fresh.master, fresh.cluster)));
     }
@@ -309,14 +311,14 @@ async fn obtain(
 /// and address. Every peer grants the same id for the same key.
 ///
 /// If no peer grants it, a refusal is reported in preference to a list of unreachable peers.
-async fn ask_all(
+async fn request_grant_from_peers(
     mesh: &Arc<Mesh>,
     peers: &[&MasterRecord],
     request: RejoinRequest,
 ) -> Result<(JoinGrant, String), RejoinError> {
     let request = Request::Rejoin(Box::new(request));
     let send_to = async |peer: &MasterRecord| {
-        let response = mesh.ask(peer.id, Channel::Work, &request, ANSWER_TIMEOUT).await;
+        let response = mesh.call(peer.id, Channel::Work, &request, RESPONSE_TIMEOUT).await;
         (format!("{} ({})", peer.name, peer.endpoints.mesh), response)
     };
 
@@ -353,14 +355,14 @@ async fn ask_all(
 
 /// Moves the suspect data from `dir` into `quarantine_dir`, installs the `fresh` credentials, and
 /// lifts the quarantine.
-fn settle(
+fn install_credentials(
     dir: &Path,
     quarantine_dir: &Path,
     fresh: &Credentials,
     disk: &dyn Disk,
 ) -> Result<(), RejoinError> {
-    for name in DOUBTED {
-        shift(&dir.join(name), &quarantine_dir.join(name))?;
+    for name in SUSPECT_FILES {
+        rename_durably(&dir.join(name), &quarantine_dir.join(name))?;
     }
 
     // Copy the old `master.json`, so that an operator can see whose data this was. The old key is
@@ -368,37 +370,38 @@ fn settle(
     let original = dir.join(MASTER_FILE);
     let copy = quarantine_dir.join(MASTER_FILE);
     if !copy.exists()
-        && let Some(public) = disk.read(&original, PUBLIC_BYTES_MAX).map_err(at(&original))?
+        && let Some(public) =
+            disk.read(&original, PUBLIC_BYTES_MAX).map_err(file_error(&original))?
     {
-        disk.replace(&copy, &public).map_err(at(&copy))?;
+        disk.replace(&copy, &public).map_err(file_error(&copy))?;
     }
 
     fresh.store(disk, dir)?;
-    shift(&dir.join(QUARANTINE_FILE), &quarantine_dir.join(QUARANTINE_FILE))?;
+    rename_durably(&dir.join(QUARANTINE_FILE), &quarantine_dir.join(QUARANTINE_FILE))?;
     let staging_dir = quarantine_dir.join(NEXT_DIR);
 
     // A crash here is harmless, because the staged files are only copies of the installed ones.
-    std::fs::remove_dir_all(&staging_dir).map_err(at(&staging_dir))
+    std::fs::remove_dir_all(&staging_dir).map_err(file_error(&staging_dir))
 }
 
 /// Renames `from` to `to` and syncs both parent directories. Does nothing if `from` no longer
 /// exists, so a retry is safe.
-fn shift(from: &Path, to: &Path) -> Result<(), RejoinError> {
+fn rename_durably(from: &Path, to: &Path) -> Result<(), RejoinError> {
     match std::fs::rename(from, to) {
         Ok(()) => {}
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(at(from)(error)),
+        Err(error) => return Err(file_error(from)(error)),
     }
 
     for path in [to, from] {
         let parent = path.parent().unwrap_or(path);
-        std::fs::File::open(parent).and_then(|dir| dir.sync_all()).map_err(at(parent))?;
+        std::fs::File::open(parent).and_then(|dir| dir.sync_all()).map_err(file_error(parent))?;
     }
     Ok(())
 }
 
 /// Returns a function that converts an I/O error on `path` into a [`RejoinError`].
-fn at(path: &Path) -> impl Fn(std::io::Error) -> RejoinError {
+fn file_error(path: &Path) -> impl Fn(std::io::Error) -> RejoinError {
     let path = path.to_path_buf();
     move |source| RejoinError::File { path: path.clone(), source }
 }

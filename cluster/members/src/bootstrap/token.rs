@@ -15,7 +15,7 @@ use saltern_wire::{CodecError, RequestId};
 
 /// The length of a token's checksum, in bytes. About one damaged token in four billion passes it,
 /// and is then refused by the master.
-const CHECK_BYTES: usize = 4;
+const CHECKSUM_BYTES: usize = 4;
 
 /// The maximum length of a token, in characters. It allows for the addresses of [`MASTERS_MAX`]
 /// masters with the longest host names, plus the other fields.
@@ -58,7 +58,7 @@ pub enum TokenError {
 pub fn write(token: &JoinToken) -> String {
     let mut bytes = saltern_wire::encode(token);
     let check = blake3::hash(&bytes);
-    bytes.extend_from_slice(&check.as_bytes()[..CHECK_BYTES]);
+    bytes.extend_from_slice(&check.as_bytes()[..CHECKSUM_BYTES]);
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
@@ -82,8 +82,8 @@ pub fn read(text: &str) -> Result<JoinToken, TokenError> {
     }
 
     let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| TokenError::Damaged)?;
-    let (body, checksum) = bytes.split_last_chunk::<CHECK_BYTES>().ok_or(TokenError::Damaged)?;
-    if blake3::hash(body).as_bytes()[..CHECK_BYTES] != *checksum {
+    let (body, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(TokenError::Damaged)?;
+    if blake3::hash(body).as_bytes()[..CHECKSUM_BYTES] != *checksum {
         return Err(TokenError::Damaged);
     }
 

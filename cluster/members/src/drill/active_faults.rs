@@ -13,7 +13,7 @@
 use saltern_wire::MasterId;
 use saltern_wire::api::drill::{
     DELAY_MS_MAX, DOWN_MS_MAX, Direction, DiskLevel, FAULT_MS_MAX, Fault, LEASE_MS_MAX,
-    LEASE_MS_MIN, NAME_BYTES_MAX, UNDOS_MAX, Undo, UndoList,
+    LEASE_MS_MIN, NAME_BYTES_MAX, UNDOS_MAX, UndoList, UndoStep,
 };
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ const TITLE_BYTES_MAX: usize = 256;
 /// The time after a drill's lease has expired before this master undoes the drill's cluster-wide
 /// changes. A master that was frozen finds the lease expired as soon as it resumes, although the
 /// coordinator's next renewal arrives a second later.
-const GRACE: Duration = Duration::from_secs(8);
+const GRACE_PERIOD: Duration = Duration::from_secs(8);
 
 /// The reason why a master rejects a request of a drill.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -54,7 +54,7 @@ pub enum LeaseError {
     NoLease(String),
     /// A number in the request is outside its allowed range.
     #[error("{what} is {value}: it must be {bounds}")]
-    Bounds {
+    OutOfRange {
         /// A description of the number.
         what: &'static str,
         /// The rejected value.
@@ -64,7 +64,7 @@ pub enum LeaseError {
     },
     /// The maximum number of faults is already active.
     #[error("this master suffers {FAULTS_MAX} faults already: revert them first")]
-    Full,
+    TooManyFaults,
 }
 
 /// A drill's exclusive, time-limited right to inject faults into this master.
@@ -80,7 +80,7 @@ pub struct Lease {
 
 /// A fault that a drill has injected into this master, with its deadline.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Suffered {
+pub struct InjectedFault {
     /// The kind of fault and its parameters.
     pub fault: Fault,
     /// The ids of the other masters that the fault refers to by name.
@@ -93,30 +93,30 @@ pub struct Suffered {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LinkFault {
     /// Whether messages to the peer are held back.
-    pub holds_out: bool,
+    pub blocks_outgoing: bool,
     /// Whether messages from the peer are held back.
-    pub holds_in: bool,
+    pub blocks_incoming: bool,
     /// The delay that is added to messages to the peer.
     pub delay: Duration,
 }
 
 /// The combined effect of all faults that a drill has injected into this master.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Suffering {
+pub struct FaultEffects {
     /// The faults on links to other masters.
     pub links: BTreeMap<MasterId, LinkFault>,
     /// Whether minions are cut off.
     pub cuts_minions: bool,
     /// The free space to report while a drill simulates a full disk, in 16ths of the reserve;
     /// `None` for the real value.
-    pub room_sixteenths: Option<u64>,
+    pub free_space_sixteenths: Option<u64>,
     /// The offset that is added to the wall clock, in microseconds.
     pub clock_offset_us: i64,
 }
 
 /// The cluster-wide changes left by a drill that no longer holds the lease on this master.
 #[derive(Debug)]
-struct Abandoned {
+struct AbandonedUndos {
     drill: String,
     undo_list: UndoList,
     /// The monotonic time from which this master undoes the changes itself.
@@ -128,12 +128,12 @@ struct Abandoned {
 #[derive(Debug, Default)]
 pub struct ActiveFaults {
     lease: Option<Lease>,
-    suffered: Vec<Suffered>,
+    injected: Vec<InjectedFault>,
     /// The cluster-wide changes that the drill which holds the lease still has to undo.
     undo_list: UndoList,
-    abandoned: Vec<Abandoned>,
+    abandoned: Vec<AbandonedUndos>,
     /// The number of times that faults ended by a timeout, without a request from the coordinator.
-    reverted_alone: u64,
+    automatic_reverts: u64,
 }
 
 impl ActiveFaults {
@@ -153,18 +153,18 @@ impl ActiveFaults {
         lease_ms: u64,
         now: Duration,
     ) -> Result<(), LeaseError> {
-        self.handle_time(now);
+        self.expire(now);
 
-        between("the lease in milliseconds", lease_ms, LEASE_MS_MIN, LEASE_MS_MAX)?;
+        check_range("the lease in milliseconds", lease_ms, LEASE_MS_MIN, LEASE_MS_MAX)?;
 
-        between(
+        check_range(
             "the length of the drill's id in bytes",
             drill.len() as u64,
             1,
             NAME_BYTES_MAX as u64,
         )?;
 
-        between(
+        check_range(
             "the length of the drill's title in bytes",
             title.len() as u64,
             0,
@@ -196,7 +196,12 @@ impl ActiveFaults {
         undo_list: UndoList,
         now: Duration,
     ) -> Result<(), LeaseError> {
-        between("the number of things to undo", undo_list.undos.len() as u64, 0, UNDOS_MAX as u64)?;
+        check_range(
+            "the number of things to undo",
+            undo_list.undos.len() as u64,
+            0,
+            UNDOS_MAX as u64,
+        )?;
         self.begin(drill, title, lease_ms, now)?;
 
         // The coordinator is back after its lease expired, so it resumes responsibility for its
@@ -216,7 +221,7 @@ impl ActiveFaults {
     ///
     /// Fails with `NoLease` if `drill` does not hold the lease, with `OutOfRange` if a duration is
     /// outside its limits, and with `TooManyFaults` if no further fault fits.
-    pub fn strike(
+    pub fn inject(
         &mut self,
         drill: &str,
         fault: Fault,
@@ -224,25 +229,25 @@ impl ActiveFaults {
         duration_ms: u64,
         now: Duration,
     ) -> Result<(), LeaseError> {
-        self.require(drill, now)?;
-        between("the time that a fault lasts, in milliseconds,", duration_ms, 1, FAULT_MS_MAX)?;
+        self.require_lease(drill, now)?;
+        check_range("the time that a fault lasts, in milliseconds,", duration_ms, 1, FAULT_MS_MAX)?;
 
         match &fault {
             Fault::Crash { down_ms: ms } | Fault::Freeze { duration_ms: ms } => {
-                between("the time without the master, in milliseconds,", *ms, 1, DOWN_MS_MAX)?;
+                check_range("the time without the master, in milliseconds,", *ms, 1, DOWN_MS_MAX)?;
             }
             Fault::Slow { delay_ms, .. } => {
-                between("the delay in milliseconds", *delay_ms, 1, DELAY_MS_MAX)?
+                check_range("the delay in milliseconds", *delay_ms, 1, DELAY_MS_MAX)?
             }
             Fault::Restart {} | Fault::Cut { .. } | Fault::Disk { .. } | Fault::Clock { .. } => {}
         }
 
-        if self.suffered.len() >= FAULTS_MAX {
-            return Err(LeaseError::Full);
+        if self.injected.len() >= FAULTS_MAX {
+            return Err(LeaseError::TooManyFaults);
         }
 
-        if !fault.silences() {
-            self.suffered.push(Suffered {
+        if !fault.makes_unresponsive() {
+            self.injected.push(InjectedFault {
                 fault,
                 peers,
                 until: now + Duration::from_millis(duration_ms),
@@ -256,8 +261,8 @@ impl ActiveFaults {
     ///
     /// Fails with `NoLease` if `drill` does not hold the lease.
     pub fn revert(&mut self, drill: &str, now: Duration) -> Result<(), LeaseError> {
-        self.require(drill, now)?;
-        self.suffered.clear();
+        self.require_lease(drill, now)?;
+        self.injected.clear();
         Ok(())
     }
 
@@ -265,62 +270,62 @@ impl ActiveFaults {
     /// has not undone become due at once, for this master to undo. Does nothing if `drill` does not
     /// hold the lease.
     pub fn end(&mut self, drill: &str, now: Duration) {
-        self.handle_time(now);
+        self.expire(now);
         if self.lease.as_ref().is_some_and(|lease| lease.drill == drill) {
-            self.let_go(now);
-            self.suffered.clear();
+            self.release_lease(now);
+            self.injected.clear();
         }
     }
 
     /// Releases the lease. If the drill has left cluster-wide changes, schedules them to be undone
     /// by this master at the monotonic time `due`.
-    fn let_go(&mut self, due: Duration) {
+    fn release_lease(&mut self, due: Duration) {
         let lease = self.lease.take();
         let undo_list = std::mem::take(&mut self.undo_list);
         if let Some(lease) = lease
             && !undo_list.undos.is_empty()
         {
-            self.abandoned.push(Abandoned { drill: lease.drill, undo_list, due });
+            self.abandoned.push(AbandonedUndos { drill: lease.drill, undo_list, due });
         }
     }
 
     /// Removes and returns the cluster-wide changes that this master must now undo itself, each
     /// list with the id of the drill that abandoned it.
-    pub fn take_due(&mut self, now: Duration) -> Vec<(String, Vec<Undo>)> {
-        self.handle_time(now);
+    pub fn take_due_undos(&mut self, now: Duration) -> Vec<(String, Vec<UndoStep>)> {
+        self.expire(now);
         let due = self.abandoned.extract_if(.., |abandoned| abandoned.due <= now);
         due.map(|abandoned| (abandoned.drill, abandoned.undo_list.undos)).collect()
     }
 
     /// Returns all cluster-wide changes that this master would have to undo if no coordinator ever
     /// contacted it again.
-    pub fn owes(&self) -> Vec<Undo> {
+    pub fn pending_undos(&self) -> Vec<UndoStep> {
         let abandoned = self.abandoned.iter().flat_map(|abandoned| &abandoned.undo_list.undos);
         self.undo_list.undos.iter().chain(abandoned).cloned().collect()
     }
 
     /// Expires the lease and the faults whose time is over at `now`. This is the dead-man timer.
     /// Returns whether any fault ended.
-    pub fn handle_time(&mut self, now: Duration) -> bool {
-        let before = self.suffered.len();
+    pub fn expire(&mut self, now: Duration) -> bool {
+        let before = self.injected.len();
         if self.lease.as_ref().is_some_and(|lease| lease.until <= now) {
-            self.let_go(now + GRACE);
+            self.release_lease(now + GRACE_PERIOD);
         }
         if self.lease.is_none() {
-            self.suffered.clear();
+            self.injected.clear();
         }
 
-        self.suffered.retain(|suffered| suffered.until > now);
-        let ended = self.suffered.len() < before;
-        self.reverted_alone += u64::from(ended);
+        self.injected.retain(|suffered| suffered.until > now);
+        let ended = self.injected.len() < before;
+        self.automatic_reverts += u64::from(ended);
         ended
     }
 
     /// Checks that `drill` holds the lease at `now`.
     ///
     /// Fails with `NoLease` if it does not.
-    pub fn require(&mut self, drill: &str, now: Duration) -> Result<(), LeaseError> {
-        self.handle_time(now);
+    pub fn require_lease(&mut self, drill: &str, now: Duration) -> Result<(), LeaseError> {
+        self.expire(now);
         match &self.lease {
             Some(lease) if lease.drill == drill => Ok(()),
             Some(_) | None => Err(LeaseError::NoLease(drill.into())),
@@ -333,26 +338,28 @@ impl ActiveFaults {
     }
 
     /// Returns the faults that are still active.
-    pub fn suffered(&self) -> &[Suffered] {
-        &self.suffered
+    pub fn injected(&self) -> &[InjectedFault] {
+        &self.injected
     }
 
     /// Returns how many times faults ended by a timeout, without a request from the coordinator.
-    pub fn reverted_alone(&self) -> u64 {
-        self.reverted_alone
+    pub fn automatic_reverts(&self) -> u64 {
+        self.automatic_reverts
     }
 
     /// Returns the combined effect of all active faults. Delays and clock offsets add up, and the
     /// lowest simulated disk space wins.
-    pub fn suffering(&self) -> Suffering {
-        let mut effects = Suffering::default();
-        for Suffered { fault, peers, .. } in &self.suffered {
+    pub fn effects(&self) -> FaultEffects {
+        let mut effects = FaultEffects::default();
+        for InjectedFault { fault, peers, .. } in &self.injected {
             match fault {
                 Fault::Cut { direction, minions, .. } => {
                     for peer in peers {
                         let link = effects.links.entry(*peer).or_default();
-                        link.holds_out |= matches!(direction, Direction::Both | Direction::Out);
-                        link.holds_in |= matches!(direction, Direction::Both | Direction::In);
+                        link.blocks_outgoing |=
+                            matches!(direction, Direction::Both | Direction::Out);
+                        link.blocks_incoming |=
+                            matches!(direction, Direction::Both | Direction::In);
                     }
                     effects.cuts_minions |= minions;
                 }
@@ -370,8 +377,8 @@ impl ActiveFaults {
                         DiskLevel::Exhausted => 1,
                     };
 
-                    effects.room_sixteenths =
-                        Some(effects.room_sixteenths.unwrap_or(u64::MAX).min(sixteenths));
+                    effects.free_space_sixteenths =
+                        Some(effects.free_space_sixteenths.unwrap_or(u64::MAX).min(sixteenths));
                 }
                 Fault::Clock { offset_ms } => {
                     effects.clock_offset_us =
@@ -387,18 +394,22 @@ impl ActiveFaults {
 
 /// Fails with `OutOfRange` unless `value` is in `min..=max`. `what` describes the value in the
 /// error.
-fn between(what: &'static str, value: u64, min: u64, max: u64) -> Result<(), LeaseError> {
+fn check_range(what: &'static str, value: u64, min: u64, max: u64) -> Result<(), LeaseError> {
     if (min..=max).contains(&value) {
         return Ok(());
     }
-    Err(LeaseError::Bounds { what, value: value.to_string(), bounds: format!("{min} to {max}") })
+    Err(LeaseError::OutOfRange {
+        what,
+        value: value.to_string(),
+        bounds: format!("{min} to {max}"),
+    })
 }
 
 impl From<LeaseError> for ApiError {
     fn from(error: LeaseError) -> Self {
         let code = match error {
             LeaseError::Taken { .. } | LeaseError::NoLease(_) => ApiErrorCode::Conflict,
-            LeaseError::Bounds { .. } | LeaseError::Full => ApiErrorCode::Invalid,
+            LeaseError::OutOfRange { .. } | LeaseError::TooManyFaults => ApiErrorCode::Invalid,
         };
         Self::new(code, error.to_string())
     }
@@ -408,7 +419,7 @@ impl From<LeaseError> for ApiError {
 mod tests {
     use super::*;
 
-    const S: fn(u64) -> Duration = Duration::from_secs;
+    const SECS: fn(u64) -> Duration = Duration::from_secs;
 
     fn cut(direction: Direction) -> Fault {
         Fault::Cut { peers: ["m2".to_owned()].into(), direction, minions: true }
@@ -416,191 +427,206 @@ mod tests {
 
     /// Returns a state in which drill `d1` holds the lease until second 10, and has cut the links
     /// to master 2 and to the minions until second 61.
-    fn struck() -> ActiveFaults {
+    fn with_active_cut() -> ActiveFaults {
         let mut active_faults = ActiveFaults::default();
-        active_faults.begin("d1", "a cut", 10_000, S(0)).expect("no other drill");
+        active_faults.begin("d1", "a cut", 10_000, SECS(0)).expect("no other drill");
         active_faults
-            .strike("d1", cut(Direction::Both), vec![MasterId(2)], 60_000, S(1))
+            .inject("d1", cut(Direction::Both), vec![MasterId(2)], 60_000, SECS(1))
             .expect("it has the lease");
         active_faults
     }
 
     #[test]
     fn a_master_takes_part_in_one_drill_at_a_time() {
-        let mut active_faults = struck();
+        let mut active_faults = with_active_cut();
         let taken =
-            active_faults.begin("d2", "another", 10_000, S(4)).expect_err("taken").to_string();
+            active_faults.begin("d2", "another", 10_000, SECS(4)).expect_err("taken").to_string();
         assert!(taken.contains("d1 (a cut)") && taken.contains("another 7 s"), "{taken}");
         assert_eq!(
-            active_faults.strike("d2", cut(Direction::In), vec![], 1, S(4)),
+            active_faults.inject("d2", cut(Direction::In), vec![], 1, SECS(4)),
             Err(LeaseError::NoLease("d2".into()))
         );
 
         // The lease holder can renew, and another drill cannot end its faults.
-        active_faults.begin("d1", "a cut", 10_000, S(4)).expect("the same one renews");
-        active_faults.end("d2", S(5));
-        assert_eq!(active_faults.suffered().len(), 1, "a stranger ends nothing");
+        active_faults.begin("d1", "a cut", 10_000, SECS(4)).expect("the same one renews");
+        active_faults.end("d2", SECS(5));
+        assert_eq!(active_faults.injected().len(), 1, "a stranger ends nothing");
 
         // Once the holder ends its drill, the master is free for the next one.
-        active_faults.end("d1", S(5));
+        active_faults.end("d1", SECS(5));
         assert_eq!(
-            (active_faults.suffering(), active_faults.reverted_alone()),
-            (Suffering::default(), 0)
+            (active_faults.effects(), active_faults.automatic_reverts()),
+            (FaultEffects::default(), 0)
         );
-        active_faults.begin("d2", "another", 10_000, S(5)).expect("it is free");
+        active_faults.begin("d2", "another", 10_000, SECS(5)).expect("it is free");
     }
 
     #[test]
     fn a_coordinator_that_vanishes_leaves_nothing_behind() {
-        let mut active_faults = struck();
-        assert!(!active_faults.handle_time(S(9)) && active_faults.suffering().cuts_minions);
-        assert!(active_faults.handle_time(S(10)), "the lease is over, and so is the fault");
+        let mut active_faults = with_active_cut();
+        assert!(!active_faults.expire(SECS(9)) && active_faults.effects().cuts_minions);
+        assert!(active_faults.expire(SECS(10)), "the lease is over, and so is the fault");
         assert_eq!(
-            (active_faults.suffering(), active_faults.reverted_alone(), active_faults.lease()),
-            (Suffering::default(), 1, None)
+            (active_faults.effects(), active_faults.automatic_reverts(), active_faults.lease()),
+            (FaultEffects::default(), 1, None)
         );
-        assert_eq!(active_faults.revert("d1", S(11)), Err(LeaseError::NoLease("d1".into())));
+        assert_eq!(active_faults.revert("d1", SECS(11)), Err(LeaseError::NoLease("d1".into())));
     }
 
     /// Returns an undo list that undrains each of `masters`.
-    fn owing(version: u64, masters: &[&str]) -> UndoList {
+    fn undrain_list(version: u64, masters: &[&str]) -> UndoList {
         UndoList {
-            version: version,
-            undos: masters.iter().map(|name| Undo::Undrain { master: (*name).into() }).collect(),
+            version,
+            undos: masters
+                .iter()
+                .map(|name| UndoStep::Undrain { master: (*name).into() })
+                .collect(),
         }
     }
 
     #[test]
-    fn what_a_vanished_coordinator_owes_the_cluster_falls_to_the_masters_once() {
-        let mut active_faults = struck();
+    fn the_undos_of_a_lost_coordinator_become_due_once_after_the_grace_period() {
+        let mut active_faults = with_active_cut();
         active_faults
-            .renew("d1", "a cut", 10_000, owing(1, &["m2"]), S(4))
+            .renew("d1", "a cut", 10_000, undrain_list(1, &["m2"]), SECS(4))
             .expect("the same one renews");
 
         // A renewal with an older undo list extends the lease to second 15, but does not replace
         // the list.
         active_faults
-            .renew("d1", "a cut", 10_000, owing(0, &[]), S(5))
+            .renew("d1", "a cut", 10_000, undrain_list(0, &[]), SECS(5))
             .expect("a word that was overtaken");
-        assert_eq!(active_faults.owes(), owing(1, &["m2"]).undos);
+        assert_eq!(active_faults.pending_undos(), undrain_list(1, &["m2"]).undos);
 
         // The undos become due only a grace period after the lease has expired.
-        assert!(active_faults.take_due(S(14)).is_empty(), "it is still expected");
+        assert!(active_faults.take_due_undos(SECS(14)).is_empty(), "it is still expected");
         assert!(
-            active_faults.take_due(S(15)).is_empty(),
+            active_faults.take_due_undos(SECS(15)).is_empty(),
             "the lease is over: it may have been this master that slept"
         );
         assert_eq!(
-            active_faults.take_due(S(15) + GRACE),
-            vec![("d1".to_owned(), owing(1, &["m2"]).undos)]
+            active_faults.take_due_undos(SECS(15) + GRACE_PERIOD),
+            vec![("d1".to_owned(), undrain_list(1, &["m2"]).undos)]
         );
         assert!(
-            active_faults.take_due(S(99)).is_empty() && active_faults.owes().is_empty(),
+            active_faults.take_due_undos(SECS(99)).is_empty()
+                && active_faults.pending_undos().is_empty(),
             "once"
         );
     }
 
     #[test]
-    fn a_coordinator_that_is_heard_again_keeps_its_debts_and_pays_them_itself() {
-        let mut active_faults = struck();
+    fn a_coordinator_that_renews_an_expired_lease_takes_its_undos_back() {
+        let mut active_faults = with_active_cut();
         active_faults
-            .renew("d1", "a cut", 10_000, owing(2, &["m2", "m3"]), S(4))
+            .renew("d1", "a cut", 10_000, undrain_list(2, &["m2", "m3"]), SECS(4))
             .expect("the same one renews");
-        assert!(active_faults.handle_time(S(40)), "this master slept");
+        assert!(active_faults.expire(SECS(40)), "this master slept");
 
         // The coordinator returns within the grace period, so nothing becomes due.
-        active_faults.renew("d1", "a cut", 10_000, owing(1, &[]), S(41)).expect("an old word");
-        assert_eq!(active_faults.owes(), owing(2, &["m2", "m3"]).undos, "the newest one counts");
         active_faults
-            .renew("d1", "a cut", 10_000, owing(3, &["m3"]), S(42))
+            .renew("d1", "a cut", 10_000, undrain_list(1, &[]), SECS(41))
+            .expect("an old word");
+        assert_eq!(
+            active_faults.pending_undos(),
+            undrain_list(2, &["m2", "m3"]).undos,
+            "the newest one counts"
+        );
+        active_faults
+            .renew("d1", "a cut", 10_000, undrain_list(3, &["m3"]), SECS(42))
             .expect("one is undone");
-        assert!(active_faults.take_due(S(50)).is_empty());
+        assert!(active_faults.take_due_undos(SECS(50)).is_empty());
 
         // Ending the drill makes its remaining undos due at once.
-        active_faults.end("d1", S(51));
+        active_faults.end("d1", SECS(51));
         assert_eq!(
-            active_faults.take_due(S(51)),
-            vec![("d1".to_owned(), owing(3, &["m3"]).undos)],
+            active_faults.take_due_undos(SECS(51)),
+            vec![("d1".to_owned(), undrain_list(3, &["m3"]).undos)],
             "what it could not undo"
         );
 
         // The next drill inherits none of them.
-        active_faults.begin("d2", "another", 10_000, S(52)).expect("free");
-        active_faults.renew("d2", "another", 10_000, owing(1, &[]), S(53)).expect("its own");
-        active_faults.end("d2", S(54));
-        assert!(active_faults.take_due(S(99)).is_empty(), "it owes nothing");
+        active_faults.begin("d2", "another", 10_000, SECS(52)).expect("free");
+        active_faults
+            .renew("d2", "another", 10_000, undrain_list(1, &[]), SECS(53))
+            .expect("its own");
+        active_faults.end("d2", SECS(54));
+        assert!(active_faults.take_due_undos(SECS(99)).is_empty(), "it owes nothing");
     }
 
     #[test]
-    fn a_fault_ends_at_its_own_time_although_the_lease_goes_on() {
-        let mut active_faults = struck();
+    fn a_fault_expires_even_if_the_lease_is_renewed() {
+        let mut active_faults = with_active_cut();
         for second in (5..60).step_by(5) {
-            active_faults.begin("d1", "a cut", 10_000, S(second)).expect("renewed");
-            assert_eq!(active_faults.suffered().len(), 1, "{second}");
+            active_faults.begin("d1", "a cut", 10_000, SECS(second)).expect("renewed");
+            assert_eq!(active_faults.injected().len(), 1, "{second}");
         }
 
-        active_faults.begin("d1", "a cut", 10_000, S(61)).expect("renewed");
-        assert_eq!((active_faults.suffered().len(), active_faults.reverted_alone()), (0, 1));
-        active_faults.revert("d1", S(62)).expect("harmless to repeat");
+        active_faults.begin("d1", "a cut", 10_000, SECS(61)).expect("renewed");
+        assert_eq!((active_faults.injected().len(), active_faults.automatic_reverts()), (0, 1));
+        active_faults.revert("d1", SECS(62)).expect("harmless to repeat");
     }
 
     #[test]
     fn faults_add_up() {
-        let mut active_faults = struck();
+        let mut active_faults = with_active_cut();
         let slow = Fault::Slow { peers: ["m3".to_owned()].into(), delay_ms: 40 };
-        active_faults.strike("d1", slow.clone(), vec![MasterId(3)], 60_000, S(2)).expect("fits");
-        active_faults.strike("d1", slow, vec![MasterId(3)], 60_000, S(2)).expect("fits");
+        active_faults.inject("d1", slow.clone(), vec![MasterId(3)], 60_000, SECS(2)).expect("fits");
+        active_faults.inject("d1", slow, vec![MasterId(3)], 60_000, SECS(2)).expect("fits");
         active_faults
-            .strike("d1", Fault::Disk { level: DiskLevel::Full }, vec![], 60_000, S(2))
+            .inject("d1", Fault::Disk { level: DiskLevel::Full }, vec![], 60_000, SECS(2))
             .expect("fits");
         active_faults
-            .strike("d1", Fault::Clock { offset_ms: -3_600_000 }, vec![], 60_000, S(2))
+            .inject("d1", Fault::Clock { offset_ms: -3_600_000 }, vec![], 60_000, SECS(2))
             .expect("fits");
 
         // The two delays add up, and the cut from the set-up is still active.
-        let effects = active_faults.suffering();
+        let effects = active_faults.effects();
         assert_eq!(
             effects.links[&MasterId(2)],
-            LinkFault { holds_out: true, holds_in: true, delay: Duration::ZERO }
+            LinkFault { blocks_outgoing: true, blocks_incoming: true, delay: Duration::ZERO }
         );
         assert_eq!(effects.links[&MasterId(3)].delay, Duration::from_millis(80));
-        assert_eq!((effects.room_sixteenths, effects.clock_offset_us), (Some(3), -3_600_000_000));
+        assert_eq!(
+            (effects.free_space_sixteenths, effects.clock_offset_us),
+            (Some(3), -3_600_000_000)
+        );
 
         // Reverting clears everything. A one-way cut then blocks only that direction.
-        active_faults.revert("d1", S(3)).expect("all of it");
-        assert_eq!(active_faults.suffering(), Suffering::default());
+        active_faults.revert("d1", SECS(3)).expect("all of it");
+        assert_eq!(active_faults.effects(), FaultEffects::default());
         active_faults
-            .strike("d1", cut(Direction::Out), vec![MasterId(2)], 60_000, S(3))
+            .inject("d1", cut(Direction::Out), vec![MasterId(2)], 60_000, SECS(3))
             .expect("fits");
         assert_eq!(
-            active_faults.suffering().links[&MasterId(2)],
-            LinkFault { holds_out: true, ..LinkFault::default() }
+            active_faults.effects().links[&MasterId(2)],
+            LinkFault { blocks_outgoing: true, ..LinkFault::default() }
         );
     }
 
     #[test]
-    fn what_is_out_of_bounds_is_refused_with_its_figure() {
+    fn out_of_range_values_are_rejected_and_named_in_the_error() {
         let mut active_faults = ActiveFaults::default();
         let error = active_faults
-            .begin("d1", "t", LEASE_MS_MAX + 1, S(0))
+            .begin("d1", "t", LEASE_MS_MAX + 1, SECS(0))
             .expect_err("too long")
             .to_string();
         assert!(error.contains("60001") && error.contains("1000 to 60000"), "{error}");
 
-        active_faults.begin("d1", "t", 10_000, S(0)).expect("fits");
+        active_faults.begin("d1", "t", 10_000, SECS(0)).expect("fits");
         let error = active_faults
-            .strike("d1", Fault::Crash { down_ms: DOWN_MS_MAX + 1 }, vec![], 1, S(0))
+            .inject("d1", Fault::Crash { down_ms: DOWN_MS_MAX + 1 }, vec![], 1, SECS(0))
             .expect_err("too long");
         assert!(error.to_string().contains("300001"), "{error}");
 
         // The number of faults is limited too.
         for _ in 0..FAULTS_MAX {
-            active_faults.strike("d1", cut(Direction::In), vec![], 1_000, S(0)).expect("fits");
+            active_faults.inject("d1", cut(Direction::In), vec![], 1_000, SECS(0)).expect("fits");
         }
 
         assert_eq!(
-            active_faults.strike("d1", cut(Direction::In), vec![], 1_000, S(0)),
-            Err(LeaseError::Full)
+            active_faults.inject("d1", cut(Direction::In), vec![], 1_000, SECS(0)),
+            Err(LeaseError::TooManyFaults)
         );
     }
 }

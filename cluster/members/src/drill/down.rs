@@ -29,17 +29,17 @@ pub const DOWN_VARIABLE: &str = "SALTERN_DRILL_DOWN_MS";
 
 /// The environment variable that tells a restarted master process that its predecessor ran into a
 /// full disk.
-pub const FULL_VARIABLE: &str = "SALTERN_DISK_WAS_FULL";
+pub const DISK_FULL_VARIABLE: &str = "SALTERN_DISK_WAS_FULL";
 
 /// The interval between notifications to systemd's watchdog while the process simulates a crash.
-const SIGN_OF_LIFE_EVERY: Duration = Duration::from_millis(500);
+const WATCHDOG_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The maximum time to wait until the helper process that will end a freeze is ready.
-const CHILD_READY_WITHIN: Duration = Duration::from_secs(10);
+const CHILD_READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The number of times that the helper process sends `SIGCONT` to end a freeze. The first signal
 /// may arrive before the master's last thread has stopped.
-const THAW_TIMES: u32 = 3;
+const THAW_ATTEMPTS: u32 = 3;
 
 /// The pause between two `SIGCONT` signals that end a freeze.
 const THAW_PAUSE: Duration = Duration::from_millis(300);
@@ -64,13 +64,13 @@ pub fn same_program() -> Command {
     if let Some(name) = arguments.next() {
         command.arg0(name);
     }
-    command.args(arguments).env_remove(DOWN_VARIABLE).env_remove(FULL_VARIABLE);
+    command.args(arguments).env_remove(DOWN_VARIABLE).env_remove(DISK_FULL_VARIABLE);
     command
 }
 
 /// Sleeps for the downtime of a simulated crash, if this process replaced a master that a drill
 /// crashed. Keeps systemd's watchdog satisfied meanwhile. Otherwise returns immediately.
-pub async fn serve_out() {
+pub async fn wait_out_simulated_crash() {
     let Some(down_ms) = std::env::var(DOWN_VARIABLE).ok().and_then(|text| text.parse::<u64>().ok())
     else {
         return;
@@ -88,7 +88,7 @@ pub async fn serve_out() {
             ),
         ]);
 
-        let pause = remaining.min(SIGN_OF_LIFE_EVERY);
+        let pause = remaining.min(WATCHDOG_INTERVAL);
         tokio::time::sleep(pause).await;
         remaining = remaining.saturating_sub(pause);
     }
@@ -116,7 +116,7 @@ pub async fn freeze(duration: Duration) -> io::Result<()> {
         return Err(io::Error::other("the child has no stdout"));
     };
 
-    let read = tokio::time::timeout(CHILD_READY_WITHIN, stdout.read_exact(&mut ready)).await;
+    let read = tokio::time::timeout(CHILD_READY_TIMEOUT, stdout.read_exact(&mut ready)).await;
     match read {
         Ok(Ok(_)) => {}
         Ok(Err(error)) => return Err(error),
@@ -131,16 +131,16 @@ pub async fn freeze(duration: Duration) -> io::Result<()> {
 
     // Extend the watchdog's timeout by the freeze, so that it effectively starts when the process
     // resumes.
-    be_patient(watchdog_timeout.map(|watchdog_timeout| watchdog_timeout + duration));
+    set_watchdog_timeout(watchdog_timeout.map(|watchdog_timeout| watchdog_timeout + duration));
     let frozen = kill_process(own_pid, Signal::STOP);
-    be_patient(watchdog_timeout);
+    set_watchdog_timeout(watchdog_timeout);
     frozen?;
     child.wait().await.map(drop)
 }
 
 /// Sets the timeout of systemd's watchdog and restarts its timer. Does nothing for `None`, which
 /// means that the watchdog is disabled.
-fn be_patient(timeout: Option<Duration>) {
+fn set_watchdog_timeout(timeout: Option<Duration>) {
     let Some(timeout) = timeout else { return };
     let usec = cast::saturating::<u32>(timeout.as_micros());
     // Outside systemd this does nothing.
@@ -164,7 +164,7 @@ pub async fn thaw(parent: i32, after: Duration) -> io::Result<()> {
     stdout.flush()?;
     tokio::time::sleep(after).await;
 
-    for _ in 0..THAW_TIMES {
+    for _ in 0..THAW_ATTEMPTS {
         // If the parent has exited, its process id may belong to another process by now.
         if getppid() != Some(parent) {
             return Ok(());

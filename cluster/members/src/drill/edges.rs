@@ -21,19 +21,19 @@ use std::time::Duration;
 const FRAMES_HELD_MAX: usize = 1024;
 
 /// A clock whose wall time a drill can shift. Its monotonic time is not affected.
-pub struct GuardedClock {
+pub struct DrillClock {
     inner: Arc<dyn Clock>,
     drill: Drill,
 }
 
-impl GuardedClock {
+impl DrillClock {
     /// Wraps `inner` so that the clock faults of `drill` apply to it.
     pub fn new(inner: Arc<dyn Clock>, drill: Drill) -> Self {
         Self { inner, drill }
     }
 }
 
-impl Clock for GuardedClock {
+impl Clock for DrillClock {
     fn monotonic(&self) -> Duration {
         self.inner.monotonic()
     }
@@ -46,12 +46,12 @@ impl Clock for GuardedClock {
 }
 
 /// A transport to minions whose accepted connections and fan-out a drill can cut.
-pub struct GuardedTransport {
+pub struct DrillTransport {
     inner: Arc<dyn Transport>,
     drill: Drill,
 }
 
-impl GuardedTransport {
+impl DrillTransport {
     /// Wraps `inner` so that `drill` can cut the minions off.
     pub fn new(inner: Arc<dyn Transport>, drill: Drill) -> Self {
         Self { inner, drill }
@@ -59,14 +59,14 @@ impl GuardedTransport {
 }
 
 #[async_trait::async_trait]
-impl Transport for GuardedTransport {
+impl Transport for DrillTransport {
     async fn dial(&self, address: &Address) -> Result<Link, TransportError> {
         self.inner.dial(address).await
     }
 
     async fn listen(&self, bind: &Address) -> Result<Box<dyn Listener>, TransportError> {
         let inner = self.inner.listen(bind).await?;
-        Ok(Box::new(GuardedListener { inner, drill: self.drill.clone() }))
+        Ok(Box::new(DrillListener { inner, drill: self.drill.clone() }))
     }
 
     async fn subscribe(
@@ -79,7 +79,7 @@ impl Transport for GuardedTransport {
 
     async fn fanout(&self, bind: &Address) -> Result<Arc<dyn Fanout>, TransportError> {
         let inner = self.inner.fanout(bind).await?;
-        Ok(Arc::new(GuardedFanout { inner, drill: self.drill.clone(), held: Mutex::default() }))
+        Ok(Arc::new(DrillFanout { inner, drill: self.drill.clone(), buffer: Mutex::default() }))
     }
 
     fn congestion_refusal(&self) -> Option<String> {
@@ -88,17 +88,18 @@ impl Transport for GuardedTransport {
 }
 
 /// A listener whose accepted minion connections a drill can cut.
-struct GuardedListener {
+struct DrillListener {
     inner: Box<dyn Listener>,
     drill: Drill,
 }
 
 #[async_trait::async_trait]
-impl Listener for GuardedListener {
+impl Listener for DrillListener {
     async fn accept(&mut self) -> Result<Link, TransportError> {
         let Link { sender, receiver, peer } = self.inner.accept().await?;
-        let receiver = Receiver { inner: receiver, held: None, drill: self.drill.clone() };
-        let sender = Sender { inner: sender, drill: self.drill.clone() };
+        let receiver =
+            MinionLinkReceiver { inner: receiver, held: None, drill: self.drill.clone() };
+        let sender = MinionLinkSender { inner: sender, drill: self.drill.clone() };
         Ok(Link { sender: Box::new(sender), receiver: Box::new(receiver), peer })
     }
 
@@ -108,7 +109,7 @@ impl Listener for GuardedListener {
 }
 
 /// The receiving half of a minion connection. It holds messages back while the minions are cut off.
-struct Receiver {
+struct MinionLinkReceiver {
     inner: Box<dyn LinkReceiver>,
     /// A message that has arrived but is not delivered yet. It is stored here so that cancelling
     /// `recv` does not lose it.
@@ -117,13 +118,13 @@ struct Receiver {
 }
 
 #[async_trait::async_trait]
-impl LinkReceiver for Receiver {
+impl LinkReceiver for MinionLinkReceiver {
     async fn recv(&mut self) -> Result<Bytes, TransportError> {
         if self.held.is_none() {
             self.held = Some(self.inner.recv().await?);
         }
 
-        self.drill.pass(|effects| effects.cuts_minions).await;
+        self.drill.wait_while(|effects| effects.cuts_minions).await;
         match self.held.take() {
             Some(message) => Ok(message),
             None => self.inner.recv().await,
@@ -132,15 +133,15 @@ impl LinkReceiver for Receiver {
 }
 
 /// The sending half of a minion connection. It blocks while the minions are cut off.
-struct Sender {
+struct MinionLinkSender {
     inner: Box<dyn LinkSender>,
     drill: Drill,
 }
 
 #[async_trait::async_trait]
-impl LinkSender for Sender {
+impl LinkSender for MinionLinkSender {
     async fn send(&mut self, message: Bytes) -> Result<(), TransportError> {
-        self.drill.pass(|effects| effects.cuts_minions).await;
+        self.drill.wait_while(|effects| effects.cuts_minions).await;
         self.inner.send(message).await
     }
 }
@@ -148,28 +149,28 @@ impl LinkSender for Sender {
 /// The frames that are buffered while a drill cuts the minions off, and the capabilities of the
 /// subscribers that wait for them.
 #[derive(Default)]
-struct Held {
+struct FanoutBuffer {
     frames: VecDeque<Bytes>,
     admitted: BTreeSet<Capability>,
 }
 
 /// A fan-out that buffers its frames while a drill cuts the minions off.
-struct GuardedFanout {
+struct DrillFanout {
     inner: Arc<dyn Fanout>,
     drill: Drill,
-    held: Mutex<Held>,
+    buffer: Mutex<FanoutBuffer>,
 }
 
-impl GuardedFanout {
-    fn cuts(&self) -> bool {
-        self.drill.is_busy() && self.drill.0.shown.borrow().cuts_minions
+impl DrillFanout {
+    fn is_cut(&self) -> bool {
+        self.drill.has_network_faults() && self.drill.0.effects.borrow().cuts_minions
     }
 }
 
-impl Fanout for GuardedFanout {
+impl Fanout for DrillFanout {
     fn publish(&self, frame: Bytes) {
-        let mut buffer = self.held.lock();
-        if self.cuts() {
+        let mut buffer = self.buffer.lock();
+        if self.is_cut() {
             if buffer.frames.len() >= FRAMES_HELD_MAX {
                 buffer.frames.clear();
                 for capability in std::mem::take(&mut buffer.admitted) {
@@ -189,12 +190,12 @@ impl Fanout for GuardedFanout {
     }
 
     fn admit(&self, capability: Capability) {
-        self.held.lock().admitted.insert(capability);
+        self.buffer.lock().admitted.insert(capability);
         self.inner.admit(capability);
     }
 
     fn revoke(&self, capability: Capability) {
-        self.held.lock().admitted.remove(&capability);
+        self.buffer.lock().admitted.remove(&capability);
         self.inner.revoke(capability);
     }
 

@@ -30,10 +30,10 @@ mod edges;
 mod link_faults;
 pub mod undo;
 
-pub use edges::{GuardedClock, GuardedTransport};
-pub use link_faults::GuardedMesh;
+pub use edges::{DrillClock, DrillTransport};
+pub use link_faults::DrillMesh;
 
-use active_faults::{ActiveFaults, Suffering};
+use active_faults::{ActiveFaults, FaultEffects};
 use parking_lot::Mutex;
 use saltern_consensus::period;
 use saltern_consensus::space::Quota;
@@ -48,11 +48,11 @@ use tokio_util::sync::CancellationToken;
 
 /// The interval between checks for expired faults. A dead coordinator is noticed at most this long
 /// after its lease has expired.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Derives a request id from `parts`, which identify one write of a drill. Every master derives the
 /// same id, so the write is applied only once, whichever masters propose it.
-pub fn shared_name(parts: &[&str]) -> RequestId {
+pub fn shared_request_id(parts: &[&str]) -> RequestId {
     let mut hasher = blake3::Hasher::new_derive_key("saltern 2026 drill write");
     for part in parts {
         hasher.update(&(part.len() as u64).to_be_bytes()).update(part.as_bytes());
@@ -70,23 +70,23 @@ struct Inner {
     active_faults: Mutex<ActiveFaults>,
     /// The combined effect of the active faults. It is only updated while `active_faults` is
     /// locked.
-    shown: watch::Sender<Arc<Suffering>>,
+    effects: watch::Sender<Arc<FaultEffects>>,
     /// Whether any link to a master or to the minions has a fault. It is read for every message.
-    busy: AtomicBool,
+    has_network_faults: AtomicBool,
     /// The simulated error of the wall clock, in microseconds.
     clock_offset_us: AtomicI64,
     /// The simulated free disk space.
-    room: Quota,
+    disk_quota: Quota,
     clock: Arc<dyn Clock>,
     /// Whether the process should restart after its graceful shutdown.
-    anew: AtomicBool,
+    restart_requested: AtomicBool,
     /// The wall-clock time at which this master started, in Unix microseconds.
-    life: u64,
+    started_at_micros: u64,
 }
 
 impl fmt::Debug for Drill {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Drill").field(&*self.0.shown.borrow()).finish()
+        f.debug_tuple("Drill").field(&*self.0.effects.borrow()).finish()
     }
 }
 
@@ -95,13 +95,13 @@ impl Drill {
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self(Arc::new(Inner {
             active_faults: Mutex::default(),
-            shown: watch::Sender::new(Arc::default()),
-            busy: AtomicBool::new(false),
+            effects: watch::Sender::new(Arc::default()),
+            has_network_faults: AtomicBool::new(false),
             clock_offset_us: AtomicI64::new(0),
-            room: Quota(Arc::new(AtomicU64::new(u64::MAX))),
-            life: clock.wall_unix_micros(),
+            disk_quota: Quota(Arc::new(AtomicU64::new(u64::MAX))),
+            started_at_micros: clock.wall_unix_micros(),
             clock,
-            anew: AtomicBool::new(false),
+            restart_requested: AtomicBool::new(false),
         }))
     }
 
@@ -112,23 +112,23 @@ impl Drill {
 
     /// Returns the handle through which a drill simulates low free disk space.
     pub fn quota(&self) -> Quota {
-        self.0.room.clone()
+        self.0.disk_quota.clone()
     }
 
     /// Periodically reverts the faults that have expired, until `stop` is cancelled.
-    pub async fn follow(self, stop: CancellationToken) {
+    pub async fn expire_faults(self, stop: CancellationToken) {
         loop {
-            let pause = if self.with(|active_faults, _| active_faults.is_idle()) {
+            let pause = if self.with_faults(|active_faults, _| active_faults.is_idle()) {
                 period::IDLE
             } else {
-                LOOK_EVERY
+                EXPIRY_CHECK_INTERVAL
             };
             tokio::select! {
                 () = period::next(&*self.0.clock, pause) => {}
                 () = stop.cancelled() => return,
             }
 
-            let ended = self.with(|active_faults, now| active_faults.handle_time(now));
+            let ended = self.with_faults(|active_faults, now| active_faults.expire(now));
             if ended {
                 tracing::warn!(
                     "a drill's fault was reverted here: its time is over, \
@@ -140,59 +140,64 @@ impl Drill {
 
     /// Returns the wall-clock time at which this master started, in Unix microseconds. The value
     /// changes with every restart.
-    pub fn life(&self) -> u64 {
-        self.0.life
+    pub fn started_at_micros(&self) -> u64 {
+        self.0.started_at_micros
     }
 
     /// Requests that the process restart after its graceful shutdown, instead of exiting.
-    pub fn start_anew(&self) {
-        self.0.anew.store(true, Ordering::Relaxed);
+    pub fn request_restart(&self) {
+        self.0.restart_requested.store(true, Ordering::Relaxed);
     }
 
     /// Returns whether a drill has requested that the process restart after its graceful shutdown.
-    pub fn is_to_start_anew(&self) -> bool {
-        self.0.anew.load(Ordering::Relaxed)
+    pub fn is_restart_requested(&self) -> bool {
+        self.0.restart_requested.load(Ordering::Relaxed)
     }
 
     /// Calls `work` with the locked active faults and the current monotonic time, and returns its
     /// result. Publishes the faults' combined effect if `work` changed it.
-    pub fn with<T>(&self, work: impl FnOnce(&mut ActiveFaults, Duration) -> T) -> T {
+    pub fn with_faults<T>(&self, work: impl FnOnce(&mut ActiveFaults, Duration) -> T) -> T {
         let mut active_faults = self.0.active_faults.lock();
         let result = work(&mut active_faults, self.0.clock.monotonic());
 
-        let effects = active_faults.suffering();
-        if **self.0.shown.borrow() != effects {
-            self.0.busy.store(!effects.links.is_empty() || effects.cuts_minions, Ordering::Relaxed);
+        let effects = active_faults.effects();
+        if **self.0.effects.borrow() != effects {
+            self.0
+                .has_network_faults
+                .store(!effects.links.is_empty() || effects.cuts_minions, Ordering::Relaxed);
             self.0.clock_offset_us.store(effects.clock_offset_us, Ordering::Relaxed);
-            self.0.room.0.store(effects.room_sixteenths.unwrap_or(u64::MAX), Ordering::Relaxed);
-            self.0.shown.send_replace(Arc::new(effects));
+            self.0
+                .disk_quota
+                .0
+                .store(effects.free_space_sixteenths.unwrap_or(u64::MAX), Ordering::Relaxed);
+            self.0.effects.send_replace(Arc::new(effects));
         }
         result
     }
 
-    fn is_busy(&self) -> bool {
-        self.0.busy.load(Ordering::Relaxed)
+    fn has_network_faults(&self) -> bool {
+        self.0.has_network_faults.load(Ordering::Relaxed)
     }
 
     /// Waits until `is_blocked` returns false for the combined effect of the active faults. Returns
     /// immediately if there is no network fault.
-    async fn pass(&self, is_blocked: impl Fn(&Suffering) -> bool) {
-        if !self.is_busy() {
+    async fn wait_while(&self, is_blocked: impl Fn(&FaultEffects) -> bool) {
+        if !self.has_network_faults() {
             return;
         }
-        let mut receiver = self.0.shown.subscribe();
+        let mut receiver = self.0.effects.subscribe();
         // This cannot fail, because `self` keeps the sender alive.
         let _ = receiver.wait_for(|effects| !is_blocked(effects)).await;
     }
 
     /// Returns the delay that the active faults add to messages sent to `peer`.
     fn delay_to(&self, peer: MasterId) -> Duration {
-        if !self.is_busy() {
+        if !self.has_network_faults() {
             return Duration::ZERO;
         }
 
         self.0
-            .shown
+            .effects
             .borrow()
             .links
             .get(&peer)

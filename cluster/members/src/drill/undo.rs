@@ -6,7 +6,7 @@
 //! effect only once. A failed attempt is retried for as long as this master runs, because no master
 //! can do better without a quorum.
 
-use super::{Drill, shared_name};
+use super::{Drill, shared_request_id};
 use crate::membership::change::MemberAdmin;
 use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_delivery::presence::Presence;
@@ -14,7 +14,7 @@ use saltern_fileserver::Files;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::RequestId;
 use saltern_wire::access::{Actor, Role};
-use saltern_wire::api::drill::Undo;
+use saltern_wire::api::drill::UndoStep;
 use saltern_wire::api::member::{MemberChange, MemberRequest};
 use saltern_wire::key::KeyState;
 use std::collections::VecDeque;
@@ -22,10 +22,10 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// The interval between checks for abandoned changes, and between attempts to undo one.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The timeout for each consensus operation in an attempt to undo a change.
-const ATTEMPT_WITHIN: Duration = Duration::from_secs(5);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The parts of a master that undoing a drill acts on.
 pub struct Cleanup {
@@ -38,29 +38,30 @@ pub struct Cleanup {
 }
 
 /// A cluster-wide change that a drill abandoned and that this master still has to undo.
-struct Left {
+struct PendingUndo {
     drill: String,
-    undo: Undo,
+    undo: UndoStep,
     attempts: u32,
 }
 
 /// Undoes the cluster-wide changes of drills whose coordinator is gone, until `stop` is cancelled.
 /// Makes one attempt per interval, and retries failed attempts indefinitely.
-pub async fn follow(drill: Drill, cleanup: Cleanup, stop: CancellationToken) {
-    let mut queue: VecDeque<Left> = VecDeque::new();
+pub async fn undo_abandoned_changes(drill: Drill, cleanup: Cleanup, stop: CancellationToken) {
+    let mut queue: VecDeque<PendingUndo> = VecDeque::new();
     loop {
         tokio::select! {
-            () = cleanup.consensus.next_period(LOOK_EVERY) => {}
+            () = cleanup.consensus.next_period(POLL_INTERVAL) => {}
             () = stop.cancelled() => return,
         }
 
-        for (drill, undos) in drill.with(super::active_faults::ActiveFaults::take_due) {
+        for (drill, undos) in drill.with_faults(super::active_faults::ActiveFaults::take_due_undos)
+        {
             tracing::warn!(
                 drill,
                 count = undos.len(),
                 "a drill's coordinator is gone: the masters undo the changes that it left"
             );
-            queue.extend(undos.into_iter().map(|undo| Left {
+            queue.extend(undos.into_iter().map(|undo| PendingUndo {
                 drill: drill.clone(),
                 undo,
                 attempts: 0,
@@ -86,11 +87,11 @@ pub async fn follow(drill: Drill, cleanup: Cleanup, stop: CancellationToken) {
 impl Cleanup {
     /// Makes one attempt to undo a change. Succeeds without a write if the change is no longer in
     /// effect.
-    async fn undo(&self, pending: &Left) -> Result<(), String> {
+    async fn undo(&self, pending: &PendingUndo) -> Result<(), String> {
         let actor =
             Actor { name: format!("drill {}", pending.drill), role: Role::Admin, token: None };
         match &pending.undo {
-            Undo::Undrain { master } => {
+            UndoStep::Undrain { master } => {
                 let consensus = &self.consensus;
                 let presence = &self.presence;
                 let admin =
@@ -105,14 +106,14 @@ impl Cleanup {
                 };
 
                 admin
-                    .change(&request, pending.name())
+                    .change(&request, pending.request_id())
                     .await
                     .map(drop)
                     .map_err(|failure| failure.message)
             }
-            Undo::Accept { minion, fingerprint } => {
+            UndoStep::Accept { minion, fingerprint } => {
                 // Catch up with the log first, in case another master changed the key a moment ago.
-                self.consensus.confirm(ATTEMPT_WITHIN).await.map_err(|error| error.to_string())?;
+                self.consensus.confirm(ATTEMPT_TIMEOUT).await.map_err(|error| error.to_string())?;
                 let current_key = self.consensus.tables().key(minion);
                 if current_key.is_none_or(|key| {
                     key.fingerprint() != *fingerprint || key.state != KeyState::Rejected
@@ -124,9 +125,9 @@ impl Cleanup {
                 let by = actor.name.clone();
                 let command = Command::Key(KeyCommand::Accept { keys, by });
                 let proposal = ProposeRequest::control(command)
-                    .with_id(pending.name())
+                    .with_id(pending.request_id())
                     .on_behalf_of(actor)
-                    .within(ATTEMPT_WITHIN);
+                    .within(ATTEMPT_TIMEOUT);
                 let proposed = self.consensus.propose(proposal).await;
                 proposed
                     .map_err(|error| error.to_string())?
@@ -138,9 +139,14 @@ impl Cleanup {
     }
 }
 
-impl Left {
+impl PendingUndo {
     /// Returns the request id of the current attempt. Every master derives the same id.
-    fn name(&self) -> RequestId {
-        shared_name(&["undo", &self.drill, &self.undo.to_string(), &self.attempts.to_string()])
+    fn request_id(&self) -> RequestId {
+        shared_request_id(&[
+            "undo",
+            &self.drill,
+            &self.undo.to_string(),
+            &self.attempts.to_string(),
+        ])
     }
 }

@@ -11,8 +11,8 @@
 //! reported as done, whichever request made it. If the master list has changed since the operator
 //! saw the plan, nothing is written, and the conflict error names both versions.
 
-use super::plan::{Plan, Situation};
-use crate::master_list::{self, PlaceError};
+use super::plan::{ClusterSituation, MembershipPlan};
+use crate::master_list::{self, MasterListChangeError};
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_delivery::presence::Presence;
@@ -20,7 +20,7 @@ use saltern_fileserver::{Files, Survey};
 use saltern_store::command::CommandError;
 use saltern_wire::access::Actor;
 use saltern_wire::api::member::{
-    MemberAnswer, MemberChange, MemberRequest, TransferAnswer, TransferRequest,
+    MemberChange, MemberRequest, MemberResponse, TransferRequest, TransferResponse,
 };
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::cast;
@@ -30,17 +30,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The maximum time to wait for a majority to confirm the commit index.
-const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum time that a request waits for a membership change to take effect. It is below the
 /// twelve seconds after which a client gives up on the first byte of a response and retries.
-const FOLLOW_WITHIN: Duration = Duration::from_secs(7);
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The maximum interval between two checks of the Raft group's state.
-const LOOK_EVERY: Duration = Duration::from_millis(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The maximum time to wait for another master to take over leadership.
-const LEAD_WITHIN: Duration = Duration::from_secs(5);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The parts of a master that are needed to execute one membership request, and the caller who made
 /// it.
@@ -65,21 +65,25 @@ impl MemberAdmin<'_> {
         &self,
         request: &MemberRequest,
         request_id: RequestId,
-    ) -> Result<MemberAnswer, ApiError> {
-        self.consensus.confirm(CONFIRM_WITHIN).await?;
+    ) -> Result<MemberResponse, ApiError> {
+        self.consensus.confirm(CONFIRM_TIMEOUT).await?;
         let master_list = self.master_list()?;
         let plan = self.plan(&master_list, request).await?;
 
         if request.dry_run {
-            let waits_for = self.waits_for(&plan, &master_list);
-            return Ok(MemberAnswer { complete: waits_for.is_none(), waits_for, plan: plan.view });
+            let waits_for = self.pending_step(&plan, &master_list);
+            return Ok(MemberResponse {
+                complete: waits_for.is_none(),
+                waits_for,
+                plan: plan.view,
+            });
         }
         if let Some(reason) = &plan.view.refused {
             return Err(ApiError::new(ApiErrorCode::Conflict, reason.clone()));
         }
 
         // Without a new master list, the change is already committed and may only need to finish.
-        let Some(next) = &plan.next else { return self.follow(plan).await };
+        let Some(next) = &plan.next else { return self.wait_for_completion(plan).await };
 
         // Reject the change if the operator approved a plan for another version of the master list.
         if let Some((generation, version)) =
@@ -95,8 +99,8 @@ impl MemberAdmin<'_> {
             return Err(ApiError::new(ApiErrorCode::Conflict, message));
         }
 
-        self.put(next, request_id).await?;
-        self.follow(plan).await
+        self.commit_master_list(next, request_id).await?;
+        self.wait_for_completion(plan).await
     }
 
     /// Transfers leadership to the requested master, or to a suitable voter if the request names
@@ -105,8 +109,8 @@ impl MemberAdmin<'_> {
     /// Fails with `NotFound` if the target is unknown, with `Conflict` if the target cannot lead or
     /// the handover cannot start, and with `Unknown` if no new leader appears in time. Also fails
     /// without a quorum.
-    pub async fn transfer(&self, request: &TransferRequest) -> Result<TransferAnswer, ApiError> {
-        self.consensus.confirm(CONFIRM_WITHIN).await?;
+    pub async fn transfer(&self, request: &TransferRequest) -> Result<TransferResponse, ApiError> {
+        self.consensus.confirm(CONFIRM_TIMEOUT).await?;
         let master_list = self.master_list()?;
 
         let started = self.consensus.clock().monotonic();
@@ -114,49 +118,51 @@ impl MemberAdmin<'_> {
             .consensus
             .quorum()
             .leader
-            .ok_or_else(|| no_leader("no master leads at the moment"))?;
+            .ok_or_else(|| transfer_error("no master leads at the moment"))?;
         let to = match &request.to {
-            Some(target) => Some(self.fit_to_lead(&master_list, target)?),
+            Some(target) => Some(self.resolve_transfer_target(&master_list, target)?),
             None => None,
         };
 
         let name_of = |id: MasterId| saltern_wire::master::master_name(Some(&master_list), id);
         if to == Some(from) || request.dry_run {
             let to = to.map_or_else(|| "a voter that keeps up".into(), name_of);
-            return Ok(TransferAnswer { from: name_of(from), to, changed: false, took_ms: 0 });
+            return Ok(TransferResponse { from: name_of(from), to, changed: false, took_ms: 0 });
         }
 
         // Only the leader can start the handover, so forward the request if another master leads.
         let successor = if from == self.consensus.id() {
-            hand_over_here(self.consensus, to).await.map_err(|reason| no_leader(&reason))?
+            transfer_own_leadership(self.consensus, to)
+                .await
+                .map_err(|reason| transfer_error(&reason))?
         } else {
             match self
                 .consensus
                 .mesh()
-                .ask(from, Channel::Work, &Request::HandOver { to }, LEAD_WITHIN)
+                .call(from, Channel::Work, &Request::HandOver { to }, TRANSFER_TIMEOUT)
                 .await
             {
                 Ok(Response::HandingOver(Ok(successor))) => successor,
                 Ok(Response::HandingOver(Err(reason)) | Response::Failed(reason)) => {
-                    return Err(no_leader(&reason));
+                    return Err(transfer_error(&reason));
                 }
                 Ok(_) => {
-                    return Err(no_leader(
+                    return Err(transfer_error(
                         "the leader answered with something else; do all masters run one version?",
                     ));
                 }
-                Err(error) => return Err(no_leader(&error.to_string())),
+                Err(error) => return Err(transfer_error(&error.to_string())),
             }
         };
 
         // Wait until this master learns of a different leader.
         let leader_changed = async {
             while self.consensus.quorum().leader.is_none_or(|leader| leader == from) {
-                self.consensus.group().changed(LOOK_EVERY).await;
+                self.consensus.group().changed(POLL_INTERVAL).await;
             }
         };
 
-        if tokio::time::timeout(LEAD_WITHIN, leader_changed).await.is_err() {
+        if tokio::time::timeout(TRANSFER_TIMEOUT, leader_changed).await.is_err() {
             let message = format!(
                 "{} was asked to lead and does not yet: look at `saltern cluster status`",
                 name_of(successor)
@@ -167,7 +173,7 @@ impl MemberAdmin<'_> {
         let leader = self.consensus.quorum().leader.unwrap_or(successor);
         let took = self.consensus.clock().monotonic().saturating_sub(started);
         let took_ms = cast::millis(took);
-        Ok(TransferAnswer {
+        Ok(TransferResponse {
             from: name_of(from),
             to: name_of(leader),
             changed: leader != from,
@@ -177,7 +183,11 @@ impl MemberAdmin<'_> {
 
     /// Returns the id of the master that `target` identifies, after checking that it can take over
     /// leadership: it must vote, be reachable and not be draining.
-    fn fit_to_lead(&self, master_list: &MasterList, target: &str) -> Result<MasterId, ApiError> {
+    fn resolve_transfer_target(
+        &self,
+        master_list: &MasterList,
+        target: &str,
+    ) -> Result<MasterId, ApiError> {
         let record = self.situation(master_list).find(target).cloned();
         let record =
             record.map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?;
@@ -207,10 +217,10 @@ impl MemberAdmin<'_> {
         &self,
         master_list: &MasterList,
         request: &MemberRequest,
-    ) -> Result<Plan, ApiError> {
+    ) -> Result<MembershipPlan, ApiError> {
         let survey = self.files.survey().await;
         let mut situation = self.situation(master_list);
-        situation.lack_files =
+        situation.missing_files =
             situation.reachable.iter().copied().filter(|id| survey.lags(*id)).collect();
 
         let planned = situation.plan(request.change, &request.master);
@@ -239,7 +249,7 @@ impl MemberAdmin<'_> {
 
     /// Collects the facts about the cluster that planning needs. The set of masters that lack files
     /// is left empty, because filling it requires asking the other masters.
-    fn situation<'a>(&self, master_list: &'a MasterList) -> Situation<'a> {
+    fn situation<'a>(&self, master_list: &'a MasterList) -> ClusterSituation<'a> {
         let status = self.consensus.status();
         let group = self.consensus.group().leader_state();
 
@@ -261,12 +271,12 @@ impl MemberAdmin<'_> {
             .iter()
             .filter_map(|master| Some((master.id, self.presence.sessions_of(master.id)?)));
 
-        Situation {
+        ClusterSituation {
             master_list,
             voters: group.voters,
             reachable: self.consensus.reachable(),
             lag: status.members.iter().filter_map(lag).collect(),
-            lack_files: BTreeSet::new(),
+            missing_files: BTreeSet::new(),
             leader: status.quorum.leader,
             minions: minions.collect(),
         }
@@ -279,22 +289,33 @@ impl MemberAdmin<'_> {
         let message =
             "this master has not caught up with its cluster yet: try again, or ask another one";
         let signed = signed.ok_or_else(|| ApiError::new(ApiErrorCode::NoQuorum, message))?;
-        signed.peek().map_err(|error| {
+        signed.decode_unverified().map_err(|error| {
             ApiError::new(ApiErrorCode::Internal, format!("the master list: {error}"))
         })
     }
 
     /// Commits `next` as the new master list. Fails with `Conflict` if a concurrent change won.
-    async fn put(&self, next: &MasterList, request_id: RequestId) -> Result<(), ApiError> {
-        match master_list::place(self.consensus, self.actor.clone(), next, Some(request_id)).await {
+    async fn commit_master_list(
+        &self,
+        next: &MasterList,
+        request_id: RequestId,
+    ) -> Result<(), ApiError> {
+        match master_list::change_master_list(
+            self.consensus,
+            self.actor.clone(),
+            next,
+            Some(request_id),
+        )
+        .await
+        {
             Ok(()) => Ok(()),
             // The change is committed but not signed yet. The leader will get it signed, and the
             // response tells the operator what is still pending.
-            Err(PlaceError::Unsigned(error)) => {
+            Err(MasterListChangeError::Unsigned(error)) => {
                 tracing::warn!(%error, "a master list that was decided on waits to be signed");
                 Ok(())
             }
-            Err(PlaceError::Refused(CommandError::Conflict(reason))) => {
+            Err(MasterListChangeError::Refused(CommandError::Conflict(reason))) => {
                 let message = format!(
                     "another change of the masters was made at the same moment and won; \
                      nothing of yours was done ({reason}). \
@@ -302,29 +323,29 @@ impl MemberAdmin<'_> {
                 );
                 Err(ApiError::new(ApiErrorCode::Conflict, message))
             }
-            Err(PlaceError::Refused(refused)) => Err(refused.into()),
-            Err(PlaceError::Proposal(error)) => Err(error.into()),
-            Err(PlaceError::Store(error)) => Err(error.into()),
+            Err(MasterListChangeError::Refused(refused)) => Err(refused.into()),
+            Err(MasterListChangeError::Proposal(error)) => Err(error.into()),
+            Err(MasterListChangeError::Store(error)) => Err(error.into()),
         }
     }
 
     /// Waits until the planned change has taken full effect, or until a timeout. The response
     /// states which of the two happened.
-    async fn follow(&self, plan: Plan) -> Result<MemberAnswer, ApiError> {
-        let deadline = self.consensus.clock().monotonic() + FOLLOW_WITHIN;
+    async fn wait_for_completion(&self, plan: MembershipPlan) -> Result<MemberResponse, ApiError> {
+        let deadline = self.consensus.clock().monotonic() + COMPLETION_TIMEOUT;
         loop {
-            let waits_for = self.waits_for(&plan, &self.master_list()?);
+            let waits_for = self.pending_step(&plan, &self.master_list()?);
             let complete = waits_for.is_none();
             if complete || self.consensus.clock().monotonic() >= deadline {
-                return Ok(MemberAnswer { plan: plan.view, complete, waits_for });
+                return Ok(MemberResponse { plan: plan.view, complete, waits_for });
             }
-            self.consensus.group().changed(LOOK_EVERY).await;
+            self.consensus.group().changed(POLL_INTERVAL).await;
         }
     }
 
     /// Describes the part of the planned change that has not taken effect yet. Returns `None` if
     /// the change is complete.
-    fn waits_for(&self, plan: &Plan, master_list: &MasterList) -> Option<String> {
+    fn pending_step(&self, plan: &MembershipPlan, master_list: &MasterList) -> Option<String> {
         let view = &plan.view;
         let group = self.consensus.group().leader_state();
         let id = view.master;
@@ -354,7 +375,7 @@ impl MemberAdmin<'_> {
             MemberChange::Remove if is_voter || group.learners.contains(&id) || group.joint => {
                 Some(format!("{name} is still a member of the group"))
             }
-            MemberChange::Remove => self.waits_for_secret(),
+            MemberChange::Remove => self.pending_secret_rotation(),
             MemberChange::Drain
                 if self.consensus.quorum().leader == Some(id) && group.voters.len() > 1 =>
             {
@@ -370,10 +391,13 @@ impl MemberAdmin<'_> {
 
     /// Describes the pending rotation of the state secret that follows a removal. Returns `None` if
     /// no rotation is pending or the tables cannot be read.
-    fn waits_for_secret(&self) -> Option<String> {
-        let secrets = self.consensus.tables().secrets().ok()?;
-        (secrets.wanted > secrets.epoch).then(|| {
-            format!("the state secret {} is not in force yet, {} is", secrets.wanted, secrets.epoch)
+    fn pending_secret_rotation(&self) -> Option<String> {
+        let secrets = self.consensus.tables().secret_epochs().ok()?;
+        (secrets.desired_epoch > secrets.epoch).then(|| {
+            format!(
+                "the state secret {} is not in force yet, {} is",
+                secrets.desired_epoch, secrets.epoch
+            )
         })
     }
 }
@@ -383,7 +407,7 @@ impl MemberAdmin<'_> {
 ///
 /// Fails if this master is not the leader, if no voter is suitable, or if Raft rejects the
 /// transfer.
-pub async fn hand_over_here(
+pub async fn transfer_own_leadership(
     consensus: &Consensus,
     to: Option<MasterId>,
 ) -> Result<MasterId, String> {
@@ -400,7 +424,7 @@ pub async fn hand_over_here(
 }
 
 /// Builds the `Conflict` error for a leadership transfer that did not happen.
-fn no_leader(reason: &str) -> ApiError {
+fn transfer_error(reason: &str) -> ApiError {
     ApiError::new(ApiErrorCode::Conflict, format!("leadership was not handed over: {reason}"))
 }
 
@@ -409,7 +433,7 @@ fn no_leader(reason: &str) -> ApiError {
 ///
 /// Refuses the plan if such a revision is the current one of its environment. Adds only a warning
 /// if all of them are older revisions.
-fn protect_last_copies(plan: &mut Plan, survey: &Survey) {
+fn protect_last_copies(plan: &mut MembershipPlan, survey: &Survey) {
     let view = &mut plan.view;
     let lost = survey.lost_revisions();
     let environments = survey.lost_environments();

@@ -15,7 +15,7 @@
 //! is left alone for a while. No minion is asked to move while no other master is reachable. A
 //! small fleet moves in less than the full time.
 
-use super::reconcile::{View, successor};
+use super::reconcile::{MembershipView, best_successor};
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::period;
 use saltern_delivery::sessions::Sessions;
@@ -29,7 +29,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// The interval between two checks while a drain or a leadership transfer is in progress.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The time that a minion which a drain has disconnected must stay away, in milliseconds. After
 /// that it may reconnect if it has found no other master.
@@ -44,29 +44,29 @@ const SPREAD_PER_MINION: Duration = Duration::from_millis(30);
 const MOVE_WITHIN_MS: u64 = 10_000;
 
 /// The time before a minion that was asked to move, and did not, is asked again.
-const ASK_AGAIN: Duration = Duration::from_secs(15);
+const MOVE_RETRY_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The maximum time that a master which is shutting down waits for its minions to finish moving.
-const MOVED_WITHIN: Duration = Duration::from_secs(2);
+const SHUTDOWN_MOVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time for which a minion that attached during a drain is not asked to move. A minion that
 /// reaches no other master can work here for this long. Most such minions simply had not learnt of
 /// the drain yet, and they are the ones that delay its completion.
-const CAME_BACK: Duration = Duration::from_secs(15);
+const NEW_SESSION_GRACE_PERIOD: Duration = Duration::from_secs(15);
 
 /// The maximum time over which a master that is shutting down spreads the moves of its minions.
 /// Below this limit, it takes one millisecond per minion.
 const LEAVE_SPREAD_MAX: Duration = Duration::from_secs(1);
 
 /// The maximum time that a leader which is shutting down waits for its successor to take over.
-const HAND_OVER_WITHIN: Duration = Duration::from_millis(1_500);
+const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The maximum time that a master which is shutting down waits for its pending proposals.
-const FINISH_WITHIN: Duration = Duration::from_secs(2);
+const PENDING_WRITES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns how many of `total` minions should have been asked to move after `elapsed`, if the
 /// requests are spread evenly over `spread`. Rounds up.
-pub fn share(total: usize, elapsed: Duration, spread: Duration) -> usize {
+pub fn moves_due(total: usize, elapsed: Duration, spread: Duration) -> usize {
     if elapsed >= spread {
         return total;
     }
@@ -76,7 +76,7 @@ pub fn share(total: usize, elapsed: Duration, spread: Duration) -> usize {
 }
 
 /// Returns how long a drain of `minions` minions takes: a fixed time per minion, but at most `max`.
-pub fn spread(minions: usize, max: Duration) -> Duration {
+pub fn drain_duration(minions: usize, max: Duration) -> Duration {
     let minions = cast::saturating::<u32>(minions);
     SPREAD_PER_MINION.saturating_mul(minions).min(max)
 }
@@ -86,14 +86,14 @@ struct Drain {
     /// The monotonic time at which the drain began.
     since: Duration,
     /// The number of minions that were attached when the drain began.
-    all: usize,
+    total: usize,
     /// The number of minions that have been asked to move so far.
-    count: usize,
-    asking: Asking,
+    asked_count: usize,
+    mover: MinionMover,
 }
 
 /// The sender of a drain's move requests. It remembers which minions it has asked recently.
-struct Asking {
+struct MinionMover {
     /// The cluster time at which the drain began.
     began: LogicalTime,
     /// The monotonic time at which each session was last asked to move.
@@ -102,7 +102,7 @@ struct Asking {
     reason: &'static str,
 }
 
-impl Asking {
+impl MinionMover {
     fn new(began: LogicalTime, reason: &'static str) -> Self {
         Self { began, asked: BTreeMap::new(), reason }
     }
@@ -112,7 +112,7 @@ impl Asking {
     /// A minion is eligible if it attached before the drain began, or has been attached for a grace
     /// period since. Sessions that are only waiting are closed instead, so that their minions wait
     /// at another master. `cluster_time` is the logical time, and `now` is monotonic.
-    fn ask(
+    fn request_moves(
         &mut self,
         sessions: &Sessions,
         limit: usize,
@@ -125,9 +125,10 @@ impl Asking {
 
         let attached = sessions.roster().list();
         let began = self.began;
-        let is_eligible =
-            |since: LogicalTime| since <= began || cluster_time.since(since) >= CAME_BACK;
-        self.asked.retain(|_, at| now.saturating_sub(*at) < ASK_AGAIN);
+        let is_eligible = |since: LogicalTime| {
+            since <= began || cluster_time.since(since) >= NEW_SESSION_GRACE_PERIOD
+        };
+        self.asked.retain(|_, at| now.saturating_sub(*at) < MOVE_RETRY_INTERVAL);
 
         let mut count = 0;
         for session in attached
@@ -164,12 +165,16 @@ impl Asking {
 
 /// Moves minions to other masters whenever the master list marks this master as draining. Runs
 /// until `stop` is cancelled.
-pub async fn follow(consensus: Consensus, sessions: Sessions, stop: CancellationToken) {
+pub async fn move_minions_while_draining(
+    consensus: Consensus,
+    sessions: Sessions,
+    stop: CancellationToken,
+) {
     let mut drain: Option<Drain> = None;
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = consensus.next_period(if drain.is_some() { LOOK_EVERY } else { period::IDLE }) => {}
+            () = consensus.next_period(if drain.is_some() { POLL_INTERVAL } else { period::IDLE }) => {}
         }
 
         if !consensus.is_draining() {
@@ -191,22 +196,24 @@ pub async fn follow(consensus: Consensus, sessions: Sessions, stop: Cancellation
 
             Drain {
                 since: now,
-                all,
-                count: 0,
-                asking: Asking::new(consensus.now(), "this master is draining"),
+                total: all,
+                asked_count: 0,
+                mover: MinionMover::new(consensus.now(), "this master is draining"),
             }
         });
 
         // Ask as many minions as are due by now, so that the moves are spread evenly.
-        let spread =
-            spread(drain.all, Duration::from_millis(consensus.tables().settings().drain_spread_ms));
-        let due =
-            share(drain.all, now.saturating_sub(drain.since), spread).saturating_sub(drain.count);
-        drain.count += drain.asking.ask(&sessions, due, consensus.now(), now);
-        if drain.count >= drain.all {
+        let spread = drain_duration(
+            drain.total,
+            Duration::from_millis(consensus.tables().settings().drain_spread_ms),
+        );
+        let due = moves_due(drain.total, now.saturating_sub(drain.since), spread)
+            .saturating_sub(drain.asked_count);
+        drain.asked_count += drain.mover.request_moves(&sessions, due, consensus.now(), now);
+        if drain.asked_count >= drain.total {
             // Only a few minions attach during a drain. Ask each as soon as its grace period is
             // over.
-            drain.asking.ask(&sessions, usize::MAX, consensus.now(), now);
+            drain.mover.request_moves(&sessions, usize::MAX, consensus.now(), now);
         }
     }
 }
@@ -216,18 +223,18 @@ pub async fn follow(consensus: Consensus, sessions: Sessions, stop: Cancellation
 ///
 /// Each step has a timeout. An unfinished step leaves the same state as a crash would, which is
 /// safe.
-pub async fn leave(consensus: &Consensus, sessions: &Sessions) {
+pub async fn prepare_shutdown(consensus: &Consensus, sessions: &Sessions) {
     sessions.close();
     tokio::join!(hand_over(consensus), move_all(consensus, sessions));
     let finished = async {
-        while consensus.under_way() > 0 {
+        while consensus.pending_proposals() > 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
 
-    if tokio::time::timeout(FINISH_WITHIN, finished).await.is_err() {
+    if tokio::time::timeout(PENDING_WRITES_TIMEOUT, finished).await.is_err() {
         tracing::warn!(
-            under_way = consensus.under_way(),
+            under_way = consensus.pending_proposals(),
             "some writes are still under way; ending anyway"
         );
     }
@@ -251,10 +258,10 @@ async fn hand_over(consensus: &Consensus) {
 
             let handed = async {
                 while consensus.group().leader_state().is_self {
-                    consensus.group().changed(LOOK_EVERY).await;
+                    consensus.group().changed(POLL_INTERVAL).await;
                 }
             };
-            if tokio::time::timeout(HAND_OVER_WITHIN, handed).await.is_err() {
+            if tokio::time::timeout(HAND_OVER_TIMEOUT, handed).await.is_err() {
                 tracing::warn!("no other master leads yet; ending anyway");
             }
         }
@@ -270,15 +277,15 @@ async fn hand_over(consensus: &Consensus) {
 /// Chooses the voter to which this master, as the leader, should hand over leadership. Returns
 /// `None` if no voter is suitable.
 pub(crate) fn choose_successor(consensus: &Consensus) -> Option<saltern_wire::MasterId> {
-    let master_list = consensus.tables().master_list()?.peek().ok()?;
+    let master_list = consensus.tables().master_list()?.decode_unverified().ok()?;
     let group = consensus.group().leader_state();
     let reachable = consensus.reachable();
-    successor(&View {
+    best_successor(&MembershipView {
         own: consensus.id(),
         master_list: &master_list,
         group: &group,
         reachable: &reachable,
-        far: &BTreeSet::new(),
+        ineligible: &BTreeSet::new(),
     })
 }
 
@@ -290,7 +297,7 @@ async fn move_all(consensus: &Consensus, sessions: &Sessions) {
     }
 
     let total = sessions.roster().list().len();
-    let mut mover = Asking::new(consensus.now(), "this master ends");
+    let mut mover = MinionMover::new(consensus.now(), "this master ends");
 
     // Spread the requests over one millisecond per minion. Stop early if no minion is left to ask.
     let spread = Duration::from_millis(cast::saturating::<u64>(total)).min(LEAVE_SPREAD_MAX);
@@ -298,8 +305,8 @@ async fn move_all(consensus: &Consensus, sessions: &Sessions) {
     let mut asked = 0;
     while asked < total {
         let now = consensus.clock().monotonic();
-        let due = share(total, now.saturating_sub(started), spread).saturating_sub(asked);
-        if mover.ask(sessions, due, consensus.now(), now) == 0 && due > 0 {
+        let due = moves_due(total, now.saturating_sub(started), spread).saturating_sub(asked);
+        if mover.request_moves(sessions, due, consensus.now(), now) == 0 && due > 0 {
             break;
         }
         asked += due;
@@ -313,7 +320,7 @@ async fn move_all(consensus: &Consensus, sessions: &Sessions) {
         }
     };
 
-    if tokio::time::timeout(MOVED_WITHIN, moved).await.is_err() {
+    if tokio::time::timeout(SHUTDOWN_MOVE_TIMEOUT, moved).await.is_err() {
         tracing::warn!(
             minions = sessions.roster().counts().accepted,
             "some minions have not moved yet; ending anyway"
@@ -326,19 +333,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn few_minions_do_not_take_the_time_of_many() {
+    fn drain_duration_grows_with_the_fleet_up_to_the_maximum() {
         let most = Duration::from_secs(30);
         let spreads: Vec<u128> =
-            [0, 10, 999, 1_000, 20_000].map(|all| spread(all, most).as_millis()).into();
+            [0, 10, 999, 1_000, 20_000].map(|all| drain_duration(all, most).as_millis()).into();
         assert_eq!(spreads, [0, 300, 29_970, 30_000, 30_000]);
     }
 
     #[test]
     fn minions_are_asked_evenly_and_all_of_them_by_the_end() {
         let second = Duration::from_secs(1);
-        let asked: Vec<usize> = (0..=5).map(|at| share(100, second * at, second * 4)).collect();
+        let asked: Vec<usize> = (0..=5).map(|at| moves_due(100, second * at, second * 4)).collect();
         assert_eq!(asked, [0, 25, 50, 75, 100, 100]);
-        assert_eq!(share(3, Duration::ZERO, Duration::ZERO), 3, "no spread: all at once");
-        assert_eq!(share(1, Duration::from_millis(1), second), 1, "the first goes at once");
+        assert_eq!(moves_due(3, Duration::ZERO, Duration::ZERO), 3, "no spread: all at once");
+        assert_eq!(moves_due(1, Duration::from_millis(1), second), 1, "the first goes at once");
     }
 }

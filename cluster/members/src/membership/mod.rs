@@ -45,7 +45,7 @@ pub mod wiped;
 pub const LAG_MAX: u64 = 500;
 
 /// Returns whether this master is the leader and has had recent contact with a majority.
-pub fn leads(consensus: &Consensus) -> bool {
+pub fn is_active_leader(consensus: &Consensus) -> bool {
     let quorum = consensus.quorum();
     quorum.fresh && quorum.leader == Some(consensus.id())
 }

@@ -16,17 +16,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The maximum time to wait for one peer's response.
-const ASK_WITHIN: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause before all peers are asked again.
-const AGAIN_AFTER: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Checks at start-up whether this master's removal from the cluster is complete. Returns the
 /// master list that proves the removal, or `None` if the master may start.
 ///
 /// Contacts the peers only if the locally stored master list does not contain this master. In that
 /// case, it retries until a peer gives a usable response.
-pub async fn look(credentials: &Credentials, mesh: &Arc<Mesh>) -> Option<MasterList> {
+pub async fn check_removal(credentials: &Credentials, mesh: &Arc<Mesh>) -> Option<MasterList> {
     let stored = credentials.master_list.verify(&credentials.ca).ok()?.into_inner();
     if stored.master(credentials.master).is_some() {
         return None;
@@ -36,11 +36,11 @@ pub async fn look(credentials: &Credentials, mesh: &Arc<Mesh>) -> Option<MasterL
         "the master list does not name this master: asking the others whether they still count on \
          it"
     );
-    mesh.learn(&stored);
+    mesh.update_addresses(&stored);
 
     loop {
         for peer in &stored.masters {
-            match mesh.ask(peer.id, Channel::Work, &Request::Probe, ASK_WITHIN).await {
+            match mesh.call(peer.id, Channel::Work, &Request::Probe, PROBE_TIMEOUT).await {
                 Ok(Response::Expelled(shown)) => {
                     let shown = shown.verify(&credentials.ca).map(|shown| shown.into_inner());
                     let proves_removal = |shown: &MasterList| {
@@ -56,6 +56,6 @@ pub async fn look(credentials: &Credentials, mesh: &Arc<Mesh>) -> Option<MasterL
             }
         }
 
-        tokio::time::sleep(AGAIN_AFTER).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }

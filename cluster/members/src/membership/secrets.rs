@@ -23,11 +23,11 @@
 //! A rotation cannot take back what a master has already read. ADR 0012 and ADR 0053 give the
 //! reasons.
 
-use saltern_consensus::ca::sharing::{check_own_share, forget_old};
+use saltern_consensus::ca::sharing::{check_own_share, erase_old_shares};
 use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::pki::ring::{Hidden, check_of, opens};
+use saltern_consensus::pki::ring::{SecretBytes, make_secret_check, secret_matches_check};
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_store::command::{Command, SecretCommand};
 use saltern_store::secret::DrawnSecret;
@@ -42,18 +42,18 @@ use std::time::Duration;
 use zeroize::Zeroizing;
 
 /// The maximum time to wait for another master to store a new state secret on its disk.
-const KEEP_WITHIN: Duration = Duration::from_secs(3);
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum time to wait for a majority to confirm that this master's tables, and so its master
 /// list, are current.
-const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The interval at which a master checks that it holds the state secret in force.
-const CURRENT_EVERY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The result of requesting the state secret in force from the other masters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fetched {
+enum FetchOutcome {
     /// This master holds the secret now.
     Held,
     /// A master that may hold the secret did not answer, or the secret could not be stored.
@@ -75,19 +75,19 @@ pub(crate) async fn rotate_if_wanted(
         .group()
         .machine()
         .disk_work()
-        .run(move || tables.secrets())
+        .run(move || tables.secret_epochs())
         .await
         .map_err(|error| error.to_string())?;
     let epochs = epochs.map_err(|error| error.to_string())?;
-    if epochs.wanted <= epochs.epoch {
+    if epochs.desired_epoch <= epochs.epoch {
         return Ok(());
     }
 
     // A rotation seems due. Check again with everything that is committed.
-    consensus.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
-    let epochs = consensus.tables().secrets().map_err(|error| error.to_string())?;
+    consensus.confirm(CONFIRM_TIMEOUT).await.map_err(|error| error.to_string())?;
+    let epochs = consensus.tables().secret_epochs().map_err(|error| error.to_string())?;
     let Some(master_list) = master_list(consensus) else { return Ok(()) };
-    if epochs.wanted <= epochs.epoch {
+    if epochs.desired_epoch <= epochs.epoch {
         return Ok(());
     }
 
@@ -96,19 +96,19 @@ pub(crate) async fn rotate_if_wanted(
     let logged = consensus.tables().drawn_secret().map_err(|error| error.to_string())?;
     let drawn_here = logged.filter(|drawn| drawn.drawer == consensus.id());
     let resumed = drawn_here.and_then(|drawn| {
-        let secret = credentials.ring.opening(&drawn.secret_check)?;
+        let secret = credentials.ring.find_by_check(&drawn.secret_check)?;
         Some((secret, drawn))
     });
     let (secret, DrawnSecret { epoch, secret_check, .. }) = match resumed {
         Some(resumed) => resumed,
         None => draw_next(consensus, credentials, &master_list, epochs.epoch + 1).await?,
     };
-    if !keep_drawn(consensus, credentials, epoch, &secret).await? {
+    if !store_if_committed(consensus, credentials, epoch, &secret).await? {
         return Err(format!("the state secret {epoch} was given up before it was handed out"));
     }
 
     // The secret may come into force only after a majority of the voters has stored it.
-    let holders = hand_out(consensus, &master_list, epoch, &secret).await;
+    let holders = distribute_secret(consensus, &master_list, epoch, &secret).await;
     let voters = consensus.group().leader_state().voters;
     let held_by = voters.intersection(&holders).count();
     let needed = majority(voters.len());
@@ -133,8 +133,8 @@ async fn draw_next(
     epoch: u64,
 ) -> Result<(Zeroizing<[u8; 32]>, DrawnSecret), String> {
     let ca = consensus.tables().ca().ok_or("there is no cluster yet")?;
-    let is_lost = credentials.ring.in_force(&ca).is_none()
-        && ask_all(consensus, credentials).await == Fetched::Lost;
+    let is_lost = credentials.ring.current_secret(&ca).is_none()
+        && fetch_from_peers(consensus, credentials).await == FetchOutcome::Lost;
 
     let entropy = &**consensus.entropy();
     let secret: Zeroizing<[u8; 32]> = Zeroizing::new(draw(entropy));
@@ -145,13 +145,13 @@ async fn draw_next(
             "no master holds the state secret in force, so it is replaced: \
              set all values of `saltern secret` again"
         );
-        check_of(&secret, entropy)
+        make_secret_check(&secret, entropy)
     } else {
         // Wrap the data keys with the new secret, so that the stored values remain readable.
         let sealed = consensus.tables().sealed_secrets().map_err(|error| error.to_string())?;
-        let keys = DataKeys::of(consensus.tables(), &credentials.ring)
+        let keys = DataKeys::load(consensus.tables(), &credentials.ring)
             .map_err(|error| error.to_string())?;
-        keys.hand_on(&sealed, &secret, entropy)
+        keys.into_secret_check(&sealed, &secret, entropy)
     };
 
     let drawn =
@@ -172,17 +172,17 @@ async fn propose(consensus: &Consensus, command: SecretCommand) -> Result<(), St
 
 /// Sends a new state secret to all other masters in `master_list`, concurrently. Returns the
 /// masters that have stored it, including this one.
-async fn hand_out(
+async fn distribute_secret(
     consensus: &Consensus,
     master_list: &MasterList,
     epoch: u64,
     secret: &Zeroizing<[u8; 32]>,
 ) -> BTreeSet<MasterId> {
-    let request = Request::KeepSecret { epoch, secret: Hidden(secret.clone()) };
+    let request = Request::KeepSecret { epoch, secret: SecretBytes(secret.clone()) };
     let others =
         master_list.masters.iter().map(|master| master.id).filter(|id| *id != consensus.id());
     let requests = others.map(async |id| {
-        let stored = consensus.mesh().ask(id, Channel::Work, &request, KEEP_WITHIN).await;
+        let stored = consensus.mesh().call(id, Channel::Work, &request, STORE_TIMEOUT).await;
         matches!(stored, Ok(Response::Done)).then_some(id)
     });
     let stored = futures::future::join_all(requests).await;
@@ -193,21 +193,21 @@ async fn hand_out(
 ///
 /// Fails if the log has not committed to this secret, and records that in the audit log. Also fails
 /// if the secret is already in force, there is no quorum, or the disk write fails.
-pub async fn accept(
+pub async fn accept_secret(
     consensus: &Consensus,
     credentials: &Credentials,
     sender: MasterId,
     epoch: u64,
     secret: &Zeroizing<[u8; 32]>,
 ) -> Result<(), String> {
-    consensus.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
-    if keep_drawn(consensus, credentials, epoch, secret).await? {
+    consensus.confirm(CONFIRM_TIMEOUT).await.map_err(|error| error.to_string())?;
+    if store_if_committed(consensus, credentials, epoch, secret).await? {
         return Ok(());
     }
 
     // A slow follower gets the request after a majority has put the secret in force. It fetches the
     // secret by itself.
-    if consensus.tables().ca().is_some_and(|ca| opens(secret, &ca.secret_check)) {
+    if consensus.tables().ca().is_some_and(|ca| secret_matches_check(secret, &ca.secret_check)) {
         return Err(format!("the state secret {epoch} is in force already"));
     }
 
@@ -216,13 +216,15 @@ pub async fn accept(
          remove it"
     );
     let actor = Actor { name: format!("master {sender}"), role: Role::Admin, token: None };
-    consensus.note_denied(actor, "secret.keep".into(), epoch.to_string(), reason.clone()).await;
+    consensus
+        .audit_denied_request(actor, "secret.keep".into(), epoch.to_string(), reason.clone())
+        .await;
     Err(reason)
 }
 
 /// Stores `secret` in place of the previous candidate for `epoch`, if the log has committed to it.
 /// Returns `false`, and stores nothing, if the log has not.
-async fn keep_drawn(
+async fn store_if_committed(
     consensus: &Consensus,
     credentials: &Credentials,
     epoch: u64,
@@ -230,18 +232,20 @@ async fn keep_drawn(
 ) -> Result<bool, String> {
     // Read the key ring before the log. Any candidate found now then belongs to an earlier
     // commitment, never to a later one.
-    let superseded = credentials.ring.candidate(epoch);
+    let superseded = credentials.ring.find_by_epoch(epoch);
     let drawn = consensus.tables().drawn_secret().map_err(|error| error.to_string())?;
-    if !drawn.is_some_and(|drawn| drawn.epoch == epoch && opens(secret, &drawn.secret_check)) {
+    if !drawn.is_some_and(|drawn| {
+        drawn.epoch == epoch && secret_matches_check(secret, &drawn.secret_check)
+    }) {
         return Ok(false);
     }
 
-    keep(consensus, credentials, epoch, secret, superseded).await?;
+    store_secret(consensus, credentials, epoch, secret, superseded).await?;
     Ok(true)
 }
 
 /// Stores a state secret on this master's disk, and erases the `superseded` candidate.
-async fn keep(
+async fn store_secret(
     consensus: &Consensus,
     credentials: &Credentials,
     epoch: u64,
@@ -254,7 +258,7 @@ async fn keep(
         .group()
         .machine()
         .disk_work()
-        .run(move || ring.keep_instead(epoch, &secret, superseded.as_ref()))
+        .run(move || ring.add_replacing(epoch, &secret, superseded.as_ref()))
         .await;
     stored
         .and_then(|stored| stored)
@@ -266,21 +270,21 @@ async fn keep(
 ///
 /// Fails if no majority confirms that this master is current, or if the newest master list does not
 /// contain `requester`.
-pub async fn give(
+pub async fn secret_for_peer(
     consensus: &Consensus,
     credentials: &Credentials,
     requester: MasterId,
-) -> Result<Option<(u64, Hidden)>, String> {
-    consensus.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
-    let epoch = consensus.tables().secrets().map_err(|error| error.to_string())?.epoch;
-    let secret = consensus.tables().ca().and_then(|ca| credentials.ring.in_force(&ca));
+) -> Result<Option<(u64, SecretBytes)>, String> {
+    consensus.confirm(CONFIRM_TIMEOUT).await.map_err(|error| error.to_string())?;
+    let epoch = consensus.tables().secret_epochs().map_err(|error| error.to_string())?.epoch;
+    let secret = consensus.tables().ca().and_then(|ca| credentials.ring.current_secret(&ca));
 
     // Read the master list last. This proves that the requester was still a member when the secret
     // was read.
     if master_list(consensus).is_none_or(|master_list| master_list.master(requester).is_none()) {
         return Err(format!("master {requester} is not in the master list"));
     }
-    Ok(secret.map(|secret| (epoch, Hidden(secret))))
+    Ok(secret.map(|secret| (epoch, SecretBytes(secret))))
 }
 
 /// Periodically checks that this master holds the state secret in force, and fetches it from other
@@ -289,32 +293,32 @@ pub async fn give(
 pub async fn keep_current(consensus: Consensus, credentials: Arc<Credentials>) {
     let mut confirmed_check: Option<Vec<u8>> = None;
     loop {
-        consensus.next_period(CURRENT_EVERY).await;
-        forget_old(&consensus).await;
+        consensus.next_period(CHECK_INTERVAL).await;
+        erase_old_shares(&consensus).await;
         check_own_share(&consensus);
 
         // Nothing more is to do while the secret in force is the one that was last confirmed.
-        let Some((ca, epoch)) = read_off(&consensus).await else { continue };
+        let Some((ca, epoch)) = read_ca_and_epoch(&consensus).await else { continue };
         if confirmed_check.as_ref() == Some(&ca.secret_check) {
             continue;
         }
 
         // The secret has changed. Report it as missing until the disk records it as the one in
         // force.
-        consensus.handle_secret(None);
-        match credentials.ring.in_force(&ca) {
+        consensus.set_secret_epoch(None);
+        match credentials.ring.current_secret(&ca) {
             Some(secret) => {
                 let ring = Arc::clone(&credentials.ring);
                 let noted = consensus
                     .group()
                     .machine()
                     .disk_work()
-                    .run(move || ring.note_in_force(&secret))
+                    .run(move || ring.save_current_secret(&secret))
                     .await;
 
                 match noted.and_then(|noted| noted) {
                     Ok(()) => {
-                        consensus.handle_secret(Some(epoch));
+                        consensus.set_secret_epoch(Some(epoch));
                         confirmed_check = Some(ca.secret_check);
                     }
                     Err(error) => {
@@ -322,22 +326,22 @@ pub async fn keep_current(consensus: Consensus, credentials: Arc<Credentials>) {
                     }
                 }
             }
-            None => _ = ask_all(&consensus, &credentials).await,
+            None => _ = fetch_from_peers(&consensus, &credentials).await,
         }
     }
 }
 
 /// Returns the CA record and the epoch of the state secret in force, or `None` if they cannot be
 /// read. The read runs on a disk thread, so that waiting for the tables blocks no other task.
-async fn read_off(consensus: &Consensus) -> Option<(CertificateAuthority, u64)> {
+async fn read_ca_and_epoch(consensus: &Consensus) -> Option<(CertificateAuthority, u64)> {
     let tables = Arc::clone(consensus.tables());
-    let read = move || Some((tables.ca()?, tables.secrets().ok()?.epoch));
+    let read = move || Some((tables.ca()?, tables.secret_epochs().ok()?.epoch));
     consensus.group().machine().disk_work().run(read).await.ok().flatten()
 }
 
 /// Requests the state secret in force from each other master in turn. Stores the first secret that
 /// matches the check value in the replicated state.
-async fn ask_all(consensus: &Consensus, credentials: &Credentials) -> Fetched {
+async fn fetch_from_peers(consensus: &Consensus, credentials: &Credentials) -> FetchOutcome {
     let ca_before = consensus.tables().ca();
     let mut others = consensus.mesh().listed();
     others.extend(
@@ -349,39 +353,41 @@ async fn ask_all(consensus: &Consensus, credentials: &Credentials) -> Fetched {
 
     others.remove(&consensus.id());
 
-    let mut outcome = Fetched::Lost;
+    let mut outcome = FetchOutcome::Lost;
     for other in others {
         let response = consensus
             .mesh()
-            .ask(other, Channel::Work, &Request::StateSecret, CONFIRM_WITHIN * 2)
+            .call(other, Channel::Work, &Request::StateSecret, CONFIRM_TIMEOUT * 2)
             .await;
         let Ok(Response::StateSecret(given)) = response else {
-            outcome = Fetched::Unknown;
+            outcome = FetchOutcome::Unknown;
             continue;
         };
 
         // Verify the secret against the log, and take the epoch from the log too. The other master
         // may lie about both.
-        let Some((ca, epoch)) = read_off(consensus).await else { return Fetched::Unknown };
-        let Some((_, Hidden(secret))) = given else { continue };
-        if !opens(&secret, &ca.secret_check) {
+        let Some((ca, epoch)) = read_ca_and_epoch(consensus).await else {
+            return FetchOutcome::Unknown;
+        };
+        let Some((_, SecretBytes(secret))) = given else { continue };
+        if !secret_matches_check(&secret, &ca.secret_check) {
             continue;
         }
 
-        if let Err(cause) = keep(consensus, credentials, epoch, &secret, None).await {
+        if let Err(cause) = store_secret(consensus, credentials, epoch, &secret, None).await {
             tracing::warn!(cause, "trying again");
-            return Fetched::Unknown;
+            return FetchOutcome::Unknown;
         }
 
         tracing::info!(from = %other, epoch, "was given the state secret in force");
-        return Fetched::Held;
+        return FetchOutcome::Held;
     }
 
     // If the secret in force changed meanwhile, the responses were about different secrets. They do
     // not prove that either is lost.
-    if consensus.tables().ca() == ca_before { outcome } else { Fetched::Unknown }
+    if consensus.tables().ca() == ca_before { outcome } else { FetchOutcome::Unknown }
 }
 
 fn master_list(consensus: &Consensus) -> Option<MasterList> {
-    consensus.tables().master_list()?.peek().ok()
+    consensus.tables().master_list()?.decode_unverified().ok()
 }

@@ -3,19 +3,19 @@
 //!
 //! If a step fails, or the leader is deposed while taking it, the next sweep takes it again.
 
-use super::absence::{Absences, replacement};
-use super::reconcile::{self, Step, View};
+use super::absence::{Absences, plan_replacement};
+use super::reconcile::{self, MembershipView, ReconcileStep};
 use super::{LAG_MAX, secrets};
 use crate::master_list;
-use crate::membership::leads;
-use crate::regions::duty::may_vote;
+use crate::membership::is_active_leader;
+use crate::regions::duty::is_near_enough_to_vote;
 use saltern_consensus::ca::{sharing, signing};
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::message::{Channel, Request};
 use saltern_consensus::period;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::raft::LeaderState;
-use saltern_consensus::space::{DiskSpace, Level};
+use saltern_consensus::space::{DiskSpace, SpaceLevel};
 use saltern_fileserver::Files;
 use saltern_wire::MasterId;
 use saltern_wire::master::{MasterList, MasterState, majority};
@@ -24,17 +24,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval between sweeps while the membership may be changing.
-const MEMBERS_EVERY: Duration = Duration::from_millis(250);
+const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The maximum time for the leader to apply all committed entries before it takes a role away from
 /// a member.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum time to wait for a voter to respond to the probe that precedes a change of voters.
-const AWAKE_WITHIN: Duration = Duration::from_millis(1_200);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1_200);
 
 /// The pause after starting a leadership transfer, which gives the successor time to take over.
-const HANDED_OVER: Duration = Duration::from_secs(1);
+const HAND_OVER_PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs the membership sweep periodically, whenever this master is the leader. Never returns.
 pub async fn run(consensus: Consensus, files: Files, credentials: Arc<Credentials>) {
@@ -44,58 +44,63 @@ pub async fn run(consensus: Consensus, files: Files, credentials: Arc<Credential
         // Every step writes a log entry, so sweep less often while the log does not grow.
         let is_idle = last_revision == Some(consensus.revision());
         last_revision = Some(consensus.revision());
-        consensus.next_period(if is_idle { period::IDLE } else { MEMBERS_EVERY }).await;
-        if !leads(&consensus) {
-            absences.forget();
+        consensus.next_period(if is_idle { period::IDLE } else { SWEEP_INTERVAL }).await;
+        if !is_active_leader(&consensus) {
+            absences.clear();
             continue;
         }
 
-        relieve(&consensus).await;
+        hand_over_if_disk_low(&consensus).await;
         if let Err(cause) = sweep(&consensus, &files, &credentials, &mut absences).await {
             tracing::info!(cause, "a change of the masters has to wait; trying again");
-            tokio::time::sleep(MEMBERS_EVERY * 2).await;
+            tokio::time::sleep(SWEEP_INTERVAL * 2).await;
         }
     }
 }
 
 /// The leader's snapshot of the desired and the actual membership, on which one sweep decides.
-struct Look {
+struct MembershipSnapshot {
     master_list: MasterList,
     group: LeaderState,
     reachable: BTreeSet<MasterId>,
     /// The learners that must not be promoted, because their latency is too high or they lack
     /// files.
-    far: BTreeSet<MasterId>,
+    ineligible: BTreeSet<MasterId>,
 }
 
-impl Look {
+impl MembershipSnapshot {
     /// Takes a snapshot of the membership. Returns `None` before the cluster is bootstrapped.
-    fn at(consensus: &Consensus) -> Result<Option<Self>, String> {
+    fn capture(consensus: &Consensus) -> Result<Option<Self>, String> {
         let Some(signed) = consensus.tables().master_list() else { return Ok(None) };
-        let master_list = signed.peek().map_err(|error| error.to_string())?;
+        let master_list = signed.decode_unverified().map_err(|error| error.to_string())?;
         let members = consensus.status().members.into_iter().filter(|member| member.reachable);
         let reachable = members.map(|member| member.id).collect();
         let group = consensus.group().leader_state();
-        let far = group.learners.iter().copied().filter(|id| !may_vote(consensus, *id)).collect();
-        Ok(Some(Self { master_list, group, reachable, far }))
+        let far = group
+            .learners
+            .iter()
+            .copied()
+            .filter(|id| !is_near_enough_to_vote(consensus, *id))
+            .collect();
+        Ok(Some(Self { master_list, group, reachable, ineligible: far }))
     }
 
     /// Marks the learners that lack revisions of files as ineligible for promotion. A voter must
     /// have every usable revision on its disk.
-    async fn pass_over_lagging(&mut self, files: &Files) {
+    async fn exclude_learners_missing_files(&mut self, files: &Files) {
         if !self.group.learners.is_empty() {
             let survey = files.survey().await;
-            self.far.extend(self.group.learners.iter().filter(|id| survey.lags(**id)));
+            self.ineligible.extend(self.group.learners.iter().filter(|id| survey.lags(**id)));
         }
     }
 
-    fn view(&self, own: MasterId) -> View<'_> {
-        View {
+    fn view(&self, own: MasterId) -> MembershipView<'_> {
+        MembershipView {
             own,
             master_list: &self.master_list,
             group: &self.group,
             reachable: &self.reachable,
-            far: &self.far,
+            ineligible: &self.ineligible,
         }
     }
 }
@@ -109,35 +114,38 @@ async fn sweep(
     credentials: &Credentials,
     absences: &mut Absences,
 ) -> Result<(), String> {
-    let Some(mut snapshot) = Look::at(consensus)? else { return Ok(()) };
+    let Some(mut snapshot) = MembershipSnapshot::capture(consensus)? else { return Ok(()) };
     let now = consensus.clock().monotonic();
-    absences.handle_look(&snapshot.group.voters, &snapshot.reachable, now);
+    absences.observe(&snapshot.group.voters, &snapshot.reachable, now);
 
     // Finish a master list that was committed by a master that died before it was signed.
-    master_list::settle(consensus).await.map_err(|error| error.to_string())?;
+    master_list::install_planned_list(consensus).await.map_err(|error| error.to_string())?;
 
     // Surveying the learners' files takes requests, so do it only if a learner might be promoted.
     let view = snapshot.view(consensus.id());
-    if matches!(reconcile::next(&view), Ok(Some(Step::Voters { .. })))
-        || replacement(&view, &consensus.tables().settings(), absences, now).is_some()
+    if matches!(reconcile::next_step(&view), Ok(Some(ReconcileStep::SetVoters { .. })))
+        || plan_replacement(&view, &consensus.tables().settings(), absences, now).is_some()
     {
-        snapshot.pass_over_lagging(files).await;
+        snapshot.exclude_learners_missing_files(files).await;
     }
 
-    if let Some(step) = reconcile::next(&snapshot.view(consensus.id()))? {
-        return take(consensus, files, step).await;
+    if let Some(step) = reconcile::next_step(&snapshot.view(consensus.id()))? {
+        return execute_step(consensus, files, step).await;
     }
 
     // Replace a voter that has been absent for too long, unless it may hold the last copy of some
     // files.
     let mut replacement_result = Ok(());
-    if let Some((next, message)) =
-        replacement(&snapshot.view(consensus.id()), &consensus.tables().settings(), absences, now)
-    {
+    if let Some((next, message)) = plan_replacement(
+        &snapshot.view(consensus.id()),
+        &consensus.tables().settings(),
+        absences,
+        now,
+    ) {
         let lost = files.survey().await.lost_environments().join(", ");
         if lost.is_empty() {
             tracing::warn!("{message}");
-            return put(consensus, &next).await;
+            return commit_master_list(consensus, &next).await;
         }
 
         replacement_result = Err(format!(
@@ -148,7 +156,7 @@ async fn sweep(
 
     // A postponed replacement or a failed resharing must not delay the rotation of the state
     // secret.
-    let sharing_result = sharing::share_among(consensus, &snapshot.group.voters)
+    let sharing_result = sharing::reshare_among(consensus, &snapshot.group.voters)
         .await
         .map_err(|error| error.to_string());
     secrets::rotate_if_wanted(consensus, credentials)
@@ -162,74 +170,89 @@ async fn sweep(
 /// A step that takes a role away from a master is first decided again, after the leader has applied
 /// all committed entries. Otherwise a new leader with stale tables could remove a master that has
 /// just joined. The step is skipped if the decision changes.
-async fn take(consensus: &Consensus, files: &Files, step: Step) -> Result<(), String> {
+async fn execute_step(
+    consensus: &Consensus,
+    files: &Files,
+    step: ReconcileStep,
+) -> Result<(), String> {
     let group = consensus.group();
     let to_message = |error: saltern_consensus::raft::GroupError| error.to_string();
 
     match &step {
-        Step::Settle | Step::AddLearner(_) | Step::Activate(_) => {}
-        Step::HandOver { .. } | Step::Remove(_) | Step::Voters { .. } => {
+        ReconcileStep::LeaveJointConsensus
+        | ReconcileStep::AddLearner(_)
+        | ReconcileStep::Activate(_) => {}
+        ReconcileStep::HandOver { .. }
+        | ReconcileStep::Remove(_)
+        | ReconcileStep::SetVoters { .. } => {
             consensus.confirm(CONFIRM_TIMEOUT).await.map_err(|error| error.to_string())?;
-            let Some(mut snapshot) = Look::at(consensus)? else { return Ok(()) };
-            snapshot.pass_over_lagging(files).await;
-            if reconcile::next(&snapshot.view(consensus.id()))?.as_ref() != Some(&step) {
+            let Some(mut snapshot) = MembershipSnapshot::capture(consensus)? else { return Ok(()) };
+            snapshot.exclude_learners_missing_files(files).await;
+            if reconcile::next_step(&snapshot.view(consensus.id()))?.as_ref() != Some(&step) {
                 return Ok(());
             }
 
             if let Some(new_voters) = step.voters_after(&snapshot.group.voters) {
                 // Probe the future voters now, because one may have died since the last probe.
-                let responsive = awake(consensus, &new_voters).await;
-                reconcile::bears(&new_voters, &responsive)
+                let responsive = responsive_masters(consensus, &new_voters).await;
+                reconcile::require_reachable_majority(&new_voters, &responsive)
                     .map_err(|cause| format!("the voters cannot be changed yet: {cause}"))?;
-                share_before(consensus, &new_voters).await?;
+                reshare_before_voter_change(consensus, &new_voters).await?;
             }
         }
     }
 
     match step {
-        Step::Settle => {
+        ReconcileStep::LeaveJointConsensus => {
             tracing::info!("finishing a change of the voters that was left half done");
-            group.settle_voters().await.map_err(to_message)
+            group.finish_joint_change().await.map_err(to_message)
         }
-        Step::HandOver { successor, why } => {
+        ReconcileStep::HandOver { successor, why } => {
             tracing::info!(%successor, why, "this master hands leadership over");
             group.transfer(successor).await.map_err(to_message)?;
-            tokio::time::sleep(HANDED_OVER).await;
+            tokio::time::sleep(HAND_OVER_PAUSE).await;
             Ok(())
         }
-        Step::Remove(removed) => {
+        ReconcileStep::Remove(removed) => {
             tracing::info!(master = %removed, "a master that left the master list leaves the group");
             group.remove(removed).await.map_err(to_message)
         }
-        Step::Voters { voters, why } => {
+        ReconcileStep::SetVoters { voters, why } => {
             tracing::info!(why, "the voters change");
             group.set_voters(voters).await.map_err(to_message)
         }
-        Step::AddLearner(learner) => {
-            let Some(snapshot) = Look::at(consensus)? else { return Ok(()) };
+        ReconcileStep::AddLearner(learner) => {
+            let Some(snapshot) = MembershipSnapshot::capture(consensus)? else { return Ok(()) };
             let Some(record) = snapshot.master_list.master(learner) else { return Ok(()) };
             tracing::info!(master = %learner, name = record.name, "a master joins as a learner");
             group.add_learner(learner, &record.endpoints.mesh).await.map_err(to_message)
         }
-        Step::Activate(master) => {
-            let Some(Look { mut master_list, .. }) = Look::at(consensus)? else { return Ok(()) };
+        ReconcileStep::Activate(master) => {
+            let Some(MembershipSnapshot { mut master_list, .. }) =
+                MembershipSnapshot::capture(consensus)?
+            else {
+                return Ok(());
+            };
             for record in master_list.masters.iter_mut().filter(|record| record.id == master) {
                 record.state = MasterState::Active;
             }
             master_list.version += 1;
-            put(consensus, &master_list).await
+            commit_master_list(consensus, &master_list).await
         }
     }
 }
 
 /// Probes `masters` concurrently and returns those that respond. This master always counts as
 /// responsive.
-async fn awake(consensus: &Consensus, masters: &BTreeSet<MasterId>) -> BTreeSet<MasterId> {
+async fn responsive_masters(
+    consensus: &Consensus,
+    masters: &BTreeSet<MasterId>,
+) -> BTreeSet<MasterId> {
     let probe = async |id: MasterId| {
         let responds = id == consensus.id()
             || consensus
                 .mesh()
-                .ask(id, Channel::Control, &Request::Probe, AWAKE_WITHIN)
+                .call(id, Channel::Control, &Request::Probe, PROBE_TIMEOUT)
                 .await
                 .is_ok();
         responds.then_some(id)
@@ -245,7 +268,7 @@ async fn awake(consensus: &Consensus, masters: &BTreeSet<MasterId>) -> BTreeSet<
 /// Reshares the CA's key among `new_voters` before they become the voters, unless that would raise
 /// the signing threshold. In that case a later sweep reshares it after the change. This order
 /// ensures that any majority of the voters can sign at all times.
-async fn share_before(
+async fn reshare_before_voter_change(
     consensus: &Consensus,
     new_voters: &BTreeSet<MasterId>,
 ) -> Result<(), String> {
@@ -253,19 +276,21 @@ async fn share_before(
     if majority(new_voters.len()) > usize::from(custody.holders.threshold) {
         return Ok(());
     }
-    sharing::share_among(consensus, new_voters).await.map_err(|error| error.to_string())
+    sharing::reshare_among(consensus, new_voters).await.map_err(|error| error.to_string())
 }
 
 /// Commits `next` as the new master list, on the leader's own behalf.
-async fn put(consensus: &Consensus, next: &MasterList) -> Result<(), String> {
-    master_list::place(consensus, None, next, None).await.map_err(|error| error.to_string())
+async fn commit_master_list(consensus: &Consensus, next: &MasterList) -> Result<(), String> {
+    master_list::change_master_list(consensus, None, next, None)
+        .await
+        .map_err(|error| error.to_string())
 }
 
 /// Hands over leadership if this leader is low on disk space. The successor is the caught-up voter
 /// with the best disk level, provided that its level is better than the leader's.
-async fn relieve(consensus: &Consensus) {
-    let own = consensus.space().room();
-    if own.level() == Level::Normal {
+async fn hand_over_if_disk_low(consensus: &Consensus) {
+    let own = consensus.space().disk_space();
+    if own.level() == SpaceLevel::Normal {
         return;
     }
 
@@ -280,7 +305,7 @@ async fn relieve(consensus: &Consensus) {
     };
 
     let voter_disks =
-        group.voters.iter().filter(|id| keeps_up(id)).filter_map(|id| consensus.room_of(*id));
+        group.voters.iter().filter(|id| keeps_up(id)).filter_map(|id| consensus.disk_space_of(*id));
     let Some(successor) =
         voter_disks.filter(|disk| disk.level() < own.level()).min_by_key(DiskSpace::level)
     else {
@@ -292,5 +317,5 @@ async fn relieve(consensus: &Consensus) {
         tracing::warn!(%error, "leadership was not handed over; trying again");
     }
 
-    tokio::time::sleep(HANDED_OVER).await;
+    tokio::time::sleep(HAND_OVER_PAUSE).await;
 }

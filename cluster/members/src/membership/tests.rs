@@ -69,6 +69,10 @@ pub(super) fn group(voters: &[u64], learners: &[u64]) -> LeaderState {
 }
 
 /// Applies `change` to the record of the master `id` in `master_list`.
-pub(super) fn set(master_list: &mut MasterList, id: u64, change: impl Fn(&mut MasterRecord)) {
+pub(super) fn edit_master(
+    master_list: &mut MasterList,
+    id: u64,
+    change: impl Fn(&mut MasterRecord),
+) {
     master_list.masters.iter_mut().filter(|master| master.id == MasterId(id)).for_each(change);
 }

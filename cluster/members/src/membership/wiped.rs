@@ -26,17 +26,17 @@ use std::time::Duration;
 
 /// The maximum time to wait for one peer's response, which includes forwarding the request to the
 /// leader.
-const ASK_WITHIN: Duration = Duration::from_secs(3);
+const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum time to wait for the leader's response to a forwarded request, and for the leader to
 /// confirm its commit index.
-const PASS_WITHIN: Duration = Duration::from_secs(2);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause before all peers are asked again.
-const AGAIN_AFTER: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The reason that is recorded when a wiped master is quarantined.
-const CAUSE: &str = "the data directory holds this master's credentials and nothing else, \
+const QUARANTINE_REASON: &str = "the data directory holds this master's credentials and nothing else, \
                      and the cluster counts on what it had acknowledged";
 
 /// Checks at start-up whether the data directory `dir` has lost its data. Returns the reason to
@@ -45,7 +45,7 @@ const CAUSE: &str = "the data directory holds this master's credentials and noth
 /// Asks the cluster only if the local files are inconclusive, and then waits until a leader
 /// responds. `bootstrap` is true if the directory holds the pending first command of a new cluster,
 /// in which case no data is expected yet.
-pub async fn look(
+pub async fn detect_data_loss(
     dir: &Path,
     credentials: &Credentials,
     mesh: &Arc<Mesh>,
@@ -60,13 +60,13 @@ pub async fn look(
     let is_joining =
         master_list.master(credentials.master).is_some_and(|own| own.state == MasterState::Joining);
     if !is_joining || dir.join(MASTER_LIST_FILE).exists() {
-        return Some(CAUSE.into());
+        return Some(QUARANTINE_REASON.into());
     }
 
     // The master appears to be new. Only the leader can confirm that.
-    mesh.learn(&master_list);
-    let had_data = ask_until_known(&master_list, credentials.master, mesh).await;
-    had_data.then(|| CAUSE.into())
+    mesh.update_addresses(&master_list);
+    let had_data = ask_if_cluster_relies_on(&master_list, credentials.master, mesh).await;
+    had_data.then(|| QUARANTINE_REASON.into())
 }
 
 /// Returns whether `dir` contains any files of a log, tables or snapshots. The store checks later
@@ -80,12 +80,17 @@ fn holds_data(dir: &Path) -> bool {
 
 /// Asks the peers whether the cluster relies on data of the master `own`, and retries until one
 /// gives a definite response. Returns `true` if it does.
-async fn ask_until_known(master_list: &MasterList, own: MasterId, mesh: &Arc<Mesh>) -> bool {
+async fn ask_if_cluster_relies_on(
+    master_list: &MasterList,
+    own: MasterId,
+    mesh: &Arc<Mesh>,
+) -> bool {
     let mut logged = false;
     loop {
         for peer in master_list.masters.iter().filter(|peer| peer.id != own) {
-            let response =
-                mesh.ask(peer.id, Channel::Work, &Request::Known { master: own }, ASK_WITHIN).await;
+            let response = mesh
+                .call(peer.id, Channel::Work, &Request::Known { master: own }, PEER_TIMEOUT)
+                .await;
             match response {
                 Ok(Response::Known(Some(known))) => return known,
                 // This master was removed meanwhile. It will find that out as soon as it runs.
@@ -102,7 +107,7 @@ async fn ask_until_known(master_list: &MasterList, own: MasterId, mesh: &Arc<Mes
             );
         }
 
-        tokio::time::sleep(AGAIN_AFTER).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -111,13 +116,13 @@ async fn ask_until_known(master_list: &MasterList, own: MasterId, mesh: &Arc<Mes
 ///
 /// Only the leader can decide this, so a follower forwards the request. Returns `None` if no leader
 /// gives a confirmed response.
-pub async fn known(consensus: &Consensus, master: MasterId) -> Option<bool> {
+pub async fn cluster_relies_on(consensus: &Consensus, master: MasterId) -> Option<bool> {
     let quorum = consensus.quorum();
     let leader = quorum.leader.filter(|_| quorum.contact)?;
     if leader != consensus.id() {
         return match consensus
             .mesh()
-            .ask(leader, Channel::Work, &Request::Known { master }, PASS_WITHIN)
+            .call(leader, Channel::Work, &Request::Known { master }, LEADER_TIMEOUT)
             .await
         {
             Ok(Response::Known(known)) => known,
@@ -125,8 +130,8 @@ pub async fn known(consensus: &Consensus, master: MasterId) -> Option<bool> {
         };
     }
 
-    consensus.confirm(PASS_WITHIN).await.ok()?;
-    let master_list = consensus.tables().master_list()?.peek().ok()?;
+    consensus.confirm(LEADER_TIMEOUT).await.ok()?;
+    let master_list = consensus.tables().master_list()?.decode_unverified().ok()?;
     let group = consensus.group().leader_state();
     let has_acknowledged =
         group.matched.get(&master).copied().flatten().is_some_and(|index| index > 0);

@@ -24,7 +24,7 @@ use saltern_consensus::pki::credentials::CredentialsError;
 use saltern_consensus::pki::ring::RING_FILE;
 use saltern_consensus::pki::{Authority, Credentials};
 use saltern_consensus::raft::{StoredEntry, force_new_cluster};
-use saltern_fileserver::salvage::{Losses, Wanted};
+use saltern_fileserver::salvage::{ExpectedRevisions, Losses};
 use saltern_store::kv::Engine;
 use saltern_store::view::CertificateAuthority;
 use saltern_store::{Stores, Tables};
@@ -51,7 +51,7 @@ pub struct Recovered {
     pub name: String,
     /// The index of the last log entry that was kept. It is `None` if this run only finished an
     /// earlier, interrupted recovery.
-    pub kept: Option<u64>,
+    pub last_kept_index: Option<u64>,
     /// The revisions of files and pillar that were lost in the recovery.
     pub files: Losses,
     /// The data directory.
@@ -63,7 +63,7 @@ impl fmt::Display for Recovered {
         writeln!(f, "cluster         {} (generation {})", self.cluster, self.generation)?;
         writeln!(f, "master          {} ({}), the only voter", self.name, self.master)?;
 
-        match self.kept {
+        match self.last_kept_index {
             Some(kept) => writeln!(f, "kept            every entry up to {kept}")?,
             None => writeln!(
                 f,
@@ -111,7 +111,8 @@ pub fn apply(
     }
 
     // Check the root key against the CA that the complete log leads to.
-    let Tried { ca, master_list, custody, secrets, files } = try_out(config, engine, &stores)?;
+    let ReplayedState { ca, master_list, custody, secrets, files } =
+        replay_log(config, engine, &stores)?;
     if root_key.public_key() != ca.public_key {
         let held = ca.public_key.fingerprint();
         let given = root_key.public_key().fingerprint();
@@ -119,19 +120,19 @@ pub fn apply(
     }
 
     // An only voter whose certificate is up to date needs no recovery.
-    let extent = force_new_cluster::extent(&stores.log, &stores.state)?;
+    let extent = force_new_cluster::extent(&stores.log, &stores.tables)?;
     let is_only_voter = extent.voters == BTreeSet::from([credentials.master]);
     let certificate_generation =
-        credentials.certificate.peek().map_or(0, |certificate| certificate.generation);
+        credentials.certificate.decode_unverified().map_or(0, |certificate| certificate.generation);
     if is_only_voter && certificate_generation >= master_list.generation {
-        return Err(RecoverError::Alone);
+        return Err(RecoverError::OnlyVoter);
     }
 
     // If this master is the only voter but its certificate is older, an earlier run wrote the log
     // and was interrupted before it stored the credentials. Reuse that run's generation.
     let generation =
         if is_only_voter { master_list.generation } else { master_list.generation + 1 };
-    let state_secret = state_secret_of(&root_key, credentials.cluster, generation);
+    let state_secret = derive_state_secret(&root_key, credentials.cluster, generation);
     let new_cluster = NewCluster {
         cluster: credentials.cluster,
         succeeds: master_list.succeeds,
@@ -153,9 +154,9 @@ pub fn apply(
     let (next, proposal) = new_cluster.prepare(config, entropy)?;
     let files = files.gather(&config.data_dir, copies)?;
     if !is_only_voter {
-        force_new_cluster::carry_on(
+        force_new_cluster::continue_as_sole_voter(
             &stores.log,
-            &stores.state,
+            &stores.tables,
             next.master,
             &next.endpoints.mesh,
             files.entries(proposal),
@@ -178,7 +179,7 @@ pub fn apply(
         generation,
         master,
         name,
-        kept,
+        last_kept_index: kept,
         files,
         data_dir: config.data_dir.clone(),
     })
@@ -189,7 +190,11 @@ pub fn apply(
 ///
 /// The secret is derived instead of random, so that a run which finishes an interrupted recovery
 /// gets the secret whose check value is already in the log.
-fn state_secret_of(root_key: &Share, cluster: ClusterId, generation: u64) -> Zeroizing<[u8; 32]> {
+fn derive_state_secret(
+    root_key: &Share,
+    cluster: ClusterId,
+    generation: u64,
+) -> Zeroizing<[u8; 32]> {
     let purpose =
         format!("saltern state secret of {cluster} after the recovery to generation {generation}");
     Zeroizing::new(blake3::keyed_hash(&root_key.to_bytes(), purpose.as_bytes()).into())
@@ -197,27 +202,27 @@ fn state_secret_of(root_key: &Share, cluster: ClusterId, generation: u64) -> Zer
 
 /// The parts of the replicated state that a recovery needs, as they will be once the whole log is
 /// applied.
-struct Tried {
+struct ReplayedState {
     ca: CertificateAuthority,
     master_list: MasterList,
     custody: Custody,
-    files: Wanted,
+    files: ExpectedRevisions,
     secrets: Vec<saltern_store::pillar::SealedSecret>,
 }
 
 /// Applies the whole log to a scratch copy of the tables, and returns the parts that a recovery
 /// needs.
-fn try_out(
+fn replay_log(
     config: &Config,
     engine: &Arc<dyn Engine>,
     stores: &Stores<StoredEntry>,
-) -> Result<Tried, RecoverError> {
-    trial::read(&config.data_dir, engine, stores, tried)?
+) -> Result<ReplayedState, RecoverError> {
+    trial::with_replayed_tables(&config.data_dir, engine, stores, read_replayed_state)?
 }
 
 /// Reads the parts that a recovery needs from the replayed tables. Fails with `Empty` if the tables
 /// contain no bootstrapped cluster.
-fn tried(tables: &Tables) -> Result<Tried, RecoverError> {
+fn read_replayed_state(tables: &Tables) -> Result<ReplayedState, RecoverError> {
     let ca = tables.ca();
     let master_list = tables.master_list();
     let custody = tables.ca_custody()?;
@@ -232,5 +237,5 @@ fn tried(tables: &Tables) -> Result<Tried, RecoverError> {
             cause: error.to_string(),
         };
     let master_list = master_list.verify(&ca.public_key).map_err(corrupt)?.into_inner();
-    Ok(Tried { ca, master_list, custody, secrets, files: Wanted::of(tables) })
+    Ok(ReplayedState { ca, master_list, custody, secrets, files: ExpectedRevisions::of(tables) })
 }

@@ -26,7 +26,7 @@ pub mod revisions;
 mod trial;
 
 pub use apply::{Recovered, apply};
-pub use plan::{Plan, Report, report};
+pub use plan::{RecoveryPlan, SurvivorReport, report};
 
 use saltern_consensus::pki::PkiError;
 use saltern_consensus::pki::credentials::CredentialsError;
@@ -92,10 +92,10 @@ pub enum RecoverError {
         "this master is the only voter: there is no other disk to miss, \
          start it with `saltern-master run`"
     )]
-    Alone,
+    OnlyVoter,
     /// A `--report` argument is not a valid report of a survivor.
     #[error("{text:?} is no report of `saltern-master recover plan`: {cause}")]
-    Report {
+    InvalidReport {
         /// The start of the rejected text.
         text: String,
         /// The error from parsing the text.
@@ -118,7 +118,7 @@ impl RecoverError {
     /// master.
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::OtherCluster { .. } | Self::Alone | Self::Report { .. } => 64,
+            Self::OtherCluster { .. } | Self::OnlyVoter | Self::InvalidReport { .. } => 64,
             Self::Quarantined { .. } | Self::Empty | Self::Store(StoreError::Corrupt { .. }) => 65,
             Self::ForceNewCluster(
                 ForceNewClusterError::Store(_) | ForceNewClusterError::Unreadable { .. },

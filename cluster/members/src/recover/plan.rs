@@ -1,14 +1,14 @@
 //! Reports on the surviving masters, and the recovery plan that follows from them. [`report`] reads
 //! one master's disk. [`RecoveryPlan`] is a pure function of such reports.
 
-use super::revisions::Holdings;
+use super::revisions::SurvivorRevisions;
 use super::{RecoverError, trial};
 use saltern_config::Config;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::quarantine::Quarantine;
 use saltern_consensus::raft::StoredEntry;
-use saltern_consensus::raft::force_new_cluster::{self, Extent};
-use saltern_fileserver::salvage::{self, Wanted};
+use saltern_consensus::raft::force_new_cluster::{self, LogExtent};
+use saltern_fileserver::salvage::{self, ExpectedRevisions};
 use saltern_store::kv::Engine;
 use saltern_store::{FlushBy, Stores};
 use saltern_wire::io::Disk;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 /// A summary of the data on one surviving master's disk, used to choose the master to recover from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Report {
+pub struct SurvivorReport {
     /// The id of the survivor's cluster.
     pub cluster: ClusterId,
     /// The survivor's id.
@@ -46,7 +46,7 @@ pub struct Report {
     pub learners: Vec<(MasterId, String)>,
     /// The revisions of files and pillar that the survivor has and lacks.
     #[serde(default)]
-    pub files: Holdings,
+    pub files: SurvivorRevisions,
 }
 
 /// Reads the data directory of a stopped master and summarises it for the recovery plan.
@@ -57,9 +57,9 @@ pub fn report(
     config: &Config,
     engine: &Arc<dyn Engine>,
     disk: &dyn Disk,
-) -> Result<Report, RecoverError> {
+) -> Result<SurvivorReport, RecoverError> {
     let (credentials, stores) = open(config, engine, disk)?;
-    let extent = force_new_cluster::extent(&stores.log, &stores.state)?;
+    let extent = force_new_cluster::extent(&stores.log, &stores.tables)?;
 
     // Use the newer of the two master lists, from the credentials and from the tables.
     let master_list = credentials
@@ -67,7 +67,8 @@ pub fn report(
         .verify(&credentials.ca)
         .map(saltern_wire::crypto::Verified::into_inner);
     let mut newest = master_list.ok();
-    if let Some(in_tables) = stores.state.master_list().and_then(|signed| signed.peek().ok())
+    if let Some(in_tables) =
+        stores.tables.master_list().and_then(|signed| signed.decode_unverified().ok())
         && newest.as_ref().is_none_or(|newest| in_tables.replaces(newest))
     {
         newest = Some(in_tables);
@@ -81,21 +82,26 @@ pub fn report(
         ids.into_iter().map(name).collect()
     };
 
-    let Extent { last, last_term, last_stamp, committed, applied, voters, learners, .. } = extent;
-    let required_files = trial::read(&config.data_dir, engine, &stores, Wanted::of)?;
-    Ok(Report {
+    let LogExtent { last, last_term, last_stamp, committed, applied, voters, learners, .. } =
+        extent;
+    let required_files =
+        trial::with_replayed_tables(&config.data_dir, engine, &stores, ExpectedRevisions::of)?;
+    Ok(SurvivorReport {
         cluster: credentials.cluster,
         master: credentials.master,
         name: credentials.name,
         generation: newest.as_ref().map_or(0, |newest| newest.generation),
         last,
         last_term,
-        last_time: last_stamp.max(stores.state.time()),
+        last_time: last_stamp.max(stores.tables.time()),
         committed,
         applied,
         voters: with_names(voters),
         learners: with_names(learners),
-        files: Holdings::new(&required_files, &salvage::whole(&config.data_dir)?),
+        files: SurvivorRevisions::new(
+            &required_files,
+            &salvage::intact_revisions(&config.data_dir)?,
+        ),
     })
 }
 
@@ -121,21 +127,21 @@ pub(super) fn open(
     // The machine may have died after receiving a snapshot but before installing it. A normal start
     // would install it now.
     if let Some(snapshot) = stores.snapshots.current()
-        && snapshot.manifest.applied > stores.state.applied_index()
+        && snapshot.manifest.applied > stores.tables.applied_index()
     {
-        stores.snapshots.install(&stores.state, &snapshot)?;
+        stores.snapshots.install(&stores.tables, &snapshot)?;
     }
 
     Ok((credentials, stores))
 }
 
-impl Report {
+impl SurvivorReport {
     /// Parses the one-line report that `recover plan` printed on another survivor, with or without
     /// its `report` prefix.
     ///
     /// Fails with `InvalidReport` if the text is not such a report.
     pub fn parse(text: &str) -> Result<Self, RecoverError> {
-        let refuse = |error: serde_json::Error| RecoverError::Report {
+        let refuse = |error: serde_json::Error| RecoverError::InvalidReport {
             text: text.chars().take(80).collect(),
             cause: error.to_string(),
         };
@@ -144,7 +150,7 @@ impl Report {
     }
 
     /// Returns the report as one line of JSON, which the operator copies to another survivor.
-    pub fn line(&self) -> String {
+    pub fn to_line(&self) -> String {
         // Serialising cannot fail, because every field has a JSON form.
         serde_json::to_string(self).unwrap_or_default()
     }
@@ -156,7 +162,7 @@ impl Report {
     }
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for SurvivorReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let list = |all: &[(MasterId, String)]| {
             let names: Vec<_> = all.iter().map(|(id, name)| format!("{name} ({id})")).collect();
@@ -181,21 +187,21 @@ impl fmt::Display for Report {
 
 /// The recommendation for recovering a cluster, derived from the reports of its survivors.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plan {
+pub struct RecoveryPlan {
     /// The survivors' reports, with the newest log first. The first is the master to recover from.
-    pub survivors: Vec<Report>,
+    pub survivors: Vec<SurvivorReport>,
     /// The ids and names of the voters for which no report was given.
     pub missing: Vec<(MasterId, String)>,
     /// The number of voters that form a majority.
     pub majority: usize,
 }
 
-impl Plan {
+impl RecoveryPlan {
     /// Builds the plan from the survivors' reports. Several reports of the same master count once.
     ///
     /// Fails with `Empty` if there are no reports, and with `OtherCluster` if they are from
     /// different clusters.
-    pub fn of(mut reports: Vec<Report>) -> Result<Self, RecoverError> {
+    pub fn from_reports(mut reports: Vec<SurvivorReport>) -> Result<Self, RecoverError> {
         reports.sort_by_key(|report| (std::cmp::Reverse(report.rank()), report.master));
         let mut seen = BTreeSet::new();
         reports.retain(|report| seen.insert(report.master));
@@ -219,7 +225,7 @@ impl Plan {
     }
 }
 
-impl fmt::Display for Plan {
+impl fmt::Display for RecoveryPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(best) = self.survivors.first() else { return Ok(()) };
         let missing: Vec<_> =
@@ -268,7 +274,7 @@ impl fmt::Display for Plan {
         // lost masters.
         let others: Vec<_> =
             self.survivors[1..].iter().map(|other| (other.name.as_str(), &other.files)).collect();
-        best.files.tell(&others, f)?;
+        best.files.write_missing(&others, f)?;
 
         for other in &self.survivors[1..] {
             let extra_entries =

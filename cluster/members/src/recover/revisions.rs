@@ -1,6 +1,6 @@
 //! Works out which revisions of files and pillar survive, for a recovery plan. The module is pure.
 
-use saltern_fileserver::salvage::{RevisionSet, Wanted};
+use saltern_fileserver::salvage::{ExpectedRevisions, RevisionSet};
 use saltern_wire::files::TreeKind;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,16 +9,16 @@ use std::fmt;
 /// The revisions of files and pillar that one surviving master has and lacks. Commit ids are
 /// abbreviated, because the operator copies the report as a single line.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Holdings {
+pub struct SurvivorRevisions {
     /// The commits that are complete on the survivor's disk, by kind of tree.
     whole: BTreeMap<TreeKind, BTreeSet<String>>,
     /// The revisions that the survivor's log refers to but that are not complete on its disk.
-    lacking: Vec<Lacking>,
+    lacking: Vec<MissingRevision>,
 }
 
 /// A revision that a survivor's log refers to but that is not complete on its disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Lacking {
+struct MissingRevision {
     tree: TreeKind,
     environment: String,
     commit: String,
@@ -26,10 +26,10 @@ struct Lacking {
     current: bool,
 }
 
-impl Holdings {
+impl SurvivorRevisions {
     /// Compares the revisions that the log refers to (`required`) with those that are `complete` on
     /// the disk.
-    pub(super) fn new(required: &Wanted, complete: &RevisionSet) -> Self {
+    pub(super) fn new(required: &ExpectedRevisions, complete: &RevisionSet) -> Self {
         let mut holdings = Self::default();
         for (tree, commit) in complete {
             holdings.whole.entry(*tree).or_default().insert(commit.short());
@@ -39,7 +39,7 @@ impl Holdings {
             let missing = record
                 .revisions()
                 .filter(|revision| !complete.contains(&(record.tree, revision.commit)));
-            holdings.lacking.extend(missing.map(|revision| Lacking {
+            holdings.lacking.extend(missing.map(|revision| MissingRevision {
                 tree: record.tree,
                 environment: record.name.to_string(),
                 commit: revision.commit.short(),
@@ -52,8 +52,12 @@ impl Holdings {
 
     /// Writes one line for each revision that this survivor lacks, stating which other survivor has
     /// it or that it is lost. `others` are the names and revisions of the other survivors.
-    pub(super) fn tell(&self, others: &[(&str, &Self)], f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for Lacking { tree, environment, commit, current } in &self.lacking {
+    pub(super) fn write_missing(
+        &self,
+        others: &[(&str, &Self)],
+        f: &mut fmt::Formatter<'_>,
+    ) -> fmt::Result {
+        for MissingRevision { tree, environment, commit, current } in &self.lacking {
             let revision = format!(
                 "the {} revision {commit} of {tree}/{environment}",
                 if *current { "current" } else { "earlier" }

@@ -5,9 +5,9 @@ use super::*;
 use saltern_wire::{LogicalTime, MasterId};
 
 /// Returns the report of the survivor `master` in a cluster of five voters at generation 3.
-fn report_of(master: u64, (last_term, last, committed): (u64, u64, u64)) -> Report {
+fn report_of(master: u64, (last_term, last, committed): (u64, u64, u64)) -> SurvivorReport {
     let named = |id: u64| (MasterId(id), format!("m{id}"));
-    Report {
+    SurvivorReport {
         cluster: ClusterId::from_bytes([1; 16]),
         master: MasterId(master),
         name: format!("m{master}"),
@@ -19,14 +19,14 @@ fn report_of(master: u64, (last_term, last, committed): (u64, u64, u64)) -> Repo
         applied: committed,
         voters: (1..=5).map(named).collect(),
         learners: vec![],
-        files: revisions::Holdings::default(),
+        files: revisions::SurvivorRevisions::default(),
     }
 }
 
 #[test]
 fn the_newest_log_is_chosen_and_what_is_missing_is_named() {
     let reports = vec![report_of(1, (7, 100, 90)), report_of(4, (8, 95, 95))];
-    let plan = Plan::of(reports).expect("one cluster");
+    let plan = RecoveryPlan::from_reports(reports).expect("one cluster");
     assert_eq!(
         plan.survivors.iter().map(|report| report.master.0).collect::<Vec<_>>(),
         [4, 1],
@@ -51,26 +51,33 @@ fn the_newest_log_is_chosen_and_what_is_missing_is_named() {
 }
 
 #[test]
-fn a_majority_needs_no_recovery_and_entries_of_unknown_fate_are_brought_back() {
+fn a_majority_needs_no_recovery_and_entries_not_known_to_be_committed_are_kept() {
     let two = || vec![report_of(1, (7, 100, 90)), report_of(2, (7, 100, 100))];
-    let plan = Plan::of([two(), vec![report_of(3, (6, 80, 80))]].concat()).expect("one cluster");
+    let plan = RecoveryPlan::from_reports([two(), vec![report_of(3, (6, 80, 80))]].concat())
+        .expect("one cluster");
     assert!(plan.is_majority() && plan.to_string().contains("not needed"), "{plan}");
 
-    let twice = Plan::of([two(), two()].concat()).expect("one cluster");
+    let twice = RecoveryPlan::from_reports([two(), two()].concat()).expect("one cluster");
     assert!(!twice.is_majority(), "one master counts once, however often its report is given");
 
-    let text = Plan::of(vec![report_of(1, (7, 100, 90))]).expect("one cluster").to_string();
+    let text = RecoveryPlan::from_reports(vec![report_of(1, (7, 100, 90))])
+        .expect("one cluster")
+        .to_string();
     assert!(text.contains("entries 91 to 100"), "{text}");
 }
 
 #[test]
-fn reports_are_carried_as_lines_and_strange_ones_are_refused() {
+fn reports_round_trip_as_lines_and_invalid_or_foreign_ones_are_rejected() {
     let own = report_of(1, (7, 100, 90));
-    assert_eq!(Report::parse(&format!("report {}\n", own.line())).expect("own"), own);
-    assert_eq!(Report::parse(&own.line()).expect("own"), own);
-    assert_eq!(Report::parse("report nothing").expect_err("no report").exit_code(), 64);
+    assert_eq!(SurvivorReport::parse(&format!("report {}\n", own.to_line())).expect("own"), own);
+    assert_eq!(SurvivorReport::parse(&own.to_line()).expect("own"), own);
+    assert_eq!(SurvivorReport::parse("report nothing").expect_err("no report").exit_code(), 64);
 
-    let other = Report { cluster: ClusterId::from_bytes([2; 16]), ..report_of(2, (9, 9, 9)) };
-    assert!(matches!(Plan::of(vec![own, other]), Err(RecoverError::OtherCluster { .. })));
-    assert!(matches!(Plan::of(vec![]), Err(RecoverError::Empty)));
+    let other =
+        SurvivorReport { cluster: ClusterId::from_bytes([2; 16]), ..report_of(2, (9, 9, 9)) };
+    assert!(matches!(
+        RecoveryPlan::from_reports(vec![own, other]),
+        Err(RecoverError::OtherCluster { .. })
+    ));
+    assert!(matches!(RecoveryPlan::from_reports(vec![]), Err(RecoverError::Empty)));
 }

@@ -3,7 +3,7 @@
 
 use super::RecoverError;
 use saltern_consensus::raft::{StoredEntry, force_new_cluster};
-use saltern_store::archive::scratch;
+use saltern_store::archive::scratch_copy;
 use saltern_store::kv::Engine;
 use saltern_store::{Stores, Tables};
 use std::path::Path;
@@ -11,18 +11,18 @@ use std::sync::Arc;
 
 /// The name of the scratch directory inside the data directory. If a crash leaves it behind, the
 /// next run removes it.
-const SCRATCH: &str = "recover-scratch";
+const SCRATCH_DIR: &str = "recover-scratch";
 
 /// Copies the tables to a scratch directory, applies the rest of the log to the copy, and returns
 /// the result of calling `read` on it. Removes the copy afterwards.
-pub(super) fn read<T>(
+pub(super) fn with_replayed_tables<T>(
     data_dir: &Path,
     engine: &Arc<dyn Engine>,
     stores: &Stores<StoredEntry>,
     read: impl FnOnce(&Tables) -> T,
 ) -> Result<T, RecoverError> {
-    let dir = data_dir.join(SCRATCH);
-    let copy = scratch(Arc::clone(engine), &stores.state, &dir)?;
+    let dir = data_dir.join(SCRATCH_DIR);
+    let copy = scratch_copy(Arc::clone(engine), &stores.tables, &dir)?;
     force_new_cluster::replay(&stores.log, &copy)?;
     let result = read(&copy);
     drop(copy);

@@ -4,11 +4,11 @@
 //! and hands leadership to the preferred region. Every master waits here for its turn to restart
 //! with a new profile.
 
-use super::preferred::{Preference, Voter};
-use super::turn::{Seen, Turn, turn};
+use super::preferred::{LeaderCandidate, RegionPreference};
+use super::turn::{MemberTiming, RestartAction, next_restart_action};
 use super::{forecast, timing};
 use saltern_consensus::handle::{Consensus, ProposeRequest};
-use saltern_consensus::space::Level;
+use saltern_consensus::space::SpaceLevel;
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::MasterId;
 use saltern_wire::api::{RoundTrip, TimingStatus};
@@ -19,46 +19,50 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The interval between two checks of the timing profile and of the leader's region.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The maximum number of log entries by which a master may lag when it is handed leadership.
 const LAG_MAX: u64 = 500;
 
 /// The pause after an attempt to transfer leadership, before anything else is tried. An election
 /// takes at most this long.
-const HANDED_OVER_REST: Duration = Duration::from_secs(5);
+const HAND_OVER_PAUSE: Duration = Duration::from_secs(5);
 
 /// The number of consecutive checks that must find it to be this master's turn before it restarts
 /// or hands over leadership. Together they take longer than the age of any probe result.
-const LOOKS_BEFORE_TURN: u32 = 3;
+const POLLS_BEFORE_RESTART: u32 = 3;
 
 /// Periodically adapts the timing profile and moves leadership to the preferred region, whenever
 /// this master is the leader. Runs until the future is dropped.
-pub async fn lead_all(consensus: Consensus) {
-    let mut preference = Preference::default();
+pub async fn run_leader_tasks(consensus: Consensus) {
+    let mut preference = RegionPreference::default();
     loop {
-        consensus.next_period(LOOK_EVERY).await;
+        consensus.next_period(POLL_INTERVAL).await;
         let settings = consensus.tables().settings();
         let Some(master_list) = master_list(&consensus) else { continue };
         let quorum = consensus.quorum();
         if !quorum.fresh || quorum.leader != Some(consensus.id()) {
-            preference.handle_rest(stable(&settings), consensus.clock().monotonic());
+            preference.record_no_hand_over_needed(
+                required_healthy_time(&settings),
+                consensus.clock().monotonic(),
+            );
             continue;
         }
 
-        choose_timing(&consensus, &settings, &master_list).await;
-        prefer(&consensus, &settings, &master_list, &mut preference).await;
+        slow_down_timing_if_needed(&consensus, &settings, &master_list).await;
+        move_leader_to_preferred_region(&consensus, &settings, &master_list, &mut preference).await;
     }
 }
 
 fn master_list(consensus: &Consensus) -> Option<MasterList> {
-    consensus.tables().master_list()?.peek().ok()
+    consensus.tables().master_list()?.decode_unverified().ok()
 }
 
 /// Returns how long a master in the preferred region must be continuously healthy before it is
 /// handed leadership.
-fn stable(settings: &Settings) -> Duration {
-    Duration::from_secs(settings.preferred_region_seconds).min(super::preferred::PATIENCE_MAX)
+fn required_healthy_time(settings: &Settings) -> Duration {
+    Duration::from_secs(settings.preferred_region_seconds)
+        .min(super::preferred::HAND_OVER_BACKOFF_MAX)
 }
 
 /// Switches the cluster to a slower timing profile if the profile is `auto` and the latency of a
@@ -66,14 +70,18 @@ fn stable(settings: &Settings) -> Duration {
 ///
 /// Never switches to a faster profile, because a link that was slow once may be slow again. An
 /// operator who has moved the masters closer together can set the profile explicitly.
-async fn choose_timing(consensus: &Consensus, settings: &Settings, master_list: &MasterList) {
+async fn slow_down_timing_if_needed(
+    consensus: &Consensus,
+    settings: &Settings,
+    master_list: &MasterList,
+) {
     if settings.profile != ProfileChoice::Auto {
         return;
     }
 
-    let measured = timing::measured(
+    let measured = timing::profile_for_median_latency(
         &consensus.latencies().pairs(consensus.id()),
-        &electorate(consensus, master_list),
+        &current_and_future_voters(consensus, master_list),
     );
 
     let Some(slower) = measured.filter(|measured| *measured > settings.timing) else { return };
@@ -98,7 +106,10 @@ async fn choose_timing(consensus: &Consensus, settings: &Settings, master_list: 
 
 /// Returns the current voters. If there is a free voter slot, also includes the masters that are
 /// meant to vote and are not draining.
-fn electorate(consensus: &Consensus, master_list: &MasterList) -> BTreeSet<MasterId> {
+fn current_and_future_voters(
+    consensus: &Consensus,
+    master_list: &MasterList,
+) -> BTreeSet<MasterId> {
     let group = consensus.group().leader_state();
     let mut voters = group.voters;
     if voters.len() < VOTERS_MAX {
@@ -113,7 +124,7 @@ fn electorate(consensus: &Consensus, master_list: &MasterList) -> BTreeSet<Maste
 
 /// Returns whether the latency of the learner `id` is low enough for it to vote under the current
 /// timing. The leader checks this before it promotes a learner.
-pub fn may_vote(consensus: &Consensus, id: MasterId) -> bool {
+pub fn is_near_enough_to_vote(consensus: &Consensus, id: MasterId) -> bool {
     let pairs = consensus.latencies().pairs(consensus.id());
     let voters = consensus.group().leader_state().voters;
     timing::near_enough(consensus.timing(), &pairs, consensus.id(), id, &voters)
@@ -121,43 +132,48 @@ pub fn may_vote(consensus: &Consensus, id: MasterId) -> bool {
 
 /// Transfers leadership to a voter in the preferred region, if this leader is outside that region
 /// and such a voter has been healthy for long enough.
-async fn prefer(
+async fn move_leader_to_preferred_region(
     consensus: &Consensus,
     settings: &Settings,
     master_list: &MasterList,
-    preference: &mut Preference,
+    preference: &mut RegionPreference,
 ) {
     let now = consensus.clock().monotonic();
     let region = |id: MasterId| master_list.master(id).map(|record| record.region.as_str());
     let preferred = settings.preferred_region.as_str();
     if preferred.is_empty() || region(consensus.id()) == Some(preferred) {
-        preference.handle_rest(stable(settings), now);
+        preference.record_no_hand_over_needed(required_healthy_time(settings), now);
         return;
     }
 
     let group = consensus.group().leader_state();
     let in_region = group.voters.iter().filter(|id| region(**id) == Some(preferred));
-    let voters: Vec<Voter> =
-        in_region.map(|id| voter(consensus, settings, master_list, *id, &group.voters)).collect();
+    let voters: Vec<LeaderCandidate> = in_region
+        .map(|id| assess_candidate(consensus, settings, master_list, *id, &group.voters))
+        .collect();
 
-    let Some(successor) = preference.handle_look(&voters, stable(settings), now) else { return };
+    let Some(successor) =
+        preference.choose_successor(&voters, required_healthy_time(settings), now)
+    else {
+        return;
+    };
     tracing::info!(%successor, region = preferred, "handing leadership over to the region that is to lead");
     if let Err(error) = consensus.group().transfer(successor).await {
         tracing::warn!(%error, "leadership was not handed over; trying again later");
     }
 
-    tokio::time::sleep(HANDED_OVER_REST).await;
+    tokio::time::sleep(HAND_OVER_PAUSE).await;
 }
 
 /// Assesses the voter `id` as a future leader: whether it is healthy, and how long its commits
 /// would take.
-fn voter(
+fn assess_candidate(
     consensus: &Consensus,
     settings: &Settings,
     master_list: &MasterList,
     id: MasterId,
     voters: &BTreeSet<MasterId>,
-) -> Voter {
+) -> LeaderCandidate {
     let group = consensus.group().leader_state();
     let caught_up = group
         .matched
@@ -165,7 +181,8 @@ fn voter(
         .copied()
         .flatten()
         .is_some_and(|index| index + LAG_MAX >= group.last_log);
-    let has_disk_space = consensus.room_of(id).is_some_and(|disk| disk.level() == Level::Normal);
+    let has_disk_space =
+        consensus.disk_space_of(id).is_some_and(|disk| disk.level() == SpaceLevel::Normal);
     let active = master_list.master(id).is_some_and(|record| record.state == MasterState::Active);
 
     // By its own measurements, the candidate must reach a majority, counting itself.
@@ -174,7 +191,8 @@ fn voter(
     let reachable_voters =
         links.iter().filter(|link| link.reachable && voters.contains(&link.to)).count();
     let reaches_majority = 1 + reachable_voters > voters.len() / 2;
-    let has_current_profile = latencies.runs(id).is_none_or(|profile| profile == settings.timing);
+    let has_current_profile =
+        latencies.profile_of(id).is_none_or(|profile| profile == settings.timing);
 
     // A commit takes as long as the round trip to the slowest voter that is needed for a majority.
     let mut round_trips: Vec<u64> = links
@@ -187,10 +205,10 @@ fn voter(
     let commit_us =
         if acks_needed == 0 { Some(0) } else { round_trips.get(acks_needed - 1).copied() };
 
-    let reachable = latencies.to(id).is_some() && consensus.room_of(id).is_some();
-    Voter {
+    let reachable = latencies.to(id).is_some() && consensus.disk_space_of(id).is_some();
+    LeaderCandidate {
         id,
-        fit: reachable
+        is_healthy: reachable
             && caught_up
             && has_disk_space
             && active
@@ -202,22 +220,24 @@ fn voter(
 
 /// Waits until this master should restart to adopt a changed timing profile, and returns that
 /// profile. If this master is the leader, it transfers leadership first.
-pub async fn turn_to_start(consensus: &Consensus) -> Profile {
+pub async fn wait_for_restart_turn(consensus: &Consensus) -> Profile {
     let mut polls = 0;
     loop {
-        consensus.next_period(LOOK_EVERY).await;
-        match own_turn(consensus) {
-            Turn::Wait => polls = 0,
+        consensus.next_period(POLL_INTERVAL).await;
+        match own_restart_turn(consensus) {
+            RestartAction::Wait => polls = 0,
             // Check a few more times before acting, because a probe result may be a second old.
-            Turn::Start | Turn::HandOver(_) if polls < LOOKS_BEFORE_TURN => polls += 1,
-            Turn::Start => return consensus.tables().settings().timing,
-            Turn::HandOver(successor) => {
+            RestartAction::Restart | RestartAction::HandOver(_) if polls < POLLS_BEFORE_RESTART => {
+                polls += 1
+            }
+            RestartAction::Restart => return consensus.tables().settings().timing,
+            RestartAction::HandOver(successor) => {
                 polls = 0;
                 tracing::info!(%successor, "handing leadership over before starting anew with another profile");
                 if let Err(error) = consensus.group().transfer(successor).await {
                     tracing::warn!(%error, "leadership was not handed over; trying again");
                 }
-                tokio::time::sleep(HANDED_OVER_REST).await;
+                tokio::time::sleep(HAND_OVER_PAUSE).await;
             }
         }
     }
@@ -225,32 +245,38 @@ pub async fn turn_to_start(consensus: &Consensus) -> Profile {
 
 /// Decides whether this master should wait, restart or hand over leadership now, in order to adopt
 /// the cluster's timing profile. A master without a quorum always waits.
-fn own_turn(consensus: &Consensus) -> Turn {
+fn own_restart_turn(consensus: &Consensus) -> RestartAction {
     let settings = consensus.tables().settings();
     let Some(own_profile) = consensus.profile().filter(|_| consensus.tables().cluster().is_some())
     else {
-        return Turn::Wait;
+        return RestartAction::Wait;
     };
 
     let status = consensus.status();
     if !status.quorum.fresh {
-        return Turn::Wait;
+        return RestartAction::Wait;
     }
 
     let latencies = consensus.latencies();
-    let describe = |member: &saltern_consensus::handle::RaftMember| Seen {
+    let describe = |member: &saltern_consensus::handle::RaftMember| MemberTiming {
         id: member.id,
-        votes: member.voter,
+        is_voter: member.voter,
         reachable: member.reachable,
-        runs: if member.id == consensus.id() {
+        profile: if member.id == consensus.id() {
             Some(own_profile)
         } else {
-            latencies.runs(member.id)
+            latencies.profile_of(member.id)
         },
     };
 
-    let members: Vec<Seen> = status.members.iter().map(describe).collect();
-    turn(consensus.id(), own_profile, settings.timing, status.quorum.leader, &members)
+    let members: Vec<MemberTiming> = status.members.iter().map(describe).collect();
+    next_restart_action(
+        consensus.id(),
+        own_profile,
+        settings.timing,
+        status.quorum.leader,
+        &members,
+    )
 }
 
 /// Returns the timing status for operators: the cluster's profile, the masters that run a different
@@ -259,8 +285,9 @@ pub fn status(consensus: &Consensus, master_list: &MasterList) -> TimingStatus {
     let settings = consensus.tables().settings();
     let name = |id: MasterId| saltern_wire::master::master_name(Some(master_list), id);
     let latencies = consensus.latencies();
-    let profile_of =
-        |id: MasterId| if id == consensus.id() { consensus.profile() } else { latencies.runs(id) };
+    let profile_of = |id: MasterId| {
+        if id == consensus.id() { consensus.profile() } else { latencies.profile_of(id) }
+    };
 
     // Skip masters that have never responded to a probe, because their profile is unknown.
     let has_responded = |id: MasterId| id == consensus.id() || latencies.to(id).is_some();
@@ -272,8 +299,9 @@ pub fn status(consensus: &Consensus, master_list: &MasterList) -> TimingStatus {
 
     let pairs = latencies.pairs(consensus.id());
     let voters = consensus.group().leader_state().voters;
-    let unfit =
-        timing::fits(settings.timing, &pairs, &voters, name).err().map(|unfit| unfit.to_string());
+    let unfit = timing::check_fits(settings.timing, &pairs, &voters, name)
+        .err()
+        .map(|unfit| unfit.to_string());
     TimingStatus {
         profile: settings.profile,
         timing: settings.timing,
@@ -292,19 +320,25 @@ pub fn check_profile(
     consensus: &Consensus,
     master_list: &MasterList,
     profile: Profile,
-) -> Result<(), timing::Unfit> {
+) -> Result<(), timing::ProfileMismatch> {
     let name = |id: MasterId| saltern_wire::master::master_name(Some(master_list), id);
     let pairs = consensus.latencies().pairs(consensus.id());
     let current = consensus.tables().settings().timing;
-    timing::may_follow(profile, current, &pairs, &electorate(consensus, master_list), name)
+    timing::check_switch(
+        profile,
+        current,
+        &pairs,
+        &current_and_future_voters(consensus, master_list),
+        name,
+    )
 }
 
 /// Returns the fastest profile that fits the measured latencies, for the setting `auto`. Returns
 /// `None` if nothing is measured yet, or if the cluster cannot safely switch to that profile.
 pub fn measured_profile(consensus: &Consensus, master_list: &MasterList) -> Option<Profile> {
-    let measured = timing::measured(
+    let measured = timing::profile_for_median_latency(
         &consensus.latencies().pairs(consensus.id()),
-        &electorate(consensus, master_list),
+        &current_and_future_voters(consensus, master_list),
     )?;
     check_profile(consensus, master_list, measured).is_ok().then_some(measured)
 }
@@ -315,15 +349,15 @@ pub fn members(
     consensus: &Consensus,
     master_list: &MasterList,
     minions: impl Fn(MasterId) -> u64,
-) -> Vec<forecast::Member> {
+) -> Vec<forecast::ForecastMember> {
     let status = consensus.status();
     let raft_member = |id: MasterId| status.members.iter().find(|member| member.id == id);
-    let member = |record: &saltern_wire::master::MasterRecord| forecast::Member {
+    let member = |record: &saltern_wire::master::MasterRecord| forecast::ForecastMember {
         id: record.id,
         name: record.name.clone(),
         region: record.region.clone(),
         zone: record.zone.clone(),
-        votes: raft_member(record.id).is_some_and(|member| member.voter),
+        is_voter: raft_member(record.id).is_some_and(|member| member.voter),
         reachable: raft_member(record.id).is_some_and(|member| member.reachable),
         minions: minions(record.id),
     };

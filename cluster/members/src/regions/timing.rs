@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The slowest link between a set of masters. It determines which timing profile fits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Longest {
+pub struct SlowestLink {
     /// The masters at the two ends of the link.
     pub pair: (MasterId, MasterId),
     /// The measured round-trip times of the link.
@@ -23,14 +23,14 @@ pub struct Longest {
 
 /// The reason why a timing profile cannot be used with the measured latencies.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unfit {
+pub enum ProfileMismatch {
     /// A link is too slow for the requested profile, but a slower profile would fit.
     #[error(
         "p99 latency between {one} and {other} is {}, and the profile {profile} supports at most {} ms. Check the network and \
          the CPU load of both masters; if they are this far apart, set the profile {fitting}",
         latency(*p99_us, 1), profile.round_trip_us_max() / 1_000
     )]
-    Profile {
+    ProfileTooFast {
         /// The requested profile.
         profile: Profile,
         /// The name of the master at one end of the link.
@@ -62,7 +62,7 @@ pub enum Unfit {
          both masters",
         latency(*p99_us, 1), Profile::Geo.round_trip_us_max() / 1_000
     )]
-    Every {
+    NoProfileFits {
         /// The name of the master at one end of the link.
         one: String,
         /// The name of the master at the other end of the link.
@@ -74,31 +74,31 @@ pub enum Unfit {
 
 /// Returns the link between `members` with the highest value of `metric`. Ignores links with too
 /// few measurements, and returns `None` if none is left.
-fn longest(
+fn slowest_link(
     pairs: &BTreeMap<(MasterId, MasterId), RoundTrip>,
     members: &BTreeSet<MasterId>,
     metric: fn(&RoundTrip) -> u64,
-) -> Option<Longest> {
+) -> Option<SlowestLink> {
     let is_between_members =
         |(one, other): &(MasterId, MasterId)| members.contains(one) && members.contains(other);
     let measured =
         pairs.iter().filter(|(pair, link)| is_between_members(pair) && link.count >= SAMPLES_MIN);
     let slowest = measured.max_by_key(|(_, link)| metric(link))?;
-    Some(Longest { pair: *slowest.0, round_trip: *slowest.1 })
+    Some(SlowestLink { pair: *slowest.0, round_trip: *slowest.1 })
 }
 
 /// Checks that `profile` supports the 99th percentile latency of every measured link between
 /// `members`. `name` returns a master's name for the error.
 ///
 /// Fails with `ProfileTooFast` or `NoProfileFits` if a link is too slow.
-pub fn fits(
+pub fn check_fits(
     profile: Profile,
     pairs: &BTreeMap<(MasterId, MasterId), RoundTrip>,
     members: &BTreeSet<MasterId>,
     name: impl Fn(MasterId) -> String,
-) -> Result<(), Unfit> {
-    let Some(Longest { pair: (one, other), round_trip }) =
-        longest(pairs, members, |link| link.p99_us)
+) -> Result<(), ProfileMismatch> {
+    let Some(SlowestLink { pair: (one, other), round_trip }) =
+        slowest_link(pairs, members, |link| link.p99_us)
     else {
         return Ok(());
     };
@@ -108,8 +108,10 @@ pub fn fits(
     let other = name(other);
     match Profile::fastest_for(p99_us) {
         Some(fitting) if fitting <= profile => Ok(()),
-        Some(fitting) => Err(Unfit::Profile { profile, one, other, p99_us, fitting }),
-        None => Err(Unfit::Every { one, other, p99_us }),
+        Some(fitting) => {
+            Err(ProfileMismatch::ProfileTooFast { profile, one, other, p99_us, fitting })
+        }
+        None => Err(ProfileMismatch::NoProfileFits { one, other, p99_us }),
     }
 }
 
@@ -118,14 +120,14 @@ pub fn fits(
 /// Fails if a link between `members` is too slow for `profile`. A switch to a faster profile also
 /// fails, with `Unmeasured`, unless every link has been measured. Timing that is too slow only
 /// lengthens a failover, but timing that is too fast causes endless elections.
-pub fn may_follow(
+pub fn check_switch(
     profile: Profile,
     current: Profile,
     pairs: &BTreeMap<(MasterId, MasterId), RoundTrip>,
     members: &BTreeSet<MasterId>,
     name: impl Fn(MasterId) -> String,
-) -> Result<(), Unfit> {
-    fits(profile, pairs, members, &name)?;
+) -> Result<(), ProfileMismatch> {
+    check_fits(profile, pairs, members, &name)?;
     if profile >= current {
         return Ok(());
     }
@@ -137,7 +139,7 @@ pub fn may_follow(
         .flat_map(|one| members.range(one..).skip(1).map(move |other| (*one, *other)));
     match all_links.into_iter().find(|ends| !is_measured(*ends)) {
         Some((one, other)) => {
-            Err(Unfit::Unmeasured { profile, one: name(one), other: name(other) })
+            Err(ProfileMismatch::Unmeasured { profile, one: name(one), other: name(other) })
         }
         None => Ok(()),
     }
@@ -146,11 +148,11 @@ pub fn may_follow(
 /// Returns the fastest profile that supports the median latency of every measured link between
 /// `members`, or the slowest profile if none does. Returns `None` if no link has enough
 /// measurements.
-pub fn measured(
+pub fn profile_for_median_latency(
     pairs: &BTreeMap<(MasterId, MasterId), RoundTrip>,
     members: &BTreeSet<MasterId>,
 ) -> Option<Profile> {
-    let Longest { round_trip, .. } = longest(pairs, members, |link| link.p50_us)?;
+    let SlowestLink { round_trip, .. } = slowest_link(pairs, members, |link| link.p50_us)?;
     Some(Profile::fastest_for(round_trip.p50_us).unwrap_or(Profile::Geo))
 }
 
@@ -187,7 +189,9 @@ mod tests {
     }
 
     /// Builds the latency table from `(master, master, round trip)` rows.
-    fn world(latencies: &[(u64, u64, RoundTrip)]) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
+    fn latency_table(
+        latencies: &[(u64, u64, RoundTrip)],
+    ) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
         latencies
             .iter()
             .map(|(one, other, link)| (pair(MasterId(*one), MasterId(*other)), *link))
@@ -203,9 +207,10 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_that_does_not_bear_the_longest_way_is_refused_with_the_one_that_does() {
-        let pairs = world(&[(1, 2, link(80, 83)), (1, 3, link(100, 101)), (2, 3, link(1, 2))]);
-        let refused = fits(Profile::Lan, &pairs, &members(&[1, 2, 3]), name)
+    fn a_profile_too_fast_for_the_slowest_link_is_rejected_with_one_that_fits() {
+        let pairs =
+            latency_table(&[(1, 2, link(80, 83)), (1, 3, link(100, 101)), (2, 3, link(1, 2))]);
+        let refused = check_fits(Profile::Lan, &pairs, &members(&[1, 2, 3]), name)
             .expect_err("too far")
             .to_string();
         assert_eq!(
@@ -215,19 +220,20 @@ mod tests {
              if they are this far apart, set the profile geo"
         );
 
-        assert_eq!(fits(Profile::Geo, &pairs, &members(&[1, 2, 3]), name), Ok(()));
+        assert_eq!(check_fits(Profile::Geo, &pairs, &members(&[1, 2, 3]), name), Ok(()));
         assert_eq!(
-            fits(Profile::Lan, &pairs, &members(&[2, 3]), name),
+            check_fits(Profile::Lan, &pairs, &members(&[2, 3]), name),
             Ok(()),
             "the far one is not among them"
         );
     }
 
     #[test]
-    fn beyond_every_profile_says_so() {
-        let pairs = world(&[(1, 2, link(260, 300))]);
-        let refused =
-            fits(Profile::Geo, &pairs, &members(&[1, 2]), name).expect_err("too far").to_string();
+    fn a_link_too_slow_for_every_profile_is_reported_as_unsupported() {
+        let pairs = latency_table(&[(1, 2, link(260, 300))]);
+        let refused = check_fits(Profile::Geo, &pairs, &members(&[1, 2]), name)
+            .expect_err("too far")
+            .to_string();
         assert!(
             refused.contains(
                 "m1 and m2 is 300.0 ms; at most 250 ms is supported. \
@@ -235,22 +241,26 @@ mod tests {
             ),
             "{refused}"
         );
-        assert_eq!(measured(&pairs, &members(&[1, 2])), Some(Profile::Geo), "the best there is");
+        assert_eq!(
+            profile_for_median_latency(&pairs, &members(&[1, 2])),
+            Some(Profile::Geo),
+            "the best there is"
+        );
     }
 
     #[test]
-    fn a_busy_moment_does_not_change_what_is_chosen_but_is_told_to_an_operator() {
-        let pairs = world(&[(1, 2, link(1, 120))]);
-        assert_eq!(measured(&pairs, &members(&[1, 2])), Some(Profile::Lan));
-        assert!(fits(Profile::Lan, &pairs, &members(&[1, 2]), name).is_err());
+    fn a_latency_spike_fails_the_check_but_does_not_change_the_automatic_profile() {
+        let pairs = latency_table(&[(1, 2, link(1, 120))]);
+        assert_eq!(profile_for_median_latency(&pairs, &members(&[1, 2])), Some(Profile::Lan));
+        assert!(check_fits(Profile::Lan, &pairs, &members(&[1, 2]), name).is_err());
     }
 
     #[test]
     fn a_faster_profile_has_to_be_known_to_fit_and_a_slower_one_need_not() {
-        let known = world(&[(1, 2, link(1, 2)), (1, 3, link(1, 2)), (2, 3, link(1, 2))]);
-        let unknown = world(&[(1, 2, link(1, 2)), (1, 3, link(1, 2))]);
+        let known = latency_table(&[(1, 2, link(1, 2)), (1, 3, link(1, 2)), (2, 3, link(1, 2))]);
+        let unknown = latency_table(&[(1, 2, link(1, 2)), (1, 3, link(1, 2))]);
         let may = |pairs, profile, current| {
-            may_follow(profile, current, pairs, &members(&[1, 2, 3]), name)
+            check_switch(profile, current, pairs, &members(&[1, 2, 3]), name)
         };
         assert_eq!(may(&known, Profile::Lan, Profile::Geo), Ok(()));
 
@@ -262,11 +272,11 @@ mod tests {
     }
 
     #[test]
-    fn who_is_too_far_does_not_vote_and_who_was_not_measured_does_not_yet() {
+    fn a_distant_or_unmeasured_master_may_not_vote() {
         let near = |latencies: &[(u64, u64, RoundTrip)], profile: Profile| {
             near_enough(
                 profile.timing(),
-                &world(latencies),
+                &latency_table(latencies),
                 MasterId(1),
                 MasterId(3),
                 &members(&[1, 2]),
@@ -288,10 +298,10 @@ mod tests {
     }
 
     #[test]
-    fn little_is_concluded_from_little() {
+    fn a_link_with_too_few_samples_is_ignored() {
         let few = RoundTrip { count: SAMPLES_MIN - 1, ..link(300, 300) };
-        let pairs = world(&[(1, 2, few)]);
-        assert_eq!(measured(&pairs, &members(&[1, 2])), None);
-        assert_eq!(fits(Profile::Lan, &pairs, &members(&[1, 2]), name), Ok(()));
+        let pairs = latency_table(&[(1, 2, few)]);
+        assert_eq!(profile_for_median_latency(&pairs, &members(&[1, 2])), None);
+        assert_eq!(check_fits(Profile::Lan, &pairs, &members(&[1, 2]), name), Ok(()));
     }
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn a_push_that_changes_no_file_that_was_read_costs_no_rendering() {
+async fn a_push_of_unused_files_keeps_the_cached_pillar() {
     let fixture = Fixture::start().await;
     fixture.push_app("port: 80").await;
     fixture.pillar().await.unwrap();

@@ -7,7 +7,7 @@ use saltern_wire::files::ObjectKind;
 const QUOTES_A_VALUE: &str = "{{ raise('meant-for-db-1') }}";
 
 #[tokio::test(start_paused = true)]
-async fn a_minion_is_told_the_place_of_an_error_but_not_its_cause() {
+async fn a_minion_sees_the_location_of_an_error_but_not_its_text() {
     let fixture = Fixture::start().await;
     fixture.push_app(QUOTES_A_VALUE).await;
 

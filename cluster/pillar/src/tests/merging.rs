@@ -1,9 +1,9 @@
 //! Tests of how the pillar tree and external sources are merged.
 
 use super::*;
-use crate::error::Unrendered;
-use crate::render::{Order, Rendering};
-use crate::turn::Turn;
+use crate::error::RenderError;
+use crate::render::{RenderRequest, Rendering};
+use crate::turn::RenderPermit;
 
 /// Returns a configuration with one `cmd_json` source that runs `command`.
 fn with_command(command: &str) -> PillarConfig {
@@ -20,12 +20,12 @@ fn overlapping(options: Value) -> PillarConfig {
 
 /// Renders a small pillar tree together with the external sources of `config`. Uses a blocking
 /// thread, because a source may run a command.
-async fn render(config: PillarConfig) -> Result<Value, Unrendered> {
+async fn render(config: PillarConfig) -> Result<Value, RenderError> {
     let fixture = Fixture::with_config(config).await;
     fixture.push_app("app: {port: 80, user: www, hosts: [db-1]}").await;
 
-    let order = Order::plain(&fixture.minion, &fixture.pillars.current().await?);
-    let rendering = Rendering::prepare(&fixture.pillars.master, order, Turn::new(None))?;
+    let order = RenderRequest::plain(&fixture.minion, &fixture.pillars.current_revisions().await?);
+    let rendering = Rendering::prepare(&fixture.pillars.master, order, RenderPermit::new(None))?;
     let render = move || rendering.render(None).map(|merged| unpack_to_json(merged.data));
     tokio::task::spawn_blocking(render).await.unwrap()
 }
@@ -66,7 +66,7 @@ async fn the_strategy_overwrite_replaces_whole_keys() {
 async fn a_source_that_fails_fails_the_pillar_and_its_output_is_only_for_admins() {
     let error = render(with_command("echo wrong-token >&2; exit 1")).await.unwrap_err();
 
-    let for_minion = error.public(&MinionId::new("web-1").unwrap());
+    let for_minion = error.public_message(&MinionId::new("web-1").unwrap());
     assert!(error.cause().contains("wrong-token"), "{error:?}");
     assert_eq!(for_minion, "ext_pillar 1 (cmd_json): `saltern pillar show web-1` tells why");
 }

@@ -17,7 +17,7 @@ use saltern_store::command::{Command, MinionCommand};
 use saltern_store::pillar::PillarCommand;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::job::Job;
-use saltern_wire::pillar::{Pillar, PillarRequest, Readers};
+use saltern_wire::pillar::{Pillar, PillarRequest, SecretReaders};
 use saltern_wire::session::CallError;
 use saltern_wire::{MinionId, Ordinal, Value, decode};
 use serde_json::json;
@@ -76,11 +76,14 @@ impl Fixture {
     /// Sets the secret `db`, and gives it to the minions whose id matches `readers`.
     async fn set_secret(&self, value: &str, readers: &str) {
         let master = &self.cluster.master;
-        let keys = DataKeys::of(master.consensus.tables(), &master.ring).unwrap();
+        let keys = DataKeys::load(master.consensus.tables(), &master.ring).unwrap();
         let set = PillarCommand::SetSecret {
             name: "db".into(),
             value: Some(keys.seal(value, &*master.io.entropy)),
-            readers: Some(Readers { minions: vec![readers.into()], ..Readers::default() }),
+            readers: Some(SecretReaders {
+                minions: vec![readers.into()],
+                ..SecretReaders::default()
+            }),
         };
         self.apply(Command::Pillar(set)).await;
     }

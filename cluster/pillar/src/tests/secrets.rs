@@ -2,7 +2,7 @@
 
 use super::*;
 use saltern_consensus::admission::workers::FairWorkers;
-use saltern_wire::access::Sight;
+use saltern_wire::access::ReadScope;
 use saltern_wire::api::ApiError;
 use saltern_wire::pillar::MASK;
 use saltern_wire::target::{Budget, Target, TargetKind};
@@ -23,7 +23,7 @@ async fn count_matches(fixture: &Fixture, expression: &str) -> Result<u64, ApiEr
     let mut budget = Budget::default();
     let matcher = target.job_matcher(&mut budget).unwrap();
 
-    let sight = Sight::default();
+    let sight = ReadScope::default();
     let workers = FairWorkers::new(None);
     let matched = fixture.pillars.resolve(matcher, budget, &sight, &workers, "ada").await?;
     Ok(matched.len())

@@ -19,12 +19,14 @@ mod remote;
 mod templates;
 
 pub use program::run_worker_if_asked;
-pub(crate) use protocol::{Answer, Answers, Output, Question, Subject, Task};
+pub(crate) use protocol::{
+    MasterAccess, MasterResponse, TaskInputs, TaskOutput, WorkerRequest, WorkerTask,
+};
 
-use crate::error::Unrendered;
-use crate::large::LargePlace;
+use crate::error::RenderError;
+use crate::large::LargePillarLimit;
 use parking_lot::Mutex;
-use process::Process;
+use process::WorkerProcess;
 use saltern_config::pillar::WorkerConfig;
 use saltern_wire::io::Clock;
 use std::sync::{Arc, Weak};
@@ -33,7 +35,7 @@ use templates::Templates;
 
 /// The idle time after which a worker is stopped. The check runs at the same interval, so a worker
 /// may stay idle for up to twice as long.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pool of processes that render templates for a master. The callers limit how many are busy at
 /// once.
@@ -42,21 +44,25 @@ pub(crate) struct Workers {
     clock: Arc<dyn Clock>,
     /// The idle workers, each with the time at which it finished its last task. The most recently
     /// used one is last.
-    idle: Mutex<Vec<(Process, Duration)>>,
-    pub large: LargePlace,
+    idle: Mutex<Vec<(WorkerProcess, Duration)>>,
+    pub large: LargePillarLimit,
 }
 
 /// A stand-in for the master that rejects every request. It is used for syntax checks, which make
 /// none.
-struct NoAnswers;
+struct NoMasterAccess;
 
 impl Workers {
     /// Creates an empty pool. Must be called inside a Tokio runtime.
     pub(crate) fn new(config: WorkerConfig, clock: Arc<dyn Clock>) -> Arc<Self> {
-        let workers =
-            Arc::new(Self { config, clock, idle: Mutex::default(), large: LargePlace::default() });
+        let workers = Arc::new(Self {
+            config,
+            clock,
+            idle: Mutex::default(),
+            large: LargePillarLimit::default(),
+        });
         if workers.config.program.is_some() {
-            tokio::spawn(end_idle(Arc::downgrade(&workers)));
+            tokio::spawn(stop_idle_workers(Arc::downgrade(&workers)));
         }
         workers
     }
@@ -68,29 +74,29 @@ impl Workers {
     /// pillar files to render.
     pub(crate) fn perform(
         &self,
-        task: Task,
-        master: Arc<dyn Answers>,
-    ) -> Result<Output, Unrendered> {
+        task: WorkerTask,
+        master: Arc<dyn MasterAccess>,
+    ) -> Result<TaskOutput, RenderError> {
         let has_no_files =
-            matches!(&task, Task::Render { subject, .. } if subject.revisions.is_empty());
+            matches!(&task, WorkerTask::Render { subject, .. } if subject.revisions.is_empty());
         let program = match &self.config.program {
             Some(program) if !has_no_files => program,
             _ => return Templates::new(master).perform(task),
         };
 
         let mut process = self
-            .take()
-            .map_or_else(|| Process::start(program, &self.config), Ok)
+            .take_idle()
+            .map_or_else(|| WorkerProcess::start(program, &self.config), Ok)
             .map_err(|error| {
                 tracing::warn!(%error, "no process for templates can be started");
-                Unrendered::Later(format!(
+                RenderError::Later(format!(
                     "this master cannot start a process for templates: {error}"
                 ))
             })?;
 
         // Reuse the worker afterwards, unless it has died or retains too much memory.
         let result = process.perform(task, &*master, &*self.clock, &self.large)?;
-        if !process.is_swollen() {
+        if !process.retains_too_much_memory() {
             self.idle.lock().push((process, self.clock.monotonic()));
         }
 
@@ -98,16 +104,16 @@ impl Workers {
     }
 
     /// Parses the SLS file `content` in a worker, and fails if its syntax is invalid.
-    pub(crate) fn check_syntax(&self, path: &str, content: &[u8]) -> Result<(), Unrendered> {
+    pub(crate) fn check_syntax(&self, path: &str, content: &[u8]) -> Result<(), RenderError> {
         self.perform(
-            Task::Syntax { path: path.into(), content: content.into() },
-            Arc::new(NoAnswers),
+            WorkerTask::Syntax { path: path.into(), content: content.into() },
+            Arc::new(NoMasterAccess),
         )
         .map(drop)
     }
 
     /// Takes the most recently used idle worker that is still alive, discarding dead ones.
-    fn take(&self) -> Option<Process> {
+    fn take_idle(&self) -> Option<WorkerProcess> {
         std::iter::from_fn(|| self.idle.lock().pop())
             .find_map(|(mut process, _)| process.is_alive().then_some(process))
     }
@@ -115,21 +121,21 @@ impl Workers {
 
 /// Periodically stops the workers that have been idle for too long. Returns when the pool is
 /// dropped.
-async fn end_idle(workers: Weak<Workers>) {
+async fn stop_idle_workers(workers: Weak<Workers>) {
     loop {
-        tokio::time::sleep(IDLE).await;
+        tokio::time::sleep(IDLE_TIMEOUT).await;
         let Some(workers) = workers.upgrade() else { return };
         let now = workers.clock.monotonic();
         let expired: Vec<_> =
-            workers.idle.lock().extract_if(.., |(_, since)| *since + IDLE <= now).collect();
+            workers.idle.lock().extract_if(.., |(_, since)| *since + IDLE_TIMEOUT <= now).collect();
         if !expired.is_empty() {
             tokio::task::spawn_blocking(move || drop(expired));
         }
     }
 }
 
-impl Answers for NoAnswers {
-    fn answer(&self, _: Question) -> Result<Answer, String> {
+impl MasterAccess for NoMasterAccess {
+    fn handle(&self, _: WorkerRequest) -> Result<MasterResponse, String> {
         Err("no pillar is being rendered".into())
     }
 }

@@ -1,9 +1,12 @@
 //! The master's handle to one worker process.
 
-use super::program::{ARGUMENT, BEGINS, EXIT_FAULT};
-use super::protocol::{Answers, FromWorker, Output, Question, Task, ToWorker, from_worker, send};
-use crate::error::Unrendered;
-use crate::large::LargePlace;
+use super::program::{EXIT_FAULT, RENDERING_PREFIX, WORKER_ARGUMENT};
+use super::protocol::{
+    FromWorker, MasterAccess, TaskOutput, ToWorker, WorkerRequest, WorkerTask, receive_from_worker,
+    send,
+};
+use crate::error::RenderError;
+use crate::large::LargePillarLimit;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::Signal;
 use saltern_config::pillar::WorkerConfig;
@@ -19,24 +22,24 @@ use std::time::Duration;
 
 /// The number of bytes at the end of a dead worker's standard error that are searched for the
 /// reason of its death.
-const TRACE_BYTES_MAX: u64 = 16 << 10;
+const STDERR_TAIL_BYTES: u64 = 16 << 10;
 
 /// The total time per task that gpg and sops may take without counting against the templates'
 /// timeout. After a restart of the master, they have to decrypt hundreds of messages.
 const DECRYPTING_MAX: Duration = Duration::from_secs(300);
 
 /// A running worker process that renders templates. Dropping the handle kills the process.
-pub(super) struct Process {
+pub(super) struct WorkerProcess {
     child: Child,
     socket: BufReader<UnixStream>,
     /// The worker's standard error. It is an in-memory file because a panic message may quote a
     /// secret. Unlike a pipe, it does not wake the master on each write.
-    trace: File,
+    stderr: File,
     memory_mib: u64,
     timeout: Duration,
 }
 
-impl Process {
+impl WorkerProcess {
     /// Starts `program` as a worker, with a socket to the master as its standard output.
     pub(super) fn start(program: &Path, config: &WorkerConfig) -> io::Result<Self> {
         let memory_mib = config.memory_mib;
@@ -45,7 +48,11 @@ impl Process {
         socket.set_write_timeout(Some(timeout))?;
         let stderr = File::from(memfd_create("templates", MemfdFlags::CLOEXEC)?);
         let mut command = Command::new(program);
-        command.arg0("saltern-master").arg(ARGUMENT).arg(memory_mib.to_string()).process_group(0);
+        command
+            .arg0("saltern-master")
+            .arg(WORKER_ARGUMENT)
+            .arg(memory_mib.to_string())
+            .process_group(0);
 
         // By default the allocator reserves 1 GiB at once, which would count against the memory
         // limit.
@@ -56,7 +63,7 @@ impl Process {
             .stdout(OwnedFd::from(worker_socket))
             .stderr(stderr.try_clone()?)
             .spawn()?;
-        Ok(Self { child, socket: BufReader::new(socket), trace: stderr, memory_mib, timeout })
+        Ok(Self { child, socket: BufReader::new(socket), stderr, memory_mib, timeout })
     }
 
     /// Runs `task` in the worker, and lets `master` handle its requests.
@@ -65,12 +72,13 @@ impl Process {
     /// that the worker has died or was killed.
     pub(super) fn perform(
         &mut self,
-        task: Task,
-        master: &dyn Answers,
+        task: WorkerTask,
+        master: &dyn MasterAccess,
         clock: &dyn Clock,
-        large: &LargePlace,
-    ) -> Result<Result<Output, Unrendered>, Unrendered> {
-        self.converse(task, master, clock, large).map_err(|error| self.end(error.kind()))
+        large: &LargePillarLimit,
+    ) -> Result<Result<TaskOutput, RenderError>, RenderError> {
+        self.exchange_messages(task, master, clock, large)
+            .map_err(|error| self.kill_and_diagnose(error.kind()))
     }
 
     pub(super) fn is_alive(&mut self) -> bool {
@@ -79,7 +87,7 @@ impl Process {
 
     /// Returns whether the worker retains more than a quarter of its memory limit, which its next
     /// task would then lack.
-    pub(super) fn is_swollen(&self) -> bool {
+    pub(super) fn retains_too_much_memory(&self) -> bool {
         let process = procfs::process::Process::new(self.child.id().cast_signed());
         let Ok(memory) = process.and_then(|process| process.statm()) else { return false };
 
@@ -89,15 +97,15 @@ impl Process {
 
     /// Sends `task` to the worker and answers its requests until it reports the result. Fails if
     /// the socket fails or the task times out.
-    fn converse(
+    fn exchange_messages(
         &mut self,
-        task: Task,
-        master: &dyn Answers,
+        task: WorkerTask,
+        master: &dyn MasterAccess,
         clock: &dyn Clock,
-        large: &LargePlace,
-    ) -> io::Result<Result<Output, Unrendered>> {
-        self.trace.set_len(0)?;
-        self.trace.rewind()?;
+        large: &LargePillarLimit,
+    ) -> io::Result<Result<TaskOutput, RenderError>> {
+        self.stderr.set_len(0)?;
+        self.stderr.rewind()?;
 
         let mut decryption_allowance = DECRYPTING_MAX;
         let mut deadline = clock.monotonic() + self.timeout;
@@ -111,16 +119,18 @@ impl Process {
             self.socket.get_ref().set_read_timeout(Some(remaining))?;
             send(self.socket.get_ref(), &message)?;
 
-            match from_worker(&mut self.socket, large)? {
-                FromWorker::Question(request @ (Question::Gpg(_) | Question::Sops(_))) => {
+            match receive_from_worker(&mut self.socket, large)? {
+                FromWorker::Question(
+                    request @ (WorkerRequest::Gpg(_) | WorkerRequest::Sops(_)),
+                ) => {
                     // Time spent decrypting extends the deadline, up to the allowance.
                     let began = clock.monotonic();
-                    message = ToWorker::Answer(master.answer(request));
+                    message = ToWorker::Answer(master.handle(request));
                     let took = clock.monotonic().saturating_sub(began).min(decryption_allowance);
                     deadline += took;
                     decryption_allowance -= took;
                 }
-                FromWorker::Question(request) => message = ToWorker::Answer(master.answer(request)),
+                FromWorker::Question(request) => message = ToWorker::Answer(master.handle(request)),
                 FromWorker::Done(result) => return Ok(result),
             }
         }
@@ -128,14 +138,14 @@ impl Process {
 
     /// Kills a worker after communication with it failed with `error`. Returns an error that
     /// explains the likely reason and names the SLS file that was being rendered.
-    fn end(&mut self, error: ErrorKind) -> Unrendered {
+    fn kill_and_diagnose(&mut self, error: ErrorKind) -> RenderError {
         let status = self.child.kill().and_then(|()| self.child.wait()).ok();
 
         // Any exit code other than `EXIT_FAULT` means that the worker never got to run a template.
         if let Some(code) =
             status.and_then(|status| status.code()).filter(|code| *code != i32::from(EXIT_FAULT))
         {
-            return Unrendered::Later(format!(
+            return RenderError::Later(format!(
                 "the renderer did not start (exit code {code}): \
                  look at this master's limits of tasks and memory"
             ));
@@ -143,7 +153,7 @@ impl Process {
 
         // Infer the reason from the I/O error, the worker's last output and the signal.
         let signal = status.and_then(|status| status.signal());
-        let stderr = self.end_of_trace().unwrap_or_default();
+        let stderr = self.stderr_tail().unwrap_or_default();
         let reason = if matches!(error, ErrorKind::TimedOut | ErrorKind::WouldBlock) {
             let seconds = self.timeout.as_secs();
             format!(
@@ -169,27 +179,27 @@ impl Process {
 
         // The worker logs each SLS file before rendering it, so the last such line names the
         // culprit.
-        match stderr.lines().rev().find_map(|line| line.strip_prefix(BEGINS)) {
-            Some(path) => Unrendered::Broken {
+        match stderr.lines().rev().find_map(|line| line.strip_prefix(RENDERING_PREFIX)) {
+            Some(path) => RenderError::Broken {
                 cause: format!("{path}: {reason}"),
                 place: Some(path.into()),
                 is_public: true,
             },
-            None => Unrendered::plainly(reason),
+            None => RenderError::public_error(reason),
         }
     }
 
     /// Returns the last part of the worker's standard error.
-    fn end_of_trace(&mut self) -> io::Result<String> {
-        let start = self.trace.metadata()?.len().saturating_sub(TRACE_BYTES_MAX);
+    fn stderr_tail(&mut self) -> io::Result<String> {
+        let start = self.stderr.metadata()?.len().saturating_sub(STDERR_TAIL_BYTES);
         let mut bytes = Vec::new();
-        self.trace.seek(SeekFrom::Start(start))?;
-        self.trace.read_to_end(&mut bytes)?;
+        self.stderr.seek(SeekFrom::Start(start))?;
+        self.stderr.read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 }
 
-impl Drop for Process {
+impl Drop for WorkerProcess {
     fn drop(&mut self) {
         // Errors are ignored because the worker may have exited already.
         let _ = (self.child.kill(), self.child.wait());
@@ -202,11 +212,11 @@ mod tests {
 
     #[test]
     fn a_worker_that_cannot_start_is_not_blamed_on_the_template() -> io::Result<()> {
-        let mut worker = Process::start(Path::new("/bin/false"), &WorkerConfig::default())?;
+        let mut worker = WorkerProcess::start(Path::new("/bin/false"), &WorkerConfig::default())?;
         worker.child.wait()?;
-        let error = worker.end(ErrorKind::UnexpectedEof);
+        let error = worker.kill_and_diagnose(ErrorKind::UnexpectedEof);
         assert!(
-            matches!(&error, Unrendered::Later(message) if message.contains("did not start (exit code 1)")),
+            matches!(&error, RenderError::Later(message) if message.contains("did not start (exit code 1)")),
             "{error:?}"
         );
         Ok(())

@@ -4,7 +4,9 @@
 //! Its standard output is the socket to the master. Its standard input is a pipe that carries no
 //! data and closes when the master exits.
 
-use super::protocol::{Answer, Answers, FromWorker, Question, ToWorker, from_master, send};
+use super::protocol::{
+    FromWorker, MasterAccess, MasterResponse, ToWorker, WorkerRequest, receive_from_master, send,
+};
 use super::templates::Templates;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::{self, Write};
@@ -15,11 +17,11 @@ use std::sync::Arc;
 
 /// The first command-line argument, which makes the program run as a worker. The second argument is
 /// its memory limit in MiB.
-pub(super) const ARGUMENT: &str = "render-templates";
+pub(super) const WORKER_ARGUMENT: &str = "render-templates";
 
 /// The prefix of the line that a worker writes to standard error before it renders an SLS file. If
 /// the worker dies, the master uses the last such line to name the file.
-pub(super) const BEGINS: &str = "rendering ";
+pub(super) const RENDERING_PREFIX: &str = "rendering ";
 
 /// The stack size of the thread that renders templates, in bytes. It is large because macros and
 /// includes recurse. Only the part in use takes memory.
@@ -30,7 +32,7 @@ const STACK_BYTES: usize = 64 << 20;
 pub(super) const EXIT_FAULT: u8 = 70;
 
 /// A worker's connection to its master.
-struct Master(UnixStream);
+struct MasterConnection(UnixStream);
 
 /// Runs this process as a template worker if a master started it as one, and returns its exit code.
 /// Returns `None` for any other invocation.
@@ -38,7 +40,7 @@ struct Master(UnixStream);
 /// Call this first in the `main` of [`saltern_config::pillar::WorkerConfig::program`].
 pub fn run_worker_if_asked() -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
-    arguments.next().filter(|first| first == ARGUMENT)?;
+    arguments.next().filter(|first| first == WORKER_ARGUMENT)?;
     let memory_mib = arguments.next()?.to_str()?.parse().ok()?;
     Some(if run(memory_mib).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -58,7 +60,7 @@ fn run(memory_mib: u64) -> io::Result<()> {
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     std::panic::set_hook(Box::new(|_| process::exit(EXIT_FAULT.into())));
 
-    let master = Arc::new(Master(io::stdout().as_fd().try_clone_to_owned()?.into()));
+    let master = Arc::new(MasterConnection(io::stdout().as_fd().try_clone_to_owned()?.into()));
     std::thread::Builder::new().name("templates".into()).stack_size(STACK_BYTES).spawn(
         move || {
             // `serve` returns only if the socket has failed, so there is no way to report the
@@ -73,25 +75,27 @@ fn run(memory_mib: u64) -> io::Result<()> {
 }
 
 /// Receives tasks from the master and sends back their results, until the connection fails.
-fn serve(master: &Arc<Master>) -> io::Result<()> {
+fn serve(master: &Arc<MasterConnection>) -> io::Result<()> {
     let mut templates = Templates::new(master.clone());
-    while let ToWorker::Task(task) = from_master(&master.0)? {
+    while let ToWorker::Task(task) = receive_from_master(&master.0)? {
         send(&master.0, &FromWorker::Done(templates.perform(*task)))?;
         templates.clean_up();
     }
     Ok(())
 }
 
-impl Answers for Master {
-    fn answer(&self, request: Question) -> Result<Answer, String> {
-        match send(&self.0, &FromWorker::Question(request)).and_then(|()| from_master(&self.0)) {
+impl MasterAccess for MasterConnection {
+    fn handle(&self, request: WorkerRequest) -> Result<MasterResponse, String> {
+        match send(&self.0, &FromWorker::Question(request))
+            .and_then(|()| receive_from_master(&self.0))
+        {
             Ok(ToWorker::Answer(response)) => response,
             Ok(ToWorker::Task(_)) | Err(_) => process::exit(EXIT_FAULT.into()),
         }
     }
 
-    fn begin(&self, path: &str) {
+    fn begin_sls(&self, path: &str) {
         // If this write fails, a later error only lacks its file name.
-        let _ = io::stderr().write_all([BEGINS, path, "\n"].concat().as_bytes());
+        let _ = io::stderr().write_all([RENDERING_PREFIX, path, "\n"].concat().as_bytes());
     }
 }

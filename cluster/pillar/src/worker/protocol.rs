@@ -1,13 +1,13 @@
 //! The messages between a master and its worker processes. Both run the same executable, so the
 //! messages need no versioning.
 
-use crate::error::Unrendered;
-use crate::large::LargePlace;
+use crate::error::RenderError;
+use crate::large::LargePillarLimit;
 use crate::snapshot::Revisions;
 use saltern_wire::codec::Encoded;
 use saltern_wire::function::Invocation;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
-use saltern_wire::pillar::Origin;
+use saltern_wire::pillar::PillarOrigin;
 use saltern_wire::{Map, Value, decode, encode};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,11 +20,11 @@ const MESSAGE_BYTES_MAX: usize = 2 * PILLAR_BYTES_MAX;
 
 /// A task for a worker process.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Task {
+pub(crate) enum WorkerTask {
     /// Renders the pillar tree with `environment` as `pillarenv`, and finds the origins of `key`.
-    Render { subject: Subject, environment: Option<String>, key: Option<String> },
+    Render { subject: TaskInputs, environment: Option<String>, key: Option<String> },
     /// Finds the locations where a grain, which a minion can forge, decides who gets pillar data.
-    Exposed(Subject),
+    Exposed(TaskInputs),
     /// Checks the syntax of one SLS file.
     Syntax {
         path: String,
@@ -36,7 +36,7 @@ pub(crate) enum Task {
 /// The inputs that a worker needs to render for one minion: the revisions of the pillar tree and
 /// the minion's data.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Subject {
+pub(crate) struct TaskInputs {
     pub revisions: Revisions,
     pub grains: Map,
     /// The pillar merged before this task, packed into JSON.
@@ -51,13 +51,13 @@ pub(crate) struct Subject {
 
 /// The result of a worker's task. Each kind of task fills only its own fields.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Output {
+pub(crate) struct TaskOutput {
     /// The rendered pillar, packed into JSON.
     pub data: Value,
     /// The estimated memory use of the pillar and its origins, in bytes.
     pub weight: usize,
     /// The locations that set the requested key.
-    pub origins: Vec<Origin>,
+    pub origins: Vec<PillarOrigin>,
     /// The locations where a grain decides who gets pillar data.
     pub exposed: Vec<String>,
     /// The paths that templates have read or looked for, by environment.
@@ -65,13 +65,13 @@ pub(crate) struct Output {
     /// The permit for a large pillar, if the master needed it to decode this message. Always `None`
     /// in the worker.
     #[serde(skip)]
-    pub large_place: Option<OwnedSemaphorePermit>,
+    pub large_permit: Option<OwnedSemaphorePermit>,
 }
 
 /// A request from a worker's templates to the master. The variants mirror the methods of `Tree`,
 /// `Host` and `Decrypt`.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Question {
+pub(crate) enum WorkerRequest {
     Read {
         environment: String,
         path: String,
@@ -104,31 +104,31 @@ pub(crate) enum Question {
 
 /// The master's response to a worker's request.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Answer {
+pub(crate) enum MasterResponse {
     Value(Value),
     Bytes(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
 /// The interface through which templates reach the master, either directly or over a worker's
 /// socket.
-pub(crate) trait Answers: Send + Sync {
+pub(crate) trait MasterAccess: Send + Sync {
     /// Handles one request of a template. The error is a message for the template's author.
-    fn answer(&self, question: Question) -> Result<Answer, String>;
+    fn handle(&self, question: WorkerRequest) -> Result<MasterResponse, String>;
 
     /// Announces that the SLS file at `path` is rendered next.
-    fn begin(&self, _path: &str) {}
+    fn begin_sls(&self, _path: &str) {}
 }
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum ToWorker {
-    Task(Box<Task>),
-    Answer(Result<Answer, String>),
+    Task(Box<WorkerTask>),
+    Answer(Result<MasterResponse, String>),
 }
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum FromWorker {
-    Question(Question),
-    Done(Result<Output, Unrendered>),
+    Question(WorkerRequest),
+    Done(Result<TaskOutput, RenderError>),
 }
 
 impl Encoded for ToWorker {
@@ -139,7 +139,7 @@ impl Encoded for FromWorker {
     const KIND: u8 = 131;
 }
 
-impl Answer {
+impl MasterResponse {
     pub(super) fn into_value(self) -> Value {
         if let Self::Value(value) = self { value } else { Value::Null }
     }
@@ -158,7 +158,10 @@ pub(super) fn send(mut socket: impl Write, message: &impl Encoded) -> io::Result
 /// Receives a message from a worker. Fails if it is longer than [`MESSAGE_BYTES_MAX`].
 ///
 /// A long message is not read until `large` grants its permit, so it waits in the worker's memory.
-pub(super) fn from_worker(mut socket: impl Read, large: &LargePlace) -> io::Result<FromWorker> {
+pub(super) fn receive_from_worker(
+    mut socket: impl Read,
+    large: &LargePillarLimit,
+) -> io::Result<FromWorker> {
     let length = receive_length(&mut socket)?;
     if length > MESSAGE_BYTES_MAX {
         return Err(io::ErrorKind::InvalidData.into());
@@ -167,14 +170,14 @@ pub(super) fn from_worker(mut socket: impl Read, large: &LargePlace) -> io::Resu
     let permit = large.admit(length);
     let mut message = receive_body(socket, length)?;
     if let FromWorker::Done(Ok(output)) = &mut message {
-        output.large_place = permit;
+        output.large_permit = permit;
     }
     Ok(message)
 }
 
 /// Receives a message from the master. There is no size limit, because a result from the mine may
 /// be larger than a pillar.
-pub(super) fn from_master(mut socket: impl Read) -> io::Result<ToWorker> {
+pub(super) fn receive_from_master(mut socket: impl Read) -> io::Result<ToWorker> {
     let length = receive_length(&mut socket)?;
     receive_body(socket, length)
 }

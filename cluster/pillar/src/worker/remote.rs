@@ -4,15 +4,15 @@
 //! Some data takes far more memory in the master than its encoded message does. The worker checks
 //! the size of such data here, before sending it.
 
-use super::protocol::{Answer, Answers, Question, Subject};
-use crate::error::shown;
+use super::protocol::{MasterAccess, MasterResponse, TaskInputs, WorkerRequest};
+use crate::error::sanitize_message;
 use crate::snapshot::Revisions;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use parking_lot::Mutex;
 use saltern_sls::data::pack;
 use saltern_sls::secrets::Secrets;
-use saltern_sls::{Decrypt, Foreign, Host, Minion, Tree, check_sops_keys};
+use saltern_sls::{Decrypt, Host, Minion, SlsSource, Tree, check_sops_keys};
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
 use saltern_wire::value::check_depth;
@@ -44,24 +44,24 @@ type Contents = BTreeMap<String, Option<Vec<u8>>>;
 
 /// A worker's cache of the pillar files at one set of revisions. Each file is requested from the
 /// master only once.
-pub(super) struct Files {
+pub(super) struct CachedFiles {
     pub revisions: Revisions,
-    master: Arc<dyn Answers>,
+    master: Arc<dyn MasterAccess>,
     /// The files read so far, by environment.
     contents: Mutex<BTreeMap<String, Contents>>,
 }
 
 /// The view of the master that the templates of one task have. It forwards their reads and calls to
 /// the master, and records the paths that they use.
-pub(super) struct Remote {
+pub(super) struct MasterProxy {
     pub secrets: Secrets,
-    files: Arc<Files>,
+    files: Arc<CachedFiles>,
     host_access: bool,
     bridge: bool,
     /// The secret strings that the master already knew at the start of the task.
-    given: BTreeSet<String>,
+    initial_secrets: BTreeSet<String>,
     /// The number of secret strings that the master knows so far.
-    told: AtomicUsize,
+    reported_count: AtomicUsize,
     log_lines: AtomicUsize,
     /// The paths that templates have read or looked for, by environment.
     paths: Mutex<BTreeMap<String, BTreeSet<String>>>,
@@ -96,13 +96,13 @@ fn weight(value: &Value) -> usize {
     VALUE_BYTES + within
 }
 
-impl Files {
-    pub(super) fn new(master: Arc<dyn Answers>, revisions: Revisions) -> Self {
+impl CachedFiles {
+    pub(super) fn new(master: Arc<dyn MasterAccess>, revisions: Revisions) -> Self {
         Self { revisions, master, contents: Mutex::default() }
     }
 }
 
-impl Tree for Files {
+impl Tree for CachedFiles {
     fn environments(&self) -> Vec<String> {
         self.revisions.keys().map(ToString::to_string).collect()
     }
@@ -115,7 +115,7 @@ impl Tree for Files {
 
         let response = self
             .master
-            .answer(Question::Read { environment: environment.into(), path: path.into() });
+            .handle(WorkerRequest::Read { environment: environment.into(), path: path.into() });
         let content = response.map_err(io::Error::other)?.into_bytes();
         contents.entry(environment.into()).or_default().insert(path.into(), content.clone());
         Ok(content)
@@ -128,23 +128,23 @@ impl Tree for Files {
 
         let response = self
             .master
-            .answer(Question::List { environment: environment.into() })
+            .handle(WorkerRequest::List { environment: environment.into() })
             .map_err(io::Error::other)?;
         Ok(serde_json::from_value(response.into_value())?)
     }
 }
 
-impl Remote {
-    pub(super) fn new(files: Arc<Files>, subject: &Subject) -> Self {
+impl MasterProxy {
+    pub(super) fn new(files: Arc<CachedFiles>, subject: &TaskInputs) -> Self {
         let secrets = Secrets::default();
-        secrets.give(subject.secrets.clone());
+        secrets.set_named(subject.secrets.clone());
 
         Self {
             files,
             host_access: subject.host_access,
             bridge: subject.bridge,
-            given: secrets.hidden().into_iter().collect(),
-            told: AtomicUsize::new(secrets.len()),
+            initial_secrets: secrets.hidden().into_iter().collect(),
+            reported_count: AtomicUsize::new(secrets.len()),
             log_lines: AtomicUsize::new(0),
             paths: Mutex::default(),
             secrets,
@@ -153,13 +153,13 @@ impl Remote {
 
     /// Sends the master the strings that templates have derived from secrets, so that it masks them
     /// too. Does nothing if there are no new ones. Fails if they are too large.
-    pub(super) fn tell_secrets(&self) -> Result<(), String> {
-        if self.told.load(Ordering::Relaxed) == self.secrets.len() {
+    pub(super) fn report_derived_secrets(&self) -> Result<(), String> {
+        if self.reported_count.load(Ordering::Relaxed) == self.secrets.len() {
             return Ok(());
         }
 
         let mut derived = self.secrets.hidden();
-        derived.retain(|text| !self.given.contains(text));
+        derived.retain(|text| !self.initial_secrets.contains(text));
 
         if derived.iter().map(String::len).sum::<usize>() > DERIVED_BYTES_MAX {
             return Err(format!(
@@ -168,8 +168,8 @@ impl Remote {
             ));
         }
 
-        self.told.store(self.secrets.len(), Ordering::Relaxed);
-        self.ask(Question::Hide(derived)).map(drop)
+        self.reported_count.store(self.secrets.len(), Ordering::Relaxed);
+        self.request(WorkerRequest::Hide(derived)).map(drop)
     }
 
     /// Takes the paths that templates have read or looked for, by environment. Fails if there are
@@ -186,34 +186,35 @@ impl Remote {
 
     /// Records that a template has used `path`. Returns `true` if this is the first use in this
     /// task.
-    fn note(&self, environment: &str, path: &str) -> bool {
+    fn record_path(&self, environment: &str, path: &str) -> bool {
         self.paths.lock().entry(environment.into()).or_default().insert(path.into())
     }
 
-    fn ask(&self, request: Question) -> Result<Value, String> {
-        self.files.master.answer(request).map(Answer::into_value)
+    fn request(&self, request: WorkerRequest) -> Result<Value, String> {
+        self.files.master.handle(request).map(MasterResponse::into_value)
     }
 
     /// Has the master render `sls` with stock Salt, for a renderer that is not built in.
-    fn foreign(&self, minion: &Minion, sls: &Foreign<'_>) -> Result<Value, String> {
-        let data = Box::new([&minion.grains, &minion.pillar, &minion.options, sls.names].map(pack));
+    fn render_with_salt(&self, minion: &Minion, sls: &SlsSource<'_>) -> Result<Value, String> {
+        let data =
+            Box::new([&minion.grains, &minion.pillar, &minion.options, sls.variables].map(pack));
         weigh(data.iter())?;
-        self.tell_secrets()?;
+        self.report_derived_secrets()?;
         let [environment, sls, path, source] =
             [sls.environment, sls.sls, sls.path, sls.source].map(String::from);
-        self.ask(Question::Foreign { environment, sls, path, source, data })
+        self.request(WorkerRequest::Foreign { environment, sls, path, source, data })
     }
 }
 
-impl Tree for Remote {
+impl Tree for MasterProxy {
     fn environments(&self) -> Vec<String> {
         self.files.environments()
     }
 
     fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
         let content = self.files.read(environment, path)?;
-        if self.note(environment, path) && content.is_some() && path.ends_with(".sls") {
-            self.files.master.begin(path);
+        if self.record_path(environment, path) && content.is_some() && path.ends_with(".sls") {
+            self.files.master.begin_sls(path);
         }
         Ok(content)
     }
@@ -225,35 +226,38 @@ impl Tree for Remote {
 
 /// Only requests for files, functions and decryption can fail on the master, and a worker that
 /// loses its master exits. The other methods can therefore ignore errors.
-impl Host for Remote {
-    fn has(&self, function: &str) -> bool {
-        self.ask(Question::Has(function.into())).is_ok_and(|has| has == true)
+impl Host for MasterProxy {
+    fn has_function(&self, function: &str) -> bool {
+        self.request(WorkerRequest::Has(function.into())).is_ok_and(|has| has == true)
     }
 
     fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
         weigh(call.arguments.iter().chain(call.keywords.values()))
             .map_err(saltern_sls::Error::other)?;
-        self.tell_secrets().map_err(saltern_sls::Error::other)?;
-        self.ask(Question::Call(call)).map_err(saltern_sls::Error::other)
+        self.report_derived_secrets().map_err(saltern_sls::Error::other)?;
+        self.request(WorkerRequest::Call(call)).map_err(saltern_sls::Error::other)
     }
 
-    fn render(&self, minion: &Minion, sls: &Foreign<'_>) -> Option<Result<Value, String>> {
-        self.bridge.then(|| self.foreign(minion, sls))
+    fn render(&self, minion: &Minion, sls: &SlsSource<'_>) -> Option<Result<Value, String>> {
+        self.bridge.then(|| self.render_with_salt(minion, sls))
     }
 
     fn now(&self) -> Zoned {
-        let micros = self.ask(Question::Now).unwrap_or_default().as_i64().unwrap_or_default();
+        let micros =
+            self.request(WorkerRequest::Now).unwrap_or_default().as_i64().unwrap_or_default();
         Timestamp::from_microsecond(micros).unwrap_or_default().to_zoned(TimeZone::UTC)
     }
 
     fn random(&self) -> u64 {
-        self.ask(Question::Random).unwrap_or_default().as_u64().unwrap_or_default()
+        self.request(WorkerRequest::Random).unwrap_or_default().as_u64().unwrap_or_default()
     }
 
     fn log(&self, level: &str, message: &str) {
         if self.log_lines.fetch_add(1, Ordering::Relaxed) < LOG_LINES_MAX {
-            let _ = self
-                .ask(Question::Log { level: level.into(), message: shown(message, &self.secrets) });
+            let _ = self.request(WorkerRequest::Log {
+                level: level.into(),
+                message: sanitize_message(message, &self.secrets),
+            });
         }
     }
 
@@ -265,17 +269,17 @@ impl Host for Remote {
         Some(self)
     }
 
-    fn imports(&self, environment: &str, path: &str) {
-        self.note(environment, path);
+    fn record_import(&self, environment: &str, path: &str) {
+        self.record_path(environment, path);
     }
 }
 
-impl Decrypt for Remote {
+impl Decrypt for MasterProxy {
     fn gpg(&self, message: &str) -> Result<Vec<u8>, String> {
         Ok(self
             .files
             .master
-            .answer(Question::Gpg(message.into()))?
+            .handle(WorkerRequest::Gpg(message.into()))?
             .into_bytes()
             .unwrap_or_default())
     }
@@ -284,6 +288,11 @@ impl Decrypt for Remote {
         if !self.host_access {
             check_sops_keys(file).map_err(|error| error.to_string())?;
         }
-        Ok(self.files.master.answer(Question::Sops(file.into()))?.into_bytes().unwrap_or_default())
+        Ok(self
+            .files
+            .master
+            .handle(WorkerRequest::Sops(file.into()))?
+            .into_bytes()
+            .unwrap_or_default())
     }
 }

@@ -1,15 +1,15 @@
 //! Runs tasks inside a worker process, and caches compiled templates for later tasks.
 
-use super::protocol::{Answers, Output, Subject, Task};
-use super::remote::{Files, Remote, weigh};
-use crate::error::Unrendered;
+use super::protocol::{MasterAccess, TaskInputs, TaskOutput, WorkerTask};
+use super::remote::{CachedFiles, MasterProxy, weigh};
+use crate::error::RenderError;
 use crate::snapshot::Revisions;
 use lru::LruCache;
 use saltern_sls::data::{from_json, pack, to_json, unpack};
-use saltern_sls::pillar::{self, Merged, Source};
+use saltern_sls::pillar::{self, MergedPillar, PillarSourceFile};
 use saltern_sls::secrets::Secrets;
-use saltern_sls::{Compiled, Minion, Renderer, check_syntax};
-use saltern_wire::pillar::Origin;
+use saltern_sls::{Minion, Renderer, TemplateCache, check_syntax};
+use saltern_wire::pillar::PillarOrigin;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
@@ -22,44 +22,44 @@ const EXPOSED_MAX: usize = 1000;
 
 /// A worker's task runner, with its cache of files and compiled templates.
 pub(super) struct Templates {
-    master: Arc<dyn Answers>,
-    trees: LruCache<Revisions, (Arc<Files>, Arc<Compiled>)>,
+    master: Arc<dyn MasterAccess>,
+    trees: LruCache<Revisions, (Arc<CachedFiles>, Arc<TemplateCache>)>,
     /// The data of the last rendering. It is freed only after the result has been sent.
-    spent: Option<(Merged, Renderer)>,
+    last_rendering: Option<(MergedPillar, Renderer)>,
 }
 
 impl Templates {
-    pub(super) fn new(master: Arc<dyn Answers>) -> Self {
-        Self { master, trees: LruCache::new(TREES_MAX), spent: None }
+    pub(super) fn new(master: Arc<dyn MasterAccess>) -> Self {
+        Self { master, trees: LruCache::new(TREES_MAX), last_rendering: None }
     }
 
     /// Frees the data of the last task. This is a separate step so that sending the result does not
     /// wait for it.
     pub(super) fn clean_up(&mut self) {
-        self.spent.take();
+        self.last_rendering.take();
     }
 
-    pub(super) fn perform(&mut self, task: Task) -> Result<Output, Unrendered> {
+    pub(super) fn perform(&mut self, task: WorkerTask) -> Result<TaskOutput, RenderError> {
         match task {
-            Task::Render { subject, environment, key } => {
+            WorkerTask::Render { subject, environment, key } => {
                 self.render(subject, environment.as_deref(), key.as_deref())
             }
-            Task::Exposed(subject) => {
+            WorkerTask::Exposed(subject) => {
                 let (renderer, remote) = self.renderer(subject);
-                let found = pillar::exposed(&renderer)
-                    .map_err(|error| Unrendered::of_template(&error, &remote.secrets))?;
+                let found = pillar::find_exposures(&renderer)
+                    .map_err(|error| RenderError::of_template(&error, &remote.secrets))?;
                 let exposed = found
                     .iter()
                     .take(EXPOSED_MAX)
                     .map(|place| remote.secrets.mask(&place.to_string()))
                     .collect();
-                Ok(Output { exposed, ..Output::default() })
+                Ok(TaskOutput { exposed, ..TaskOutput::default() })
             }
-            Task::Syntax { path, content } => {
-                self.master.begin(&path);
+            WorkerTask::Syntax { path, content } => {
+                self.master.begin_sls(&path);
                 check_syntax(&path, &content)
-                    .map_err(|error| Unrendered::of_template(&error, &Secrets::default()))?;
-                Ok(Output::default())
+                    .map_err(|error| RenderError::of_template(&error, &Secrets::default()))?;
+                Ok(TaskOutput::default())
             }
         }
     }
@@ -68,49 +68,49 @@ impl Templates {
     /// also collects the locations that set it.
     fn render(
         &mut self,
-        subject: Subject,
+        subject: TaskInputs,
         environment: Option<&str>,
         key: Option<&str>,
-    ) -> Result<Output, Unrendered> {
+    ) -> Result<TaskOutput, RenderError> {
         let (renderer, remote) = self.renderer(subject);
         let tree = pillar::gather(&renderer, environment)
-            .map_err(|error| Unrendered::of_template(&error, &remote.secrets))?;
-        let origins: Vec<Origin> =
+            .map_err(|error| RenderError::of_template(&error, &remote.secrets))?;
+        let origins: Vec<PillarOrigin> =
             tree.sources.iter().filter_map(|source| origin(source, key?)).collect();
 
         // Check the size before sending, and report derived secrets so that the master can mask
         // them.
         let data = pack(&tree.data);
         let weight = weigh(origins.iter().map(|origin| &origin.value).chain([&data]))
-            .map_err(Unrendered::plainly)?;
-        self.spent = Some((tree, renderer));
-        remote.tell_secrets().map_err(Unrendered::plainly)?;
+            .map_err(RenderError::public_error)?;
+        self.last_rendering = Some((tree, renderer));
+        remote.report_derived_secrets().map_err(RenderError::public_error)?;
 
-        Ok(Output {
+        Ok(TaskOutput {
             data,
             weight,
             origins,
-            files: remote.take_paths().map_err(Unrendered::plainly)?,
-            ..Output::default()
+            files: remote.take_paths().map_err(RenderError::public_error)?,
+            ..TaskOutput::default()
         })
     }
 
     /// Creates a renderer for the minion in `subject`, and returns it with its proxy for the
     /// master.
-    fn renderer(&mut self, subject: Subject) -> (Renderer, Arc<Remote>) {
+    fn renderer(&mut self, subject: TaskInputs) -> (Renderer, Arc<MasterProxy>) {
         let (files, compiled) = self.tree(&subject.revisions);
-        let remote = Arc::new(Remote::new(files, &subject));
+        let remote = Arc::new(MasterProxy::new(files, &subject));
         let [grains, options] =
             [subject.grains, subject.options].map(|map| from_json(&map.into(), false));
         let minion = Minion { grains, pillar: unpack(&subject.pillar), options };
-        (Renderer::sharing(compiled, remote.clone(), remote.clone(), &minion), remote)
+        (Renderer::with_cache(compiled, remote.clone(), remote.clone(), &minion), remote)
     }
 
     /// Returns the files and compiled templates at `revisions`, from the cache if possible.
-    fn tree(&mut self, revisions: &Revisions) -> (Arc<Files>, Arc<Compiled>) {
+    fn tree(&mut self, revisions: &Revisions) -> (Arc<CachedFiles>, Arc<TemplateCache>) {
         let open = || {
-            let files = Arc::new(Files::new(Arc::clone(&self.master), revisions.clone()));
-            (Arc::clone(&files), Arc::new(Compiled::new(files)))
+            let files = Arc::new(CachedFiles::new(Arc::clone(&self.master), revisions.clone()));
+            (Arc::clone(&files), Arc::new(TemplateCache::new(files)))
         };
         self.trees.get_or_insert(revisions.clone(), open).clone()
     }
@@ -118,10 +118,10 @@ impl Templates {
 
 /// Returns the location and the value with which the pillar file `source` sets `key`, or `None` if
 /// it does not set it.
-fn origin(source: &Source, key: &str) -> Option<Origin> {
-    let (location, value) = source.says(key)?;
+fn origin(source: &PillarSourceFile, key: &str) -> Option<PillarOrigin> {
+    let (location, value) = source.lookup(key)?;
     let via = source.via.iter().map(ToString::to_string).collect();
-    Some(Origin {
+    Some(PillarOrigin {
         environment: source.environment.clone(),
         location: location.to_string(),
         via,

@@ -3,14 +3,14 @@
 //! The mirror is only a cache. The files to be served are copied from it into the master's own
 //! repository, and only these files are replicated.
 
-use super::refs::{Mapping, Refs};
-use crate::publish::{Sources, blocking, failure, invalid};
-use crate::spool::Room;
+use super::refs::{RefMapping, Refs};
+use crate::publish::{Sources, blocking, invalid, repository_error_to_api};
+use crate::spool::SpaceAllowance;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rustix::process::{Pid, Signal, kill_process_group};
 use saltern_config::sources::Remote;
 use saltern_consensus::pki::{Credentials, secrets};
-use saltern_repository::layer::{self, Import, Imported};
+use saltern_repository::layer::{self, ImportOptions, Imported};
 use saltern_repository::{GitRepository, Repository, RepositoryError, View, read_commit};
 use saltern_wire::api::ApiError;
 use saltern_wire::files::{ObjectId, TreeKind};
@@ -25,11 +25,11 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, Command};
 
 /// The timeout for git commands that only read refs.
-const LIST_WITHIN: Duration = Duration::from_secs(30);
-const FETCH_WITHIN: Duration = Duration::from_secs(1800);
+const LIST_TIMEOUT: Duration = Duration::from_secs(30);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// The interval between checks of the free disk space while git runs.
-const ROOM_EVERY: Duration = Duration::from_secs(1);
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The maximum size of git's output, in bytes. This limits the list of refs.
 const OUTPUT_BYTES_MAX: u64 = 16 << 20;
@@ -61,7 +61,7 @@ pub(super) struct Mirror {
 
 /// A ref that was fetched from a remote and stored as a layer (a commit with only the files to
 /// serve) in this master's own repository.
-pub(super) struct Fetched {
+pub(super) struct FetchedLayer {
     /// The remote's commit.
     pub(super) commit: ObjectId,
     /// The commit of the layer that was made from it.
@@ -103,10 +103,10 @@ impl Mirror {
 
     /// Lists the branches and tags of the remote with `git ls-remote`.
     pub(super) async fn list(&mut self, sources: &Sources) -> Result<Refs, ApiError> {
-        self.prepare().await?;
+        self.recreate_if_needed().await?;
         let arguments =
-            ["ls-remote", "--heads", "--tags", self.upload_pack(), "--", &self.remote.url];
-        Ok(Refs::parse(&self.run(sources, &arguments, LIST_WITHIN).await?))
+            ["ls-remote", "--heads", "--tags", self.upload_pack_option(), "--", &self.remote.url];
+        Ok(Refs::parse(&self.run_git(sources, &arguments, LIST_TIMEOUT).await?))
     }
 
     /// Fetches `reference` from the remote, and copies the directory that `mapping` selects into
@@ -115,9 +115,9 @@ impl Mirror {
         &mut self,
         sources: &Sources,
         reference: &str,
-        mapping: &Mapping,
-    ) -> Result<Fetched, ApiError> {
-        self.prepare().await?;
+        mapping: &RefMapping,
+    ) -> Result<FetchedLayer, ApiError> {
+        self.recreate_if_needed().await?;
 
         // The count stays `None` if git fails or is cancelled, so the mirror is then recreated.
         let fetches = self.fetches.take();
@@ -125,18 +125,19 @@ impl Mirror {
         let refspec = format!("+{reference}:{reference}");
         let options =
             ["fetch", "--quiet", "--keep", "--depth=1", "--no-tags", "--no-recurse-submodules"];
-        self.run(
+        self.run_git(
             sources,
-            &[&options[..], &[self.upload_pack(), "--", &self.remote.url, &refspec]].concat(),
-            FETCH_WITHIN,
+            &[&options[..], &[self.upload_pack_option(), "--", &self.remote.url, &refspec]]
+                .concat(),
+            FETCH_TIMEOUT,
         )
         .await?;
 
         let commit = self
-            .run(
+            .run_git(
                 sources,
                 &["rev-parse", "--verify", &format!("{reference}^{{commit}}")],
-                LIST_WITHIN,
+                LIST_TIMEOUT,
             )
             .await?;
         let commit = commit.trim().parse().map_err(invalid)?;
@@ -146,7 +147,7 @@ impl Mirror {
         // Build the layer in the mirror. The permit to walk a tree moves into the blocking task,
         // which keeps running if this future is cancelled.
         let mirror: Arc<dyn Repository> = self.repository.clone();
-        let permit = sources.turn_to_walk(None).await?;
+        let permit = sources.acquire_walk_slot(None).await?;
         let (fetched, ids) =
             blocking(move || import(&mirror, commit, &mapping).inspect(|_| drop(permit))).await?;
         self.copy_out(sources, ids).await?;
@@ -156,25 +157,26 @@ impl Mirror {
     /// Copies those of the objects `ids` that the master's repository lacks from the mirror into
     /// it. Fails if there is not enough space for them.
     async fn copy_out(&self, sources: &Sources, ids: Vec<ObjectId>) -> Result<(), ApiError> {
-        let missing = sources.with(self.tree, move |repository| repository.missing(&ids)).await?;
+        let missing =
+            sources.with_repository(self.tree, move |repository| repository.missing(&ids)).await?;
         if missing.is_empty() {
             return Ok(());
         }
 
         let mirror = Arc::clone(&self.repository);
-        let mut pack = tempfile::tempfile_in(&sources.data_dir).map_err(failure)?;
+        let mut pack = tempfile::tempfile_in(&sources.data_dir).map_err(repository_error_to_api)?;
         let mut pack =
             blocking(move || mirror.pack_objects(&missing, &mut pack).map(|()| pack)).await?;
-        Room::of(sources, self.tree, None)
+        SpaceAllowance::of(sources, self.tree, None)
             .await?
-            .require(pack.stream_position().map_err(failure)?)?;
-        pack.rewind().map_err(failure)?;
-        sources.with(self.tree, move |repository| repository.unpack(&mut pack)).await
+            .require(pack.stream_position().map_err(repository_error_to_api)?)?;
+        pack.rewind().map_err(repository_error_to_api)?;
+        sources.with_repository(self.tree, move |repository| repository.unpack(&mut pack)).await
     }
 
     /// Recreates the mirror if it is missing, may hold stale locks, or has reached `FETCHES_MAX`
     /// fetches.
-    async fn prepare(&mut self) -> Result<(), ApiError> {
+    async fn recreate_if_needed(&mut self) -> Result<(), ApiError> {
         if self.fetches.is_none_or(|count| count >= FETCHES_MAX) || !self.repository.path().exists()
         {
             let mirror = Arc::clone(&self.repository);
@@ -188,7 +190,7 @@ impl Mirror {
     ///
     /// A repository on this machine belongs to a different user than the master. Git reads such a
     /// repository only if `safe.directory` allows it.
-    fn upload_pack(&self) -> &'static str {
+    fn upload_pack_option(&self) -> &'static str {
         let is_local = self.remote.url.starts_with('/') || self.remote.url.starts_with("file://");
         if is_local {
             "--upload-pack=git -c 'safe.directory=*' upload-pack"
@@ -200,7 +202,7 @@ impl Mirror {
     /// Runs git in the mirror with the remote's credentials, and returns its standard output.
     ///
     /// Fails if git fails, prints too much, runs longer than `timeout`, or fills the disk.
-    async fn run(
+    async fn run_git(
         &self,
         sources: &Sources,
         arguments: &[&str],
@@ -220,29 +222,29 @@ impl Mirror {
         );
         let finished = async {
             let (output, errors) =
-                tokio::join!(read(git.0.stdout.take()), read(git.0.stderr.take()));
+                tokio::join!(read_pipe(git.0.stdout.take()), read_pipe(git.0.stderr.take()));
             (git.0.wait().await, output, errors)
         };
 
         tokio::select! {
             (status, output, errors) = finished => {
                 let is_complete =
-                    status.map_err(failure)?.success() && (output.len() as u64) < OUTPUT_BYTES_MAX;
-                if is_complete { Ok(output) } else { Err(invalid(explain(&errors))) }
+                    status.map_err(repository_error_to_api)?.success() && (output.len() as u64) < OUTPUT_BYTES_MAX;
+                if is_complete { Ok(output) } else { Err(invalid(git_error_message(&errors))) }
             }
-            Err(full) = self.watch_room(sources) => Err(full),
+            Err(full) = self.watch_free_space(sources) => Err(full),
             () = tokio::time::sleep(timeout) => {
-                Err(invalid(explain(&format!("no answer within {} s", timeout.as_secs()))))
+                Err(invalid(git_error_message(&format!("no answer within {} s", timeout.as_secs()))))
             }
         }
     }
 
     /// Polls the free disk space, and returns an error once only the reserve is left. Never returns
     /// `Ok`. This stops a remote that sends data without end.
-    async fn watch_room(&self, sources: &Sources) -> Result<(), ApiError> {
+    async fn watch_free_space(&self, sources: &Sources) -> Result<(), ApiError> {
         loop {
-            tokio::time::sleep(ROOM_EVERY).await;
-            Room::of(sources, self.tree, None).await?.require(1)?;
+            tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
+            SpaceAllowance::of(sources, self.tree, None).await?.require(1)?;
         }
     }
 
@@ -293,8 +295,9 @@ impl Mirror {
             let Some(content) = content else { continue };
             // The file goes into the mirror's directory. No symbolic link may reach that directory,
             // and the next master process wipes it.
-            let mut file = NamedTempFile::new_in(self.repository.path()).map_err(failure)?;
-            writeln!(file, "{}", content.trim_end()).map_err(failure)?;
+            let mut file =
+                NamedTempFile::new_in(self.repository.path()).map_err(repository_error_to_api)?;
+            writeln!(file, "{}", content.trim_end()).map_err(repository_error_to_api)?;
             command.env(variable, file.path());
             files.push(file);
         }
@@ -308,22 +311,25 @@ impl Mirror {
 fn import(
     mirror: &Arc<dyn Repository>,
     commit: ObjectId,
-    mapping: &Mapping,
-) -> Result<(Fetched, Vec<ObjectId>), RepositoryError> {
-    let import =
-        Import { root: &mapping.root, mountpoint: &mapping.mountpoint, keeps_history: false };
+    mapping: &RefMapping,
+) -> Result<(FetchedLayer, Vec<ObjectId>), RepositoryError> {
+    let import = ImportOptions {
+        root: &mapping.root,
+        mountpoint: &mapping.mountpoint,
+        keeps_history: false,
+    };
     let Imported { layer, notes, .. } = layer::from_commit(mirror, commit, import)?;
     let view = View::open(Arc::clone(mirror), layer)?;
     let mut ids = BTreeSet::from([layer, read_commit(&**mirror, layer)?.tree, view.root().files]);
     ids.extend(layer::check(&view)?.listing.values().map(|entry| entry.id));
     Ok((
-        Fetched { commit, layer, subject: read_commit(&**mirror, commit)?.subject, notes },
+        FetchedLayer { commit, layer, subject: read_commit(&**mirror, commit)?.subject, notes },
         Vec::from_iter(ids),
     ))
 }
 
 /// Reads up to `OUTPUT_BYTES_MAX` bytes from a pipe of git, as text.
-async fn read(pipe: Option<impl AsyncRead + Unpin>) -> String {
+async fn read_pipe(pipe: Option<impl AsyncRead + Unpin>) -> String {
     let mut bytes = Vec::new();
     if let Some(pipe) = pipe {
         // A read error can be ignored, because a broken pipe makes git itself fail.
@@ -334,7 +340,7 @@ async fn read(pipe: Option<impl AsyncRead + Unpin>) -> String {
 
 /// Builds an error message from the first lines of git's standard error, followed by advice on how
 /// to fix the problem.
-fn explain(errors: &str) -> String {
+fn git_error_message(errors: &str) -> String {
     let remedies = [
         (
             "Host key verification failed",

@@ -13,9 +13,9 @@
 mod mirror;
 mod refs;
 
-use crate::publish::{Change, Sources, invalid};
-use mirror::{Fetched, Mirror};
-use refs::{Mapping, Refs};
+use crate::publish::{SourceChange, Sources, invalid};
+use mirror::{FetchedLayer, Mirror};
+use refs::{RefMapping, Refs};
 use saltern_consensus::pki::Credentials;
 use saltern_fileserver::Repositories;
 use saltern_wire::api::ApiError;
@@ -35,7 +35,7 @@ pub(crate) struct Remotes {
 }
 
 /// The result of listing a remote: its refs, and the environments that it may serve.
-type Listed = Result<(Refs, BTreeSet<Environment>), ApiError>;
+type RemoteListing = Result<(Refs, BTreeSet<Environment>), ApiError>;
 
 impl Remotes {
     /// Creates a mirror for each remote of `tree`. Also records a digest of their configuration,
@@ -59,7 +59,7 @@ impl Remotes {
     }
 
     /// Returns the configuration key that lists these remotes.
-    pub(crate) fn key(&self) -> &'static str {
+    pub(crate) fn config_key(&self) -> &'static str {
         if self.tree == TreeKind::Files { "gitfs_remotes" } else { "git_pillar" }
     }
 
@@ -81,15 +81,16 @@ impl Remotes {
             .filter(|record| record.tree == tree);
 
         let mut seen: BTreeMap<_, _> = records
-            .map(|record| (record.name.clone(), sources.of_kind(tree, &record.name, KIND)))
+            .map(|record| (record.name.clone(), sources.sources_of_kind(tree, &record.name, KIND)))
             .collect();
 
         // List the remotes, and add the environments that are new.
         let mut listings = Vec::new();
         let mut failures = Vec::new();
         for mirror in &mut self.mirrors {
-            let listing =
-                list(mirror, sources).await.map_err(|failure| about(&mirror.remote.url, failure));
+            let listing = list_remote(mirror, sources)
+                .await
+                .map_err(|failure| with_subject(&mirror.remote.url, failure));
             for environment in listing.iter().flat_map(|(_, environments)| environments) {
                 seen.entry(environment.clone()).or_default();
             }
@@ -102,11 +103,11 @@ impl Remotes {
             let no_layers = Vec::new();
             let subject = "the remotes changed".into();
             let notes = Vec::new();
-            let change = Change {
+            let change = SourceChange {
                 tree,
                 environment,
                 kind: KIND,
-                seen,
+                expected: seen,
                 sources: no_layers,
                 subject,
                 forced: false,
@@ -127,15 +128,15 @@ impl Remotes {
     async fn update_environment(
         &mut self,
         sources: &Sources,
-        listings: &[Listed],
-        mut change: Change,
+        listings: &[RemoteListing],
+        mut change: SourceChange,
     ) -> Vec<ApiError> {
-        let _writing = sources.files.writing(self.tree).await;
+        let _writing = sources.files.block_collection(self.tree).await;
         let environment = change.environment.clone();
         let mut failures = Vec::new();
 
         // If no reachable master holds the current revision, its layers must be fetched again.
-        let is_lost = !change.seen.is_empty() && sources.is_lost(self.tree, &environment).await;
+        let is_lost = !change.expected.is_empty() && sources.is_lost(self.tree, &environment).await;
 
         // A layer from a remote that this master lacks may come from another master's
         // configuration. Dropping it is safe only if all masters have the same remotes.
@@ -151,30 +152,33 @@ impl Remotes {
 
         // Collect each remote's layer. `is_settled` means that the published layers are intact and
         // all come from this master's remotes.
-        let is_settled = !change.seen.is_empty() && unknown_layer.is_none() && !is_lost;
+        let is_settled = !change.expected.is_empty() && unknown_layer.is_none() && !is_lost;
         for (index, (mirror, listing)) in self.mirrors.iter_mut().zip(listings).enumerate() {
-            let Some(mapping) = Mapping::of(&mirror.remote, &environment) else { continue };
+            let Some(mapping) = RefMapping::of(&mirror.remote, &environment) else { continue };
             let rank = sources.config.rank(self.tree, KIND, index);
             let previous =
-                change.seen.iter().find(|source| source.name == mapping.name && !is_lost);
+                change.expected.iter().find(|source| source.name == mapping.name && !is_lost);
             let previous = previous.map(|source| Source { rank, ..source.clone() });
-            let fetched = match step(listing, &environment, &mapping, previous.as_ref(), is_settled)
-            {
-                Step::Drop => continue,
-                Step::Wait => return failures,
-                Step::Keep => None,
-                Step::Absent => Some(Err(invalid(format!(
-                    "it has no branch or tag {}: correct its options",
-                    mapping.candidates.join(" or ")
-                )))),
-                Step::Fetch(reference) => Some(mirror.fetch(sources, &reference, &mapping).await),
-            };
+            let fetched =
+                match choose_action(listing, &environment, &mapping, previous.as_ref(), is_settled)
+                {
+                    LayerAction::Drop => continue,
+                    LayerAction::Wait => return failures,
+                    LayerAction::Keep => None,
+                    LayerAction::RefMissing => Some(Err(invalid(format!(
+                        "it has no branch or tag {}: correct its options",
+                        mapping.candidates.join(" or ")
+                    )))),
+                    LayerAction::Fetch(reference) => {
+                        Some(mirror.fetch(sources, &reference, &mapping).await)
+                    }
+                };
 
             // Use the new layer, or else the previous one. A failed fetch without a previous layer
             // leaves the environment unpublished.
             match fetched {
                 None => change.sources.extend(previous),
-                Some(Ok(Fetched { commit, layer, subject, notes })) => {
+                Some(Ok(FetchedLayer { commit, layer, subject, notes })) => {
                     change.sources.push(Source {
                         kind: KIND,
                         name: mapping.name,
@@ -188,22 +192,24 @@ impl Remotes {
                     change.notes.extend(notes);
                 }
                 Some(Err(failure)) => {
-                    failures
-                        .push(about(&format!("{} for {environment}", mirror.remote.url), failure));
+                    failures.push(with_subject(
+                        &format!("{} for {environment}", mirror.remote.url),
+                        failure,
+                    ));
                     let Some(previous) = previous else { return failures };
                     change.sources.push(previous);
                 }
             }
         }
 
-        if change.sources != change.seen || is_lost {
+        if change.sources != change.expected || is_lost {
             match sources.publish(change).await {
                 Ok(pushed) => {
                     for warning in &pushed.warnings {
-                        tracing::warn!("{}: {warning}", self.key());
+                        tracing::warn!("{}: {warning}", self.config_key());
                     }
                 }
-                Err(failure) => failures.push(about(environment.as_str(), failure)),
+                Err(failure) => failures.push(with_subject(environment.as_str(), failure)),
             }
         }
 
@@ -212,18 +218,23 @@ impl Remotes {
 
     /// Returns the name of a published layer that none of this master's remotes would produce, if
     /// there is such a layer.
-    fn unknown_layer(&self, change: &Change) -> Option<String> {
+    fn unknown_layer(&self, change: &SourceChange) -> Option<String> {
         let mappings = self
             .mirrors
             .iter()
-            .filter_map(|mirror| Mapping::of(&mirror.remote, &change.environment));
+            .filter_map(|mirror| RefMapping::of(&mirror.remote, &change.environment));
         let known: BTreeSet<_> = mappings.map(|mapping| mapping.name).collect();
-        change.seen.iter().map(|source| &source.name).find(|name| !known.contains(*name)).cloned()
+        change
+            .expected
+            .iter()
+            .map(|source| &source.name)
+            .find(|name| !known.contains(*name))
+            .cloned()
     }
 }
 
 /// The action to take for one remote in one environment.
-enum Step {
+enum LayerAction {
     /// The remote does not serve the environment, so it gets no layer.
     Drop,
     /// The remote keeps its previous layer, if it has one.
@@ -231,7 +242,7 @@ enum Step {
     /// The remote is unreachable, and the environment would be incomplete without it.
     Wait,
     /// A required branch or tag is missing on the remote.
-    Absent,
+    RefMissing,
     /// The ref with this name is new or has moved, and must be fetched.
     Fetch(String),
 }
@@ -242,38 +253,38 @@ enum Step {
 /// `is_settled` means that the environment was published before with this master's remotes. A
 /// remote without a previous layer is then known not to serve it, so there is no need to wait for
 /// that remote while it is unreachable.
-fn step(
-    listing: &Listed,
+fn choose_action(
+    listing: &RemoteListing,
     environment: &Environment,
-    mapping: &Mapping,
+    mapping: &RefMapping,
     previous: Option<&Source>,
     is_settled: bool,
-) -> Step {
+) -> LayerAction {
     let is_base = *environment == Environment::base();
     let Ok((refs, environments)) = listing else {
         return if previous.is_none() && (!is_settled || mapping.is_explicit) {
-            Step::Wait
+            LayerAction::Wait
         } else {
-            Step::Keep
+            LayerAction::Keep
         };
     };
 
     match refs.find(mapping).filter(|_| environments.contains(environment)) {
         Some((_, commit)) if previous.is_some_and(|previous| previous.commit == Some(commit)) => {
-            Step::Keep
+            LayerAction::Keep
         }
-        Some((reference, _)) => Step::Fetch(reference),
-        None if mapping.is_explicit || (is_base && previous.is_some()) => Step::Absent,
-        None => Step::Drop,
+        Some((reference, _)) => LayerAction::Fetch(reference),
+        None if mapping.is_explicit || (is_base && previous.is_some()) => LayerAction::RefMissing,
+        None => LayerAction::Drop,
     }
 }
 
 /// Lists the refs of a remote and the environments that its options let it serve. Fails if there
 /// are more than `ENVIRONMENTS_MAX` environments.
-async fn list(mirror: &mut Mirror, sources: &Sources) -> Listed {
+async fn list_remote(mirror: &mut Mirror, sources: &Sources) -> RemoteListing {
     let refs = mirror.list(sources).await?;
     let mut environments = refs.environments(&mirror.remote);
-    environments.retain(|environment| Mapping::of(&mirror.remote, environment).is_some());
+    environments.retain(|environment| RefMapping::of(&mirror.remote, environment).is_some());
     if environments.len() > ENVIRONMENTS_MAX {
         return Err(invalid(format!(
             "it has more than {ENVIRONMENTS_MAX} environments: choose some by saltenv_whitelist"
@@ -283,6 +294,6 @@ async fn list(mirror: &mut Mirror, sources: &Sources) -> Listed {
 }
 
 /// Prefixes the message of `failure` with `subject`.
-fn about(subject: &str, failure: ApiError) -> ApiError {
+fn with_subject(subject: &str, failure: ApiError) -> ApiError {
     ApiError { message: format!("{subject}: {}", failure.message), ..failure }
 }

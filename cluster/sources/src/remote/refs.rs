@@ -12,7 +12,7 @@ pub(super) struct Refs(BTreeMap<String, ObjectId>);
 /// The rule for serving one environment from one remote: which ref to use, and which directory of
 /// it.
 #[derive(Clone)]
-pub(super) struct Mapping {
+pub(super) struct RefMapping {
     /// The name under which the remote's files are published. It includes the configured ref, root
     /// and mountpoint, so it changes whenever the same commit would produce different files.
     pub(super) name: String,
@@ -55,7 +55,7 @@ impl Refs {
         // of its own.
         let configured = || remote.options.saltenv.keys().cloned().chain([Environment::base()]);
         let used_refs: Vec<_> = configured()
-            .filter_map(|name| Some(self.find(&Mapping::unfiltered(remote, &name))?.0))
+            .filter_map(|name| Some(self.find(&RefMapping::unfiltered(remote, &name))?.0))
             .collect();
         let unused_refs = || self.0.keys().filter(|name| !used_refs.contains(name));
         let names = prefixes
@@ -65,7 +65,7 @@ impl Refs {
 
     /// Returns the full name and the commit of the first candidate ref of `mapping` that exists.
     /// Branches take precedence over tags.
-    pub(super) fn find(&self, mapping: &Mapping) -> Option<(String, ObjectId)> {
+    pub(super) fn find(&self, mapping: &RefMapping) -> Option<(String, ObjectId)> {
         let full_names =
             |kind| mapping.candidates.iter().map(move |name| format!("refs/{kind}/{name}"));
         full_names("heads")
@@ -74,7 +74,7 @@ impl Refs {
     }
 }
 
-impl Mapping {
+impl RefMapping {
     /// Returns the mapping of `remote` for `environment`, or `None` if the remote's options
     /// (whitelist, blacklist, `disable_saltenv_mapping`) exclude the environment.
     pub(super) fn of(remote: &Remote, environment: &Environment) -> Option<Self> {
@@ -153,7 +153,7 @@ mod tests {
         let refs = Refs(names.map(|name| (format!("refs/{name}"), ObjectId([1; 20]))).into());
 
         let describe = |environment: Environment| {
-            let (reference, _) = refs.find(&Mapping::of(remote, &environment)?)?;
+            let (reference, _) = refs.find(&RefMapping::of(remote, &environment)?)?;
             Some(format!("{environment}={}", reference.trim_start_matches("refs/")))
         };
         refs.environments(remote).into_iter().filter_map(describe).collect()
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn an_annotated_tag_stands_for_its_commit() {
+    fn an_annotated_tag_resolves_to_its_commit() {
         let tag = ObjectId([1; 20]);
         let commit = ObjectId([2; 20]);
 

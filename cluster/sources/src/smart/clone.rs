@@ -4,9 +4,9 @@
 //! branches of the replicated state, and reads its objects from the master's repository.
 
 use super::{BASE_BRANCHES, Service, branches};
-use crate::publish::{Pusher, Sources, failure, git, invalid};
+use crate::publish::{Pusher, Sources, as_git_repository, invalid, repository_error_to_api};
 use crate::spool::read_part;
-use crate::turns::Turn;
+use crate::turns::WorkSlot;
 use saltern_repository::GitRepository;
 use saltern_wire::api::ApiError;
 use saltern_wire::files::{ObjectId, TreeKind};
@@ -28,20 +28,20 @@ const REQUEST_BYTES_MAX: u64 = 4 << 20;
 
 /// The time limit for one response. It is enough to send a repository of the maximum size at 3
 /// MB/s.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2 * 3600);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// The standard output of a running `git upload-pack`. Dropping it kills the process.
-struct Output {
+struct UploadPackOutput {
     stdout: ChildStdout,
     deadline: Pin<Box<Sleep>>,
     /// The process, its temporary repository and the reader's permit, which all last as long as the
     /// response.
-    _owned: (Child, TempDir, Turn),
+    _owned: (Child, TempDir, WorkSlot),
 }
 
-impl AsyncRead for Output {
+impl AsyncRead for UploadPackOutput {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -65,7 +65,7 @@ pub async fn upload_pack(
     tree: TreeKind,
     body: impl AsyncRead + Unpin,
 ) -> Result<Box<dyn AsyncRead + Send + Unpin>, ApiError> {
-    let permit = sources.turn_to_read(reader, tree).await?;
+    let permit = sources.acquire_read_slot(reader, tree).await?;
     let mut request = read_part(body, REQUEST_BYTES_MAX).await?;
     if request.starts_with(&GZIP_MAGIC) {
         let compressed = std::mem::take(&mut request);
@@ -74,7 +74,7 @@ pub async fn upload_pack(
             .read_to_end(&mut request);
         decompressed.map_err(|error| invalid(format!("the request is not gzip: {error}")))?;
     }
-    Ok(Box::new(start(sources, tree, permit, &[], &request).await?))
+    Ok(Box::new(spawn_upload_pack(sources, tree, permit, &[], &request).await?))
 }
 
 /// Returns the list of refs that `git upload-pack` advertises to a client that wants to fetch.
@@ -83,27 +83,28 @@ pub(super) async fn advertise(
     reader: &Pusher,
     tree: TreeKind,
 ) -> Result<Vec<u8>, ApiError> {
-    let permit = sources.turn_to_read(reader, tree).await?;
+    let permit = sources.acquire_read_slot(reader, tree).await?;
     let mut refs = Vec::new();
-    start(sources, tree, permit, &["--advertise-refs"], &[])
+    spawn_upload_pack(sources, tree, permit, &["--advertise-refs"], &[])
         .await?
         .read_to_end(&mut refs)
         .await
-        .map_err(failure)?;
+        .map_err(repository_error_to_api)?;
     Ok(refs)
 }
 
 /// Starts `git upload-pack` with `options` on a temporary repository that has the pushed branches
 /// of `tree`. The process reads `request` as its input.
-async fn start(
+async fn spawn_upload_pack(
     sources: &Sources,
     tree: TreeKind,
-    permit: Turn,
+    permit: WorkSlot,
     options: &[&str],
     request: &[u8],
-) -> Result<Output, ApiError> {
+) -> Result<UploadPackOutput, ApiError> {
     let branches = branches(sources, tree, Service::UploadPack).await?;
-    let (dir, input) = lay_out(&branches, request).map_err(failure)?;
+    let (dir, input) =
+        create_temporary_repository(&branches, request).map_err(repository_error_to_api)?;
     let mut command = Command::from(GitRepository::open(&dir).command(&[
         "upload-pack",
         "--stateless-rpc",
@@ -114,23 +115,29 @@ async fn start(
     if !branches.is_empty() {
         command.env(
             "GIT_OBJECT_DIRECTORY",
-            git(sources.files.repository(tree)).map_err(failure)?.path().join("objects"),
+            as_git_repository(sources.files.repository(tree))
+                .map_err(repository_error_to_api)?
+                .path()
+                .join("objects"),
         );
     }
 
     command.args(options).arg(dir.path()).stdin(input).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut child = command.kill_on_drop(true).spawn().map_err(failure)?;
+    let mut child = command.kill_on_drop(true).spawn().map_err(repository_error_to_api)?;
     let Some(stdout) = child.stdout.take() else { unreachable!("it is piped") };
-    Ok(Output {
+    Ok(UploadPackOutput {
         stdout,
-        deadline: Box::pin(tokio::time::sleep(ANSWER_WITHIN)),
+        deadline: Box::pin(tokio::time::sleep(RESPONSE_TIMEOUT)),
         _owned: (child, dir, permit),
     })
 }
 
 /// Creates a temporary git repository that contains only the refs `branches`. Returns its
 /// directory, and an open file with the content of `request`.
-fn lay_out(branches: &BTreeMap<String, ObjectId>, request: &[u8]) -> io::Result<(TempDir, File)> {
+fn create_temporary_repository(
+    branches: &BTreeMap<String, ObjectId>,
+    request: &[u8],
+) -> io::Result<(TempDir, File)> {
     let dir = TempDir::with_prefix("saltern-refs-")?;
     let path = |name| dir.path().join(name);
     ["objects", "refs"].into_iter().try_for_each(|name| fs::create_dir(path(name)))?;

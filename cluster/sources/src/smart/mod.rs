@@ -54,7 +54,7 @@ pub async fn advertise(
 ) -> Result<Vec<u8>, ApiError> {
     let refs = match service {
         Service::ReceivePack => {
-            require_any_right(sources, pusher, tree).await?;
+            require_any_push_permission(sources, pusher, tree).await?;
             protocol::advertise(&branches(sources, tree, service).await?)
         }
         Service::UploadPack => clone::advertise(sources, pusher, tree).await?,
@@ -70,15 +70,15 @@ pub async fn advertise(
 
 /// Fails with `Forbidden` unless `pusher` may push to at least one environment of `tree`. A refusal
 /// is written to the audit log.
-async fn require_any_right(
+async fn require_any_push_permission(
     sources: &Sources,
     pusher: &Pusher,
     tree: TreeKind,
 ) -> Result<(), ApiError> {
-    if pusher.grant.pushes_to(tree) {
+    if pusher.grant.can_push_to_tree(tree) {
         Ok(())
     } else {
-        sources.permit(pusher, tree, &Environment::base(), false).await
+        sources.require_push_permission(pusher, tree, &Environment::base(), false).await
     }
 }
 

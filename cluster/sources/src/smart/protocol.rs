@@ -25,7 +25,7 @@ const ABSENT: ObjectId = ObjectId([0; 20]);
 
 /// The change that a push requests for one ref.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Update {
+pub struct RefUpdate {
     /// The full name of the ref, such as `refs/heads/main`.
     pub reference: String,
     /// The commit that the client expects the ref to point to. `None` if the ref is new.
@@ -36,16 +36,16 @@ pub struct Update {
 
 /// The commands at the start of a `git push` request, before the pack with the objects.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Commands {
+pub struct PushCommands {
     /// The requested changes of refs.
-    pub updates: Vec<Update>,
+    pub updates: Vec<RefUpdate>,
     /// Whether the client supports side bands, over which it receives messages to show to the user.
     pub has_side_band: bool,
     /// Whether the client is a shallow clone, which lacks part of its history.
     pub is_shallow: bool,
 }
 
-impl Commands {
+impl PushCommands {
     /// Parses the commands at the start of a push request, and returns them with the remaining
     /// bytes.
     ///
@@ -61,14 +61,14 @@ impl Commands {
             let digits = std::str::from_utf8(bytes.get(..4)?).ok()?;
             let length = usize::from_str_radix(digits, 16).ok()?;
             let text = std::str::from_utf8(bytes.get(4..length)?).ok()?;
-            commands.take(text.trim_end_matches('\n'))?;
+            commands.add_line(text.trim_end_matches('\n'))?;
             bytes = &bytes[length..];
         }
         None
     }
 
     /// Adds the command in `line`. Returns `None` if the line is malformed.
-    fn take(&mut self, line: &str) -> Option<()> {
+    fn add_line(&mut self, line: &str) -> Option<()> {
         let (command, capabilities) = line.split_once('\0').unwrap_or((line, ""));
         self.has_side_band |= capabilities.split(' ').any(|word| word == "side-band-64k");
 
@@ -76,7 +76,11 @@ impl Commands {
         match command.split(' ').collect::<Vec<_>>()[..] {
             ["shallow", _] => self.is_shallow = true,
             [old, new, name] if name.len() <= TEXT_MAX && !name.contains(char::is_control) => {
-                self.updates.push(Update { reference: name.into(), old: id(old)?, new: id(new)? });
+                self.updates.push(RefUpdate {
+                    reference: name.into(),
+                    old: id(old)?,
+                    new: id(new)?,
+                });
             }
             _ => return None,
         }
@@ -90,7 +94,7 @@ impl Commands {
     pub fn report(&self, outcomes: &[Result<String, String>]) -> Vec<u8> {
         let mut status = line(b"unpack ok\n");
         let mut messages = String::new();
-        for (Update { reference, .. }, outcome) in self.updates.iter().zip(outcomes) {
+        for (RefUpdate { reference, .. }, outcome) in self.updates.iter().zip(outcomes) {
             let ref_status = match outcome {
                 Ok(_) => format!("ok {reference}\n"),
                 Err(_) if self.has_side_band => format!("ng {reference} see above\n"),
@@ -154,8 +158,8 @@ mod tests {
         lines.iter().flat_map(|text| line(text.as_bytes())).chain(FLUSH.iter().copied()).collect()
     }
 
-    fn update(reference: &str, old: Option<ObjectId>, new: Option<ObjectId>) -> Update {
-        Update { reference: reference.into(), old, new }
+    fn update(reference: &str, old: Option<ObjectId>, new: Option<ObjectId>) -> RefUpdate {
+        RefUpdate { reference: reference.into(), old, new }
     }
 
     #[test]
@@ -167,13 +171,13 @@ mod tests {
         ]);
         bytes.extend(b"PACK");
 
-        let (commands, pack) = Commands::parse(&bytes).unwrap();
+        let (commands, pack) = PushCommands::parse(&bytes).unwrap();
 
         let updates = vec![
             update("refs/heads/dev", None, Some(NEW)),
             update("refs/heads/main", Some(OLD), None),
         ];
-        assert_eq!(commands, Commands { updates, has_side_band: true, is_shallow: true });
+        assert_eq!(commands, PushCommands { updates, has_side_band: true, is_shallow: true });
         assert_eq!(pack, b"PACK");
     }
 
@@ -190,7 +194,7 @@ mod tests {
         ];
 
         for bytes in malformed {
-            assert_eq!(Commands::parse(&bytes), None, "{}", bytes.escape_ascii());
+            assert_eq!(PushCommands::parse(&bytes), None, "{}", bytes.escape_ascii());
         }
     }
 
@@ -198,14 +202,14 @@ mod tests {
     fn the_number_of_refs_in_a_push_is_bounded() {
         let push_of = |count| request(&vec![format!("{OLD} {NEW} refs/heads/main"); count]);
 
-        assert!(Commands::parse(&push_of(UPDATES_MAX)).is_some());
-        assert!(Commands::parse(&push_of(UPDATES_MAX + 1)).is_none());
+        assert!(PushCommands::parse(&push_of(UPDATES_MAX)).is_some());
+        assert!(PushCommands::parse(&push_of(UPDATES_MAX + 1)).is_none());
     }
 
     #[test]
     fn without_a_side_band_the_reason_for_a_refusal_is_one_line_of_the_status() {
         let updates = vec![update("a", None, Some(NEW)), update("b", None, Some(NEW))];
-        let commands = Commands { updates, ..Commands::default() };
+        let commands = PushCommands { updates, ..PushCommands::default() };
 
         let report = commands.report(&[Ok("done".into()), Err("no\nway".into())]);
 
@@ -215,7 +219,7 @@ mod tests {
     #[test]
     fn with_a_side_band_messages_come_before_the_status() {
         let updates = vec![update("a", None, Some(NEW))];
-        let commands = Commands { updates, has_side_band: true, is_shallow: false };
+        let commands = PushCommands { updates, has_side_band: true, is_shallow: false };
 
         let report = commands.report(&[Err("no".into())]);
 

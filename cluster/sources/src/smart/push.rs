@@ -3,13 +3,15 @@
 //! Git itself checks and stores the pack. This module decides whether a branch may move, and the
 //! state machine has the final say when it applies the log entry.
 
-use super::protocol::{Commands, Update};
-use super::{BASE_BRANCHES, require_any_right};
-use crate::publish::{Change, Pusher, Sources, blocking, git, invalid, overtaken};
-use crate::spool::{Room, read_part};
-use saltern_repository::layer::{self, Import};
-use saltern_repository::{ForeignPack, Repository, RepositoryError, read_commit};
-use saltern_wire::api::files::Pushed;
+use super::protocol::{PushCommands, RefUpdate};
+use super::{BASE_BRANCHES, require_any_push_permission};
+use crate::publish::{
+    Pusher, SourceChange, Sources, as_git_repository, blocking, concurrent_change_error, invalid,
+};
+use crate::spool::{SpaceAllowance, read_part};
+use saltern_repository::layer::{self, ImportOptions};
+use saltern_repository::{Repository, RepositoryError, UntrustedPack, read_commit};
+use saltern_wire::api::files::PushResult;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{Source, SourceKind};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
@@ -31,22 +33,22 @@ pub async fn receive_pack(
     tree: TreeKind,
     mut body: impl AsyncRead + Unpin,
 ) -> Result<Vec<u8>, ApiError> {
-    require_any_right(sources, pusher, tree).await?;
+    require_any_push_permission(sources, pusher, tree).await?;
     let head = read_part(&mut body, COMMANDS_BYTES_MAX).await?;
     let (commands, rest) =
-        Commands::parse(&head).ok_or_else(|| invalid("this is no push of at most 256 refs"))?;
+        PushCommands::parse(&head).ok_or_else(|| invalid("this is no push of at most 256 refs"))?;
     if commands.updates.is_empty() {
         // Git sends an empty request to test its credentials before it sends a large pack.
         return Ok(Vec::new());
     }
 
-    let outcomes = Push { sources, pusher, tree }.run(&commands, rest.chain(body)).await;
+    let outcomes = GitPush { sources, pusher, tree }.run(&commands, rest.chain(body)).await;
     let outcomes = outcomes.unwrap_or_else(|failure| vec![Err(failure); commands.updates.len()]);
-    Ok(commands.report(&outcomes.into_iter().map(in_words).collect::<Vec<_>>()))
+    Ok(commands.report(&outcomes.into_iter().map(outcome_message).collect::<Vec<_>>()))
 }
 
 /// Converts the outcome of one ref update into the message that git shows to the user.
-fn in_words(outcome: Result<Pushed, ApiError>) -> Result<String, String> {
+fn outcome_message(outcome: Result<PushResult, ApiError>) -> Result<String, String> {
     match outcome {
         Ok(pushed) => Ok(pushed
             .warnings
@@ -62,14 +64,14 @@ fn in_words(outcome: Result<Pushed, ApiError>) -> Result<String, String> {
 }
 
 /// The context of one `git push` request.
-struct Push<'a> {
+struct GitPush<'a> {
     sources: &'a Sources,
     pusher: &'a Pusher,
     tree: TreeKind,
 }
 
 /// A pushed commit that was converted into a layer (a commit with the files to serve).
-struct Imported {
+struct ImportedCommit {
     layer: ObjectId,
     subject: String,
     notes: Vec<String>,
@@ -77,31 +79,32 @@ struct Imported {
     is_fast_forward: bool,
 }
 
-impl Push<'_> {
+impl GitPush<'_> {
     /// Receives the pack and applies each ref update. Returns one result per update.
     ///
     /// The outer error means that the whole push failed, for example because the pack could not be
     /// stored.
     async fn run(
         &self,
-        commands: &Commands,
+        commands: &PushCommands,
         pack: impl AsyncRead + Unpin,
-    ) -> Result<Vec<Result<Pushed, ApiError>>, ApiError> {
+    ) -> Result<Vec<Result<PushResult, ApiError>>, ApiError> {
         let Self { sources, pusher, tree } = *self;
-        let _permit = sources.turn_to_push(pusher).await?;
+        let _permit = sources.acquire_push_slot(pusher).await?;
 
         // Save the upload to a file before taking the write lock, because the client may be slow.
-        let pack = Room::of(sources, tree, Some(&pusher.actor)).await?.spool(pack).await?;
-        let _writing = sources.files.writing(tree).await;
+        let pack =
+            SpaceAllowance::of(sources, tree, Some(&pusher.actor)).await?.spool(pack).await?;
+        let _writing = sources.files.block_collection(tree).await;
 
         // The upload may have taken a long time, so measure the free space again.
-        let capacity = Room::of(sources, tree, Some(&pusher.actor)).await?;
+        let capacity = SpaceAllowance::of(sources, tree, Some(&pusher.actor)).await?;
 
         // Store the pack only if the pusher is allowed to make an update that needs it.
         let may_push = |(_, environment): (&str, Environment)| {
             pusher.grant.may_push("", tree, &environment, false).is_ok()
         };
-        let needs_pack = |update: &Update| {
+        let needs_pack = |update: &RefUpdate| {
             update.new.is_some() && environment_of(&update.reference).is_ok_and(may_push)
         };
         if commands.updates.iter().any(needs_pack)
@@ -116,36 +119,44 @@ impl Push<'_> {
 
         let mut outcomes = Vec::new();
         for update in &commands.updates {
-            outcomes.push(self.update(update, &capacity).await);
+            outcomes.push(self.update_branch(update, &capacity).await);
         }
 
         Ok(outcomes)
     }
 
     /// Charges the size of `pack` to the pusher's quota, and stores its objects in the repository.
-    async fn store(&self, pack: File, capacity: &Room<'_>) -> Result<(), ApiError> {
-        let pack = blocking(move || ForeignPack::measure(pack)).await?;
+    async fn store(&self, pack: File, capacity: &SpaceAllowance<'_>) -> Result<(), ApiError> {
+        let pack = blocking(move || UntrustedPack::measure(pack)).await?;
         capacity.reserve(pack.stored_bytes_max())?;
-        self.sources.with(self.tree, move |repository| git(repository)?.receive(pack)).await
+        self.sources
+            .with_repository(self.tree, move |repository| {
+                as_git_repository(repository)?.receive(pack)
+            })
+            .await
     }
 
     /// Moves, creates or deletes one branch, and publishes the resulting revision of its
     /// environment.
-    async fn update(&self, update: &Update, capacity: &Room<'_>) -> Result<Pushed, ApiError> {
+    async fn update_branch(
+        &self,
+        update: &RefUpdate,
+        capacity: &SpaceAllowance<'_>,
+    ) -> Result<PushResult, ApiError> {
         let Self { sources, pusher, tree } = *self;
         let (branch, environment) = environment_of(&update.reference)?;
-        sources.permit(pusher, tree, &environment, false).await?;
+        sources.require_push_permission(pusher, tree, &environment, false).await?;
         let kind = SourceKind::Push;
-        let seen = self.replaced(branch, &environment, update).await?;
+        let seen = self.replaced_sources(branch, &environment, update).await?;
         let old = seen.first().and_then(|source| source.commit);
 
         // Start with the change that deletes the branch, which always counts as forced. If the
         // update names a new commit, the next step fills it in.
-        let mut change = Change {
+        let mut change = SourceChange {
             tree,
             environment,
             kind,
-            seen,
+            expected: seen,
             sources: Vec::new(),
             subject: format!("deleted the branch {branch}"),
             forced: true,
@@ -157,7 +168,7 @@ impl Push<'_> {
             // The size of a layer is known only after it is stored. Reserving 0 bytes fails if the
             // layers of this push's earlier branches have exceeded the quota.
             capacity.reserve(0)?;
-            let Imported { layer, subject, notes, stored_bytes, is_fast_forward } = sources
+            let ImportedCommit { layer, subject, notes, stored_bytes, is_fast_forward } = sources
                 .walk(tree, Some(&pusher.actor), move |repository| import(repository, old, new))
                 .await?;
             capacity.record(stored_bytes);
@@ -165,11 +176,11 @@ impl Push<'_> {
             let source =
                 Source { kind, name: branch.into(), rank, layer, commit: Some(new), master: None };
             let forced = !is_fast_forward || self.disables_top_file(&change.environment);
-            change = Change { sources: vec![source], subject, notes, forced, ..change };
+            change = SourceChange { sources: vec![source], subject, notes, forced, ..change };
         }
 
         // Check the permission again, now that it is known whether the push is forced.
-        sources.permit(pusher, tree, &change.environment, change.forced).await?;
+        sources.require_push_permission(pusher, tree, &change.environment, change.forced).await?;
         sources.publish(change).await
     }
 
@@ -187,15 +198,15 @@ impl Push<'_> {
     ///
     /// Fails if the environment follows a different branch, or if the branch is not at the commit
     /// that the client expects.
-    async fn replaced(
+    async fn replaced_sources(
         &self,
         branch: &str,
         environment: &Environment,
-        update: &Update,
+        update: &RefUpdate,
     ) -> Result<Vec<Source>, ApiError> {
         let Self { sources, tree, .. } = *self;
         sources.confirm().await?;
-        let seen = sources.of_kind(tree, environment, SourceKind::Push);
+        let seen = sources.sources_of_kind(tree, environment, SourceKind::Push);
         if let Some(Source { name, .. }) = seen.iter().find(|source| source.name != branch) {
             return Err(invalid(format!(
                 "{tree}/{environment} follows the branch {name}: push {branch}:{name}"
@@ -214,7 +225,7 @@ impl Push<'_> {
                 // and did not advertise it. Report that instead of a conflict.
                 sources.files.require(tree, current.commit).await?;
             }
-            return Err(overtaken(tree, environment, current.as_ref()));
+            return Err(concurrent_change_error(tree, environment, current.as_ref()));
         }
 
         Ok(seen)
@@ -227,7 +238,7 @@ fn import(
     repository: &Arc<dyn Repository>,
     old: Option<ObjectId>,
     new: ObjectId,
-) -> Result<Imported, RepositoryError> {
+) -> Result<ImportedCommit, RepositoryError> {
     if !repository.missing(&[new])?.is_empty() {
         return Err(RepositoryError::Refused(format!(
             "the push lacks the commit {new}: push again"
@@ -237,14 +248,18 @@ fn import(
     let subject = read_commit(&**repository, new)?.subject;
     let is_fast_forward = match old {
         Some(old) => {
-            repository.missing(&[old])?.is_empty() && git(repository)?.is_ancestor(old, new)?
+            repository.missing(&[old])?.is_empty()
+                && as_git_repository(repository)?.is_ancestor(old, new)?
         }
         None => true,
     };
 
-    let layer::Imported { layer, notes, stored_bytes } =
-        layer::from_commit(repository, new, Import { keeps_history: true, ..Import::default() })?;
-    Ok(Imported { layer, subject, notes, stored_bytes, is_fast_forward })
+    let layer::Imported { layer, notes, stored_bytes } = layer::from_commit(
+        repository,
+        new,
+        ImportOptions { keeps_history: true, ..ImportOptions::default() },
+    )?;
+    Ok(ImportedCommit { layer, subject, notes, stored_bytes, is_fast_forward })
 }
 
 /// Returns the branch name in `reference` and the environment that it maps to. Fails unless

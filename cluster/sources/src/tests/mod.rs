@@ -4,14 +4,14 @@ mod checks;
 mod overlay;
 mod permissions;
 
-use crate::publish::{Change, Pusher, Sources};
+use crate::publish::{Pusher, SourceChange, Sources};
 use saltern_config::pillar::PillarConfig;
 use saltern_config::sources::SourcesConfig;
 use saltern_fileserver::testing::TestCluster;
 use saltern_pillar::Pillars;
 use saltern_repository::View;
 use saltern_wire::access::{Actor, Grant, Role};
-use saltern_wire::api::files::Pushed;
+use saltern_wire::api::files::PushResult;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{Source, SourceKind};
 use saltern_wire::files::{Environment, TreeKind};
@@ -45,7 +45,7 @@ impl Fixture {
 
     /// Builds a change that replaces the current source of `kind` with `files`, given as (path,
     /// content) pairs.
-    fn change(&self, kind: SourceKind, files: &[(&str, &str)]) -> Change {
+    fn change(&self, kind: SourceKind, files: &[(&str, &str)]) -> SourceChange {
         let source = Source {
             kind,
             name: "main".into(),
@@ -55,11 +55,11 @@ impl Fixture {
             master: None,
         };
 
-        Change {
+        SourceChange {
             tree: self.tree,
             environment: Environment::base(),
             kind,
-            seen: self.sources.of_kind(self.tree, &Environment::base(), kind),
+            expected: self.sources.sources_of_kind(self.tree, &Environment::base(), kind),
             sources: vec![source],
             subject: "test".into(),
             forced: false,
@@ -68,7 +68,11 @@ impl Fixture {
         }
     }
 
-    async fn publish(&self, kind: SourceKind, files: &[(&str, &str)]) -> Result<Pushed, ApiError> {
+    async fn publish(
+        &self,
+        kind: SourceKind,
+        files: &[(&str, &str)],
+    ) -> Result<PushResult, ApiError> {
         self.sources.publish(self.change(kind, files)).await
     }
 
@@ -82,11 +86,11 @@ impl Fixture {
 }
 
 /// Returns a pusher named `ada` with the permissions of `grant`.
-fn with_grant(grant: Grant) -> Pusher {
+fn pusher_with(grant: Grant) -> Pusher {
     Pusher { actor: Actor { name: "ada".into(), role: grant.role, token: None }, grant }
 }
 
 /// Returns an operator whose token was created with `--push PATTERN`.
 fn operator(pattern: &str) -> Pusher {
-    with_grant(Grant { push: vec![pattern.into()], ..Grant::of(Role::Operator) })
+    pusher_with(Grant { push: vec![pattern.into()], ..Grant::from_role(Role::Operator) })
 }

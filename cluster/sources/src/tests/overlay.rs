@@ -6,10 +6,10 @@ use saltern_repository::Repository;
 use saltern_wire::api::files::RemoveSources;
 
 /// Removes the source of `kind` from the environment `base`, as an admin.
-async fn remove(fixture: &Fixture, kind: SourceKind) -> Pushed {
+async fn remove(fixture: &Fixture, kind: SourceKind) -> PushResult {
     let environment = Environment::base();
     let request = RemoveSources { tree: fixture.tree, environment, source: Some(kind) };
-    fixture.sources.remove(&with_grant(Grant::admin()), request).await.unwrap()
+    fixture.sources.remove(&pusher_with(Grant::admin()), request).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -45,7 +45,7 @@ async fn fileserver_backend_orders_watched_directories_and_remotes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_does_not_replace_a_source_that_its_maker_has_not_seen() {
+async fn a_change_based_on_an_outdated_source_is_a_conflict() {
     let fixture = Fixture::start().await;
     let late = fixture.change(SourceKind::Push, &[("motd", "late")]);
     fixture.publish(SourceKind::Push, &[("motd", "first")]).await.unwrap();

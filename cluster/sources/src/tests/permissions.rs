@@ -32,7 +32,10 @@ async fn delete_branch(fixture: &Fixture, pusher: &Pusher, branch: &str, old: Ob
 /// Offers a directory upload to `files/base` as `pusher`. Returns the error code if it is refused.
 async fn offer_upload(fixture: &Fixture, pusher: &Pusher) -> Result<(), ApiErrorCode> {
     let offer = PushOffer { tree: fixture.tree, environment: Environment::base(), ids: Vec::new() };
-    upload::needs(&fixture.sources, pusher, offer).await.map(drop).map_err(|error| error.code)
+    upload::missing_objects(&fixture.sources, pusher, offer)
+        .await
+        .map(drop)
+        .map_err(|error| error.code)
 }
 
 #[tokio::test(start_paused = true)]
@@ -60,7 +63,7 @@ async fn a_viewer_reads_files_but_not_pillar() {
     {
         let fixture = Fixture::with_config(tree, SourcesConfig::default()).await;
         fixture.publish(SourceKind::Push, &[("motd", "hello")]).await.unwrap();
-        let reader = with_grant(Grant::viewer());
+        let reader = pusher_with(Grant::viewer());
         let environment = Environment::base();
         let browser = Browser { sources: &fixture.sources, reader, tree, environment };
 
@@ -89,7 +92,7 @@ async fn branches_are_advertised_only_to_those_who_may_push_to_the_tree() {
 async fn an_admin_can_delete_a_branch() {
     let fixture = with_branch().await;
 
-    let report = delete_branch(&fixture, &with_grant(Grant::admin()), "main", TIP).await;
+    let report = delete_branch(&fixture, &pusher_with(Grant::admin()), "main", TIP).await;
 
     assert!(report.contains("ok refs/heads/main"), "{report}");
     assert_eq!(fixture.read("motd"), None);
@@ -106,11 +109,11 @@ async fn deleting_a_branch_needs_the_permission_to_force() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_branch_that_is_not_where_the_client_believes_does_not_move() {
+async fn a_push_that_expects_a_stale_commit_is_rejected() {
     let fixture = with_branch().await;
     let stale = ObjectId([2; 20]);
 
-    let report = delete_branch(&fixture, &with_grant(Grant::admin()), "main", stale).await;
+    let report = delete_branch(&fixture, &pusher_with(Grant::admin()), "main", stale).await;
 
     assert!(report.contains("another change of files/base came first"), "{report}");
     assert_eq!(fixture.read("motd").unwrap(), "hello");
@@ -120,7 +123,7 @@ async fn a_branch_that_is_not_where_the_client_believes_does_not_move() {
 async fn an_environment_follows_one_branch() {
     let fixture = with_branch().await;
 
-    let report = delete_branch(&fixture, &with_grant(Grant::admin()), "master", TIP).await;
+    let report = delete_branch(&fixture, &pusher_with(Grant::admin()), "master", TIP).await;
 
     assert!(report.contains("files/base follows the branch main"), "{report}");
 }

@@ -25,7 +25,7 @@ use std::fmt::Write as _;
 
 /// EDN keys that Saltern adds to Jepsen's: the operation's line number in the JSON history, the
 /// client's name, the operation in its JSON form, the revision and the start time.
-pub const OWN: [&str; 5] = ["line", "client", "deed", "ver", "begun"];
+pub const EXTRA_KEYS: [&str; 5] = ["line", "client", "deed", "ver", "begun"];
 
 /// An error in converting a history to or from EDN.
 #[derive(Debug, thiserror::Error)]
@@ -40,14 +40,14 @@ pub enum EdnError {
     },
     /// A completion entry does not contain a valid Saltern operation.
     #[error(
-        "completion {index} has no operation of Saltern in it ({cause}); \
+        "completion {index} has no operation of Saltern in it ({reason}); \
          is it a history that saltern-jepsen wrote?"
     )]
     Foreign {
         /// The position of the entry in the EDN history, counted from 0.
         index: usize,
         /// A description of the missing or invalid field.
-        cause: String,
+        reason: String,
     },
     /// An operation could not be serialized.
     #[error("an operation cannot be written: {0}")]
@@ -55,10 +55,10 @@ pub enum EdnError {
 }
 
 /// The invocation or the completion of an operation. Each becomes one line of EDN.
-struct Moment<'a> {
+struct EdnEvent<'a> {
     at_ns: u64,
     /// Whether the event is the completion rather than the invocation.
-    end: bool,
+    is_completion: bool,
     /// The index of the operation in the history.
     line: usize,
     operation: &'a Operation,
@@ -80,20 +80,25 @@ pub fn write(operations: &[Operation]) -> Result<String, EdnError> {
     let mut events = Vec::with_capacity(2 * operations.len());
     for (line, operation) in operations.iter().enumerate() {
         let at_ns = operation.begun_ns;
-        events.push(Moment { at_ns, end: false, line, operation });
+        events.push(EdnEvent { at_ns, is_completion: false, line, operation });
         let at_ns = operation.ended().map_or(last_ns, |end| end.max(at_ns));
-        events.push(Moment { at_ns, end: true, line, operation });
+        events.push(EdnEvent { at_ns, is_completion: true, line, operation });
     }
 
     // Sort by time, with unknown outcomes last. At equal times, invocations come first.
     events.sort_by_key(|event| {
-        (event.operation.is_unknown() && event.end, event.at_ns, event.end, event.line)
+        (
+            event.operation.is_unknown() && event.is_completion,
+            event.at_ns,
+            event.is_completion,
+            event.line,
+        )
     });
 
     let mut text = String::new();
-    let mut processes = Processes::default();
+    let mut processes = ProcessNumbers::default();
     for (index, event) in events.iter().enumerate() {
-        let map = entry(index, event, processes.number(event))?;
+        let map = event_to_map(index, event, processes.number(event))?;
         write_value(&Value::Object(map), &mut text);
         text.push('\n');
     }
@@ -103,7 +108,7 @@ pub fn write(operations: &[Operation]) -> Result<String, EdnError> {
 
 /// An allocator of Jepsen process numbers. Each number has at most one operation in flight.
 #[derive(Default)]
-struct Processes<'a> {
+struct ProcessNumbers<'a> {
     /// The lowest number that has never been used.
     next: u64,
     /// The numbers that each client has used before and may use again.
@@ -112,12 +117,12 @@ struct Processes<'a> {
     taken: BTreeMap<usize, u64>,
 }
 
-impl<'a> Processes<'a> {
+impl<'a> ProcessNumbers<'a> {
     /// Returns the process number for an event. An invocation takes a number, and its completion
     /// releases that number.
-    fn number(&mut self, event: &Moment<'a>) -> u64 {
+    fn number(&mut self, event: &EdnEvent<'a>) -> u64 {
         let client = event.operation.process.as_str();
-        if !event.end {
+        if !event.is_completion {
             let number = self.free.entry(client).or_default().pop().unwrap_or_else(|| {
                 self.next += 1;
                 self.next - 1
@@ -139,8 +144,12 @@ impl<'a> Processes<'a> {
 
 /// Builds the EDN map for one invocation or completion. `index` is the event's position in the EDN
 /// history, and `process` is its Jepsen process number.
-fn entry(index: usize, event: &Moment<'_>, process: u64) -> Result<Map<String, Value>, EdnError> {
-    let Moment { at_ns, end, line, operation } = event;
+fn event_to_map(
+    index: usize,
+    event: &EdnEvent<'_>,
+    process: u64,
+) -> Result<Map<String, Value>, EdnError> {
+    let EdnEvent { at_ns, is_completion: end, line, operation } = event;
     let is_nemesis = operation.process == "nemesis";
     let kind = match (is_nemesis, end, operation.ok, operation.is_unknown()) {
         (true, ..) | (_, true, false, true) => ":info",
@@ -152,7 +161,7 @@ fn entry(index: usize, event: &Moment<'_>, process: u64) -> Result<Map<String, V
     let process = if is_nemesis { json!(":nemesis") } else { json!(process) };
     let mut op = serde_json::to_value(&operation.op)?;
     let name = op.get("f").and_then(Value::as_str).unwrap_or_default().to_owned();
-    let (f, value) = shown(&operation.op, &op, *end);
+    let (f, value) = function_and_value(&operation.op, &op, *end);
     let f = f.map_or(format!(":{}", name.replace('_', "-")), str::to_owned);
 
     // Fill in the keys that Jepsen's tools read, and the client's name.
@@ -186,7 +195,7 @@ fn entry(index: usize, event: &Moment<'_>, process: u64) -> Result<Map<String, V
 ///
 /// The `:f` is `:txn` for list operations, and `None` for operations that keep their own name. The
 /// value includes the observed result only in a completion.
-fn shown(op: &Op, json: &Value, is_completion: bool) -> (Option<&'static str>, Value) {
+fn function_and_value(op: &Op, json: &Value, is_completion: bool) -> (Option<&'static str>, Value) {
     let list_key = |round: &u64, list_key: &String| json!(format!("{round}/{list_key}"));
     if let Op::Append { round, element, lists, .. } = op {
         let steps = lists.iter().map(|name| json!([":append", list_key(round, name), element]));
@@ -268,12 +277,12 @@ pub fn read(text: &str) -> Result<Vec<Operation>, EdnError> {
 
         // Only completions have a `:deed`. They hold the whole operation.
         if entry.get("deed").is_some() {
-            let foreign = |cause: String| EdnError::Foreign { index, cause };
+            let foreign = |cause: String| EdnError::Foreign { index, reason: cause };
             let line = entry
                 .get("line")
                 .and_then(Value::as_u64)
                 .ok_or_else(|| foreign("no :line".into()))?;
-            operations.insert(line, operation(&entry).map_err(foreign)?);
+            operations.insert(line, operation_from_completion(&entry).map_err(foreign)?);
         }
         index += 1;
     }
@@ -283,7 +292,7 @@ pub fn read(text: &str) -> Result<Vec<Operation>, EdnError> {
 
 /// Rebuilds an operation from the EDN map of its completion. The error names the missing or invalid
 /// field.
-fn operation(entry: &Value) -> Result<Operation, String> {
+fn operation_from_completion(entry: &Value) -> Result<Operation, String> {
     let field = |name: &str| entry.get(name).ok_or_else(|| format!("no :{name}"));
     let no_response = field("unheard")?.as_bool().unwrap_or_default();
     let mut line = Map::new();
@@ -324,7 +333,7 @@ impl Parser<'_> {
     }
 
     /// Returns a syntax error at the current offset.
-    fn wrong<T>(&self, expected: &'static str) -> Result<T, EdnError> {
+    fn syntax_error<T>(&self, expected: &'static str) -> Result<T, EdnError> {
         Err(EdnError::Syntax { at: self.at, expected })
     }
 
@@ -334,16 +343,18 @@ impl Parser<'_> {
 
     /// Parses the next value, which may be nested at most `depth` levels deep.
     fn value_within(&mut self, depth: usize) -> Result<Value, EdnError> {
-        let Some(depth) = depth.checked_sub(1) else { return self.wrong("values end sooner") };
+        let Some(depth) = depth.checked_sub(1) else {
+            return self.syntax_error("values end sooner");
+        };
         if !self.skip_space() {
-            return self.wrong("there is a value");
+            return self.syntax_error("there is a value");
         }
 
         match self.bytes[self.at] {
             b'{' => self.map(depth),
             b'[' => self.vector(depth),
-            b'"' => self.text(),
-            _ => self.word(),
+            b'"' => self.string(),
+            _ => self.atom(),
         }
     }
 
@@ -357,7 +368,7 @@ impl Parser<'_> {
             }
             values.push(self.value_within(depth)?);
         }
-        self.wrong("the vector ends")
+        self.syntax_error("the vector ends")
     }
 
     fn map(&mut self, depth: usize) -> Result<Value, EdnError> {
@@ -371,35 +382,37 @@ impl Parser<'_> {
 
             let is_keyword = self.bytes[self.at] == b':';
             let Value::String(key) = self.value_within(depth)? else {
-                return self.wrong("a key is a word or a text");
+                return self.syntax_error("a key is a word or a text");
             };
 
             let key = if is_keyword { key[1..].to_owned() } else { key };
             map.insert(key, self.value_within(depth)?);
         }
 
-        self.wrong("the map ends")
+        self.syntax_error("the map ends")
     }
 
     /// Parses a quoted string, which uses JSON's escapes.
-    fn text(&mut self) -> Result<Value, EdnError> {
+    fn string(&mut self) -> Result<Value, EdnError> {
         let mut end = self.at + 1;
         while end < self.bytes.len() && self.bytes[end] != b'"' {
             end += if self.bytes[end] == b'\\' { 2 } else { 1 };
         }
 
-        let Some(text) = self.bytes.get(self.at..=end) else { return self.wrong("the text ends") };
+        let Some(text) = self.bytes.get(self.at..=end) else {
+            return self.syntax_error("the text ends");
+        };
         match serde_json::from_slice(text) {
             Ok(value) => {
                 self.at = end + 1;
                 Ok(value)
             }
-            Err(_) => self.wrong("a text has no control characters and known escapes only"),
+            Err(_) => self.syntax_error("a text has no control characters and known escapes only"),
         }
     }
 
     /// Parses a number, a keyword, `nil`, `true` or `false`.
-    fn word(&mut self) -> Result<Value, EdnError> {
+    fn atom(&mut self) -> Result<Value, EdnError> {
         let rest = &self.bytes[self.at..];
         let is_delimiter = |byte: &u8| byte.is_ascii_whitespace() || b",[]{}\"".contains(byte);
         let length = rest.iter().position(is_delimiter).unwrap_or(rest.len());
@@ -413,7 +426,7 @@ impl Parser<'_> {
         };
 
         let Some(value) = value else {
-            return self.wrong("a number, a keyword, nil, true or false");
+            return self.syntax_error("a number, a keyword, nil, true or false");
         };
 
         self.at += length;

@@ -3,7 +3,7 @@
 
 use super::{read, write};
 use crate::overlap::Execution;
-use crate::{JobAsked, JobSeen, NEVER, Op, Operation, ReadMode};
+use crate::{ExpectedJob, NEVER, ObservedJob, Op, Operation, ReadMode};
 use adya::{History, Opts, Valid, Workload};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,16 +18,16 @@ fn operation(process: &str, op: Op, begun_ns: u64, ended_ns: i64) -> Operation {
     }
 }
 
-fn some(names: &[&str]) -> BTreeSet<String> {
+fn string_set(names: &[&str]) -> BTreeSet<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
 /// Returns a history with a sample of nearly every kind of operation, including strings that need
 /// escaping.
-fn all() -> Vec<Operation> {
-    let seen = JobSeen {
+fn sample_history() -> Vec<Operation> {
+    let seen = ObservedJob {
         token: "t\"1\\".into(),
-        minions: some(&["a", ":b", "7"]),
+        minions: string_set(&["a", ":b", "7"]),
         done: true,
         returns: BTreeMap::from([(
             "minion-1.x".to_owned(),
@@ -36,7 +36,8 @@ fn all() -> Vec<Operation> {
         missing: vec![("b".into(), "expired".into())],
     };
 
-    let job = JobAsked { pure: true, minions: some(&["a"]), expect: "00".into(), ttl_ms: 1 };
+    let job =
+        ExpectedJob { pure: true, minions: string_set(&["a"]), expect: "00".into(), ttl_ms: 1 };
     let text = String::from;
     let kinds = [
         Op::Submit { token: text("t"), job, jid: None },
@@ -55,13 +56,13 @@ fn all() -> Vec<Operation> {
             values: BTreeMap::from([(text("r"), 9)]),
         },
         Op::FinalRegisters { values: BTreeMap::new() },
-        Op::Append { round: 1, element: 5, lists: some(&["a", "b"]), jid: Some(text("2")) },
+        Op::Append { round: 1, element: 5, lists: string_set(&["a", "b"]), jid: Some(text("2")) },
         Op::ReadLists { round: 1, lists: BTreeMap::from([(text("a"), vec![5])]) },
         Op::FinalLists { round: 1, lists: BTreeMap::from([(text("a"), vec![5])]) },
         Op::Stream { master: text("m1"), lagged: false, jobs: vec![(3, text("2"))] },
         Op::Works { minion: text("m"), master: None },
         Op::Leads { master: text("m1"), term: 2 },
-        Op::Strike { strike: text("kill {m1} [now]"), victims: some(&["m1"]) },
+        Op::Strike { strike: text("kill {m1} [now]"), victims: string_set(&["m1"]) },
         Op::Restart { member: text("m1"), cause: None },
         Op::Phase { phase: text("faults") },
         Op::Started { token: text("t"), minion: text("m"), times: 1 },
@@ -92,15 +93,15 @@ fn all() -> Vec<Operation> {
 }
 
 #[test]
-fn every_kind_of_operation_comes_back() {
-    let history = all();
+fn every_kind_of_operation_round_trips() {
+    let history = sample_history();
     let text = write(&history).expect("written");
     assert_eq!(read(&text).expect("read"), history);
 }
 
 #[test]
 fn a_process_does_one_thing_at_a_time_and_none_after_an_unknown_outcome() {
-    let text = write(&all()).expect("written");
+    let text = write(&sample_history()).expect("written");
     let mut busy: BTreeSet<&str> = BTreeSet::new();
     let mut retired: BTreeSet<&str> = BTreeSet::new();
     for line in text.lines().filter(|line| !line.contains(":process :nemesis")) {
@@ -130,12 +131,12 @@ fn a_process_does_one_thing_at_a_time_and_none_after_an_unknown_outcome() {
 }
 
 #[test]
-fn a_checker_that_knows_jepsen_only_judges_the_lists() {
+fn a_third_party_jepsen_checker_can_judge_list_appends() {
     let lists = |a: &[u64], b: &[u64]| {
         BTreeMap::from([("a".to_owned(), a.to_vec()), ("b".to_owned(), b.to_vec())])
     };
     let append = |element, at| {
-        let op = Op::Append { round: 1, element, lists: some(&["a", "b"]), jid: None };
+        let op = Op::Append { round: 1, element, lists: string_set(&["a", "b"]), jid: None };
         operation("lists", op, at, at as i64 + 5)
     };
     let mut history = vec![append(1, 10), append(2, 20)];
@@ -167,7 +168,7 @@ fn a_checker_that_knows_jepsen_only_judges_the_lists() {
 }
 
 #[test]
-fn what_is_no_history_is_refused_with_the_place() {
+fn malformed_edn_is_rejected_with_a_hint() {
     for text in ["{", "{:a", "[1 2", "\"", "{1 2}", "}", "nul", "{:deed {}}", &"[".repeat(100)] {
         let message = read(text).expect_err(text).to_string();
         assert!(message.contains("saltern-jepsen"), "{message}");

@@ -17,7 +17,7 @@
 //! A run that tested nothing does not pass. [`check`] also reports a violation if no fault was
 //! injected, if no master ever led, or if fewer than 30 % of the submissions were acknowledged.
 
-use crate::history::{JobSeen, NEVER, Op, Operation};
+use crate::history::{NEVER, ObservedJob, Op, Operation};
 use saltern_history::overlap::{self, Execution, Overlap};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -97,7 +97,7 @@ pub enum Violation {
         jid: String,
     },
     /// A master became leader although its log lacks an entry that some master had applied.
-    Incomplete {
+    IncompleteLeader {
         /// The master.
         master: String,
         /// The term in which the master leads.
@@ -124,7 +124,7 @@ pub enum Violation {
         cause: String,
     },
     /// A master holds an older mine value than one that was committed.
-    MineBack {
+    StaleMineValue {
         /// The minion.
         minion: String,
         /// The master.
@@ -135,13 +135,13 @@ pub enum Violation {
         committed: u64,
     },
     /// A voter is at a feature level that its version does not support.
-    Outgrown {
+    UnsupportedLevel {
         /// The master.
         master: String,
         /// The highest level that the master's version supports.
-        knows: u32,
+        supported: u32,
         /// The cluster's feature level.
-        stands: u32,
+        current: u32,
     },
     /// The CA's key could be reconstructed from the disks of fewer masters than the signing
     /// threshold.
@@ -182,7 +182,7 @@ impl fmt::Display for Violation {
             Self::StartedEarly { minion, jid } => {
                 write!(f, "P2: {minion} started {jid} before any master had applied it")
             }
-            Self::Incomplete { master, term, last, applied } => {
+            Self::IncompleteLeader { master, term, last, applied } => {
                 write!(
                     f,
                     "P8: {master} leads in term {term} with a log that ends at {last}, \
@@ -195,14 +195,14 @@ impl fmt::Display for Violation {
             Self::Attached { minion, master, cause } => {
                 write!(f, "P1: {minion} attached to {master}: {cause}")
             }
-            Self::MineBack { minion, master, holds, committed } => {
+            Self::StaleMineValue { minion, master, holds, committed } => {
                 write!(
                     f,
                     "P6: {master} holds {holds} in the mine of {minion} where {committed} was \
                      committed"
                 )
             }
-            Self::Outgrown { master, knows, stands } => {
+            Self::UnsupportedLevel { master, supported: knows, current: stands } => {
                 write!(f, "{master} votes at feature level {stands}, and its version knows {knows}")
             }
             Self::KeyStolen { masters } => {
@@ -216,7 +216,7 @@ impl fmt::Display for Violation {
 
 /// The contents of a history, indexed for the checks.
 #[derive(Default)]
-struct Facts<'a> {
+struct HistoryIndex<'a> {
     /// Each job submission with its request id, its targets, and the job id from the reply.
     submits: Vec<(&'a Operation, &'a String, &'a BTreeSet<String>, Option<&'a String>)>,
     accepted: BTreeSet<&'a String>,
@@ -229,18 +229,18 @@ struct Facts<'a> {
     /// running forever.
     executions: BTreeMap<&'a String, Vec<Execution>>,
     /// The final state of each job, by jid and then by master.
-    jobs: BTreeMap<&'a String, BTreeMap<&'a String, &'a JobSeen>>,
+    jobs: BTreeMap<&'a String, BTreeMap<&'a String, &'a ObservedJob>>,
     /// The final key statuses, by master and then by minion.
     keys: BTreeMap<&'a String, &'a BTreeMap<String, String>>,
     /// The final digest of all rows, by master.
     digests: BTreeMap<&'a String, &'a String>,
     faults: usize,
     /// The machines on whose disks a bit was flipped.
-    rotten: BTreeSet<&'a str>,
+    corrupted: BTreeSet<&'a str>,
     leaders: BTreeSet<&'a String>,
 }
 
-impl<'a> Facts<'a> {
+impl<'a> HistoryIndex<'a> {
     /// Indexes `history` in one pass.
     fn of(history: &'a [Operation]) -> Self {
         let mut facts = Self::default();
@@ -282,7 +282,7 @@ impl<'a> Facts<'a> {
                 }
                 Op::Fault { fault } => {
                     facts.faults += 1;
-                    facts.rotten.extend(fault.strip_prefix("rot "));
+                    facts.corrupted.extend(fault.strip_prefix("rot "));
                 }
                 Op::Lead { master } => drop(facts.leaders.insert(master)),
                 Op::ReadJob { jid, job } => {
@@ -300,9 +300,9 @@ impl<'a> Facts<'a> {
 /// Checks a finished history and returns all violations, sorted. The result is empty if the run
 /// kept every promise and did enough to count as a test.
 pub fn check(history: &[Operation]) -> Vec<Violation> {
-    let facts = Facts::of(history);
+    let facts = HistoryIndex::of(history);
     let mut violations = BTreeSet::new();
-    check_worth(&facts, &mut violations);
+    check_not_vacuous(&facts, &mut violations);
     check_submits(&facts, &mut violations);
     check_order(history, &mut violations);
     check_starts(&facts, &mut violations);
@@ -315,7 +315,7 @@ pub fn check(history: &[Operation]) -> Vec<Violation> {
 
 /// Checks that the run did enough to prove something: it had acknowledged submissions, a fault and
 /// a leader, and every master was read at the end.
-fn check_worth(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+fn check_not_vacuous(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
     let acknowledged = facts.submits.iter().filter(|(operation, ..)| operation.ok).count();
     if acknowledged * 100 < facts.submits.len() * ACKNOWLEDGED_PERCENT_MIN || acknowledged == 0 {
         let cause =
@@ -341,7 +341,7 @@ fn check_worth(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
 
 /// Checks that every acknowledged job is on every master with the right targets, that no refused
 /// job exists, and that no request created two jobs.
-fn check_submits(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+fn check_submits(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
     // Collect the jobs that the masters have for each request.
     let mut by_request: BTreeMap<&String, BTreeSet<String>> = BTreeMap::new();
     for (jid, masters) in &facts.jobs {
@@ -429,7 +429,7 @@ fn check_order(history: &[Operation], violations: &mut BTreeSet<Violation>) {
 }
 
 /// Checks that no minion started a job twice, or started a job that no master has.
-fn check_starts(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+fn check_starts(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
     for ((minion, jid), times) in &facts.starts {
         let minion = (*minion).clone();
         let jid = (*jid).clone();
@@ -443,7 +443,7 @@ fn check_starts(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
 }
 
 /// Checks that no batched job ran on more minions at once than its batch size allows.
-fn check_batches(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+fn check_batches(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
     for (jid, executions) in &facts.executions {
         let size =
             facts.jobs.get(jid).and_then(|masters| masters.values().find_map(|job| job.batch_size));
@@ -458,7 +458,7 @@ fn check_batches(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
 /// Checks, on every master, that each job is done and that each targeted minion ended in a state
 /// consistent with its starts and returns. Minions with corrupted disks are allowed some
 /// exceptions.
-fn check_outcomes(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+fn check_outcomes(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
     for (jid, masters) in &facts.jobs {
         for job in masters.values() {
             let mut report = |minion: &String, cause: String| {
@@ -471,14 +471,14 @@ fn check_outcomes(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
 
             // A minion with a corrupted disk may keep the job from finishing.
             let waits_on_corrupted = |(minion, state): (&String, &String)| {
-                state == "waiting" && facts.rotten.contains(minion.as_str())
+                state == "waiting" && facts.corrupted.contains(minion.as_str())
             };
 
             // A batch pauses when it loses a minion that may be running, and no simulated operator
             // resumes it.
             let paused_by_corrupted = |(minion, state): (&String, &String)| {
                 let was_lost = state == "unreachable" || job.returns.contains_key(minion);
-                job.paused && was_lost && facts.rotten.contains(minion.as_str())
+                job.paused && was_lost && facts.corrupted.contains(minion.as_str())
             };
             let is_blocked_by_corruption = job.progress.iter().any(waits_on_corrupted)
                 || job.progress.iter().any(paused_by_corrupted);
@@ -516,10 +516,10 @@ fn check_outcomes(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
                     "expired" if job.may_expire && !started && !returned => {}
                     // A minion that lost its journal is a new incarnation. Masters do not request
                     // the old incarnation's returns from it.
-                    "unreachable" if facts.rotten.contains(minion.as_str()) => {}
+                    "unreachable" if facts.corrupted.contains(minion.as_str()) => {}
                     // Such a minion also accepts no job older than the first keepalive that gave it
                     // the time. That job waits until its time to live ends.
-                    "waiting" if facts.rotten.contains(minion.as_str()) => {}
+                    "waiting" if facts.corrupted.contains(minion.as_str()) => {}
                     // The rest of a batch stays queued while such a minion occupies a slot.
                     "held" if is_blocked_by_corruption => {}
                     other => report(minion, format!("at the end it is {other}")),
@@ -533,7 +533,7 @@ fn check_outcomes(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
             // A minion reports a corrupted outcome as interrupted. That may conflict with the
             // original outcome if it was already recorded.
             let targets_corrupted_minion =
-                job.expected.iter().any(|minion| facts.rotten.contains(minion.as_str()));
+                job.expected.iter().any(|minion| facts.corrupted.contains(minion.as_str()));
             if job.conflicts > 0 && !job.pure && !targets_corrupted_minion {
                 report(
                     &"some".into(),
@@ -545,7 +545,7 @@ fn check_outcomes(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
 }
 
 /// Checks that every acknowledged acceptance or rejection of a key is on every master.
-fn check_keys(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+fn check_keys(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
     for (master, keys) in &facts.keys {
         let decisions = [
             (&facts.accepted, "accepted", "acceptance"),
@@ -565,7 +565,7 @@ fn check_keys(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
 
 /// Checks that all masters ended with the same jobs, the same keys and the same digest of their
 /// rows.
-fn check_agreement(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+fn check_agreement(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
     let mut compare = |what: String, values: BTreeSet<String>, masters: String| {
         if values.len() > 1 {
             violations.insert(Violation::Differs { what, masters });

@@ -12,11 +12,11 @@ fn names(of: &[&str]) -> BTreeSet<String> {
 }
 
 /// Returns a finished job of `request` that both minions ran successfully.
-fn job(request: &str) -> JobSeen {
+fn job(request: &str) -> ObservedJob {
     let state = |state: &str| {
         ["minion-1", "minion-2"].map(|minion| (minion.to_owned(), state.to_owned())).into()
     };
-    JobSeen {
+    ObservedJob {
         request: request.into(),
         pure: false,
         may_expire: false,
@@ -44,7 +44,7 @@ fn submit(
 }
 
 /// Returns a valid history in which two minions run one job and three masters are read at the end.
-fn good() -> Vec<Operation> {
+fn valid_history() -> Vec<Operation> {
     let history = History::default();
     let at = Duration::from_nanos;
     history.note("simulation", Op::Begin { masters: names(&["m1", "m2", "m3"]) }, 0, at(0));
@@ -68,8 +68,8 @@ fn good() -> Vec<Operation> {
 
 /// Applies `change` to the valid history, and asserts that the checker reports a violation whose
 /// text contains `expected`.
-fn expect(expected: &str, change: impl FnOnce(&mut Vec<Operation>)) {
-    let mut history = good();
+fn assert_violation(expected: &str, change: impl FnOnce(&mut Vec<Operation>)) {
+    let mut history = valid_history();
     change(&mut history);
     let violations: Vec<String> = check(&history).iter().map(ToString::to_string).collect();
     assert!(
@@ -79,7 +79,7 @@ fn expect(expected: &str, change: impl FnOnce(&mut Vec<Operation>)) {
 }
 
 /// Applies `change` to every master's final view of every job.
-fn each_job(history: &mut [Operation], mut change: impl FnMut(&mut JobSeen)) {
+fn change_jobs(history: &mut [Operation], mut change: impl FnMut(&mut ObservedJob)) {
     for operation in history {
         if let Op::ReadJob { job, .. } = &mut operation.op {
             change(job);
@@ -94,37 +94,40 @@ fn position(history: &[Operation], predicate: impl Fn(&Op) -> bool) -> usize {
 
 #[test]
 fn a_good_history_passes() {
-    assert_eq!(check(&good()), []);
+    assert_eq!(check(&valid_history()), []);
 }
 
 #[test]
 fn a_lost_job_is_found() {
-    expect("is missing on m1", |history| {
+    assert_violation("is missing on m1", |history| {
         history.remove(position(history, |op| matches!(op, Op::ReadJob { .. })));
     });
-    expect("disagree about the job", |history| {
+    assert_violation("disagree about the job", |history| {
         history.remove(position(history, |op| matches!(op, Op::ReadJob { .. })));
     });
 }
 
 #[test]
 fn a_lost_acceptance_is_found() {
-    expect("the acceptance of minion-1 was acknowledged and is missing on m2", |history| {
-        for operation in history.iter_mut().filter(|operation| operation.process == "m2") {
-            if let Op::ReadKeys { keys } = &mut operation.op {
-                keys.insert("minion-1".into(), "pending".into());
+    assert_violation(
+        "the acceptance of minion-1 was acknowledged and is missing on m2",
+        |history| {
+            for operation in history.iter_mut().filter(|operation| operation.process == "m2") {
+                if let Op::ReadKeys { keys } = &mut operation.op {
+                    keys.insert("minion-1".into(), "pending".into());
+                }
             }
-        }
-    });
+        },
+    );
 }
 
 #[test]
 fn a_second_start_is_found() {
-    expect("minion-1 started 20261123000000000101 twice", |history| {
+    assert_violation("minion-1 started 20261123000000000101 twice", |history| {
         history.push(history[position(history, |op| matches!(op, Op::Start { .. }))].clone());
     });
 
-    expect("which no master holds", |history| {
+    assert_violation("which no master holds", |history| {
         let op = Op::Start { jid: "20261123000000000201".into() };
         history.push(Operation {
             op,
@@ -135,7 +138,7 @@ fn a_second_start_is_found() {
 
 #[test]
 fn a_request_with_two_jobs_is_found() {
-    expect("the request r1 has the jobs", |history| {
+    assert_violation("the request r1 has the jobs", |history| {
         let second = "20261123000000000201";
         for operation in history.clone() {
             if let Op::ReadJob { job, .. } = &operation.op {
@@ -145,53 +148,53 @@ fn a_request_with_two_jobs_is_found() {
         }
     });
 
-    expect("the request r1 has the jobs", |history| {
+    assert_violation("the request r1 has the jobs", |history| {
         history.push(submit("r1", Some("20261123000000000301"), 6, 30, 40))
     });
 }
 
 #[test]
-fn a_refused_job_that_ran_is_found_and_an_unknown_one_may_run() {
-    expect("was refused and has the job", |history| {
+fn a_refused_job_that_ran_is_found_and_an_unknown_outcome_is_allowed() {
+    assert_violation("was refused and has the job", |history| {
         let at = position(history, |op| matches!(op, Op::Submit { .. }));
         history[at].ok = false;
     });
 
-    let mut history = good();
+    let mut history = valid_history();
     let unknown = submit("r9", None, 0, 30, NEVER);
     history.push(unknown);
     assert_eq!(check(&history), [], "its outcome is unknown, and that is allowed");
 }
 
 #[test]
-fn an_outcome_that_does_not_fit_is_found() {
-    expect("at the end it is waiting", |history| {
-        each_job(history, |job| drop(job.progress.insert("minion-2".into(), "waiting".into())));
+fn an_inconsistent_outcome_is_found() {
+    assert_violation("at the end it is waiting", |history| {
+        change_jobs(history, |job| drop(job.progress.insert("minion-2".into(), "waiting".into())));
     });
-    expect("has no state", |history| {
-        each_job(history, |job| drop(job.progress.remove("minion-2")))
+    assert_violation("has no state", |history| {
+        change_jobs(history, |job| drop(job.progress.remove("minion-2")))
     });
-    expect("without a return", |history| {
-        each_job(history, |job| drop(job.returns.remove("minion-2")))
+    assert_violation("without a return", |history| {
+        change_jobs(history, |job| drop(job.returns.remove("minion-2")))
     });
-    expect("contradict", |history| each_job(history, |job| job.conflicts = 1));
-    expect("is not done", |history| each_job(history, |job| job.done = false));
-    expect("never started", |history| {
+    assert_violation("contradict", |history| change_jobs(history, |job| job.conflicts = 1));
+    assert_violation("is not done", |history| change_jobs(history, |job| job.done = false));
+    assert_violation("never started", |history| {
         history.retain(|operation| !matches!(operation.op, Op::Start { .. }))
     });
 
     // A job may expire on a minion only if it never started there and had a short time to live.
     let expire_minion_2 = |history: &mut Vec<Operation>, may_expire| {
-        each_job(history, |job| {
+        change_jobs(history, |job| {
             job.may_expire = may_expire;
             job.progress.insert("minion-2".into(), "expired".into());
             job.returns.remove("minion-2");
         });
     };
 
-    expect("at the end it is expired", |history| expire_minion_2(history, true));
+    assert_violation("at the end it is expired", |history| expire_minion_2(history, true));
 
-    let mut unstarted = good();
+    let mut unstarted = valid_history();
     unstarted.retain(|operation| operation.process != "minion-2");
     expire_minion_2(&mut unstarted, false);
     assert_eq!(check(&unstarted).len(), 1, "its time has not ended");
@@ -200,15 +203,15 @@ fn an_outcome_that_does_not_fit_is_found() {
     assert_eq!(check(&unstarted), [], "no master offered it in time");
 
     // The job's targets must be those that were submitted.
-    expect("which has", |history| {
-        each_job(history, |job| job.expected.retain(|minion| minion != "minion-2"))
+    assert_violation("which has", |history| {
+        change_jobs(history, |job| job.expected.retain(|minion| minion != "minion-2"))
     });
 }
 
 #[test]
-fn only_a_minion_whose_disk_rotted_may_forget_what_it_owes() {
+fn only_a_minion_with_a_corrupted_disk_may_lose_a_return() {
     let lose_return = |history: &mut Vec<Operation>| {
-        each_job(history, |job| {
+        change_jobs(history, |job| {
             job.progress.insert("minion-2".into(), "unreachable".into());
             job.returns.remove("minion-2");
             job.conflicts = 1;
@@ -216,11 +219,11 @@ fn only_a_minion_whose_disk_rotted_may_forget_what_it_owes() {
     };
 
     // Without corruption, minion-2's lost return and the conflict are both violations.
-    expect("minion-2 in 20261123000000000101: at the end it is unreachable", lose_return);
-    expect("contradict the recorded ones", lose_return);
+    assert_violation("minion-2 in 20261123000000000101: at the end it is unreachable", lose_return);
+    assert_violation("contradict the recorded ones", lose_return);
 
     // Corruption on another minion excuses only the conflict.
-    let mut corrupted = good();
+    let mut corrupted = valid_history();
     lose_return(&mut corrupted);
     let fault = position(&corrupted, |op| matches!(op, Op::Fault { .. }));
     corrupted[fault].op = Op::Fault { fault: "rot minion-1".into() };
@@ -244,18 +247,18 @@ fn only_a_minion_whose_disk_rotted_may_forget_what_it_owes() {
 
 #[test]
 fn masters_that_disagree_are_found() {
-    expect("disagree about the job", |history| {
+    assert_violation("disagree about the job", |history| {
         let at = position(history, |op| matches!(op, Op::ReadJob { .. }));
         if let Op::ReadJob { job, .. } = &mut history[at].op {
             job.returns.insert("minion-1".into(), "finished false".into());
         }
     });
 
-    expect("disagree about their rows", |history| {
+    assert_violation("disagree about their rows", |history| {
         let at = position(history, |op| matches!(op, Op::ReadDigest { .. }));
         history[at].op = Op::ReadDigest { digest: "cd".into() };
     });
-    expect("disagree about keys", |history| {
+    assert_violation("disagree about keys", |history| {
         let at = position(history, |op| matches!(op, Op::ReadKeys { .. }));
         history[at].op = Op::ReadKeys { keys: BTreeMap::new() };
     });
@@ -264,7 +267,7 @@ fn masters_that_disagree_are_found() {
 #[test]
 fn writes_out_of_order_are_found() {
     // Add a valid second job, submitted after the first (log index 5) was acknowledged.
-    let mut history = good();
+    let mut history = valid_history();
     let second = "20261123000000000201";
     history.push(submit("r2", Some(second), 7, 30, 40));
 
@@ -295,13 +298,13 @@ fn writes_out_of_order_are_found() {
 }
 
 #[test]
-fn a_run_that_shows_nothing_is_no_success() {
+fn a_run_that_tests_nothing_fails() {
     assert!(check(&[]).len() >= 3);
-    expect("no fault was made", |history| {
+    assert_violation("no fault was made", |history| {
         history.retain(|operation| !matches!(operation.op, Op::Fault { .. }))
     });
 
-    expect("of 2 submissions", |history| {
+    assert_violation("of 2 submissions", |history| {
         let at = position(history, |op| matches!(op, Op::Submit { .. }));
         history.remove(at);
         history.push(submit("r2", None, 0, 30, NEVER));
@@ -323,21 +326,22 @@ fn a_forgotten_rejection_is_found() {
         }
     };
 
-    expect("the rejection of stranger was acknowledged and is missing on m1", |history| {
-        reject(history, None)
-    });
-    expect("the rejection of stranger was acknowledged", |history| {
+    assert_violation(
+        "the rejection of stranger was acknowledged and is missing on m1",
+        |history| reject(history, None),
+    );
+    assert_violation("the rejection of stranger was acknowledged", |history| {
         reject(history, Some("pending"))
     });
 
-    let mut kept = good();
+    let mut kept = valid_history();
     reject(&mut kept, Some("rejected"));
     assert_eq!(check(&kept), []);
 }
 
 #[test]
 fn a_master_that_was_not_read_is_found() {
-    expect("the keys of 3 of 4 masters were read", |history| {
+    assert_violation("the keys of 3 of 4 masters were read", |history| {
         let begin = position(history, |op| matches!(op, Op::Begin { .. }));
         history[begin].op = Op::Begin { masters: names(&["m1", "m2", "m3", "m4"]) };
     });
@@ -348,7 +352,7 @@ fn a_batch_of_one_that_ran_on_two_minions_at_once_is_found() {
     // Both minions of the valid history start at 22 ns. Move the second start to 40 ns, and end the
     // first execution at `first_ends_ns`.
     let run_as_batch = |history: &mut Vec<Operation>, first_ends_ns: u64| {
-        each_job(history, |job| job.batch_size = Some(1));
+        change_jobs(history, |job| job.batch_size = Some(1));
         let second = position(history, |op| matches!(op, Op::Start { .. })) + 1;
         history[second].begun_ns = 40;
 
@@ -360,9 +364,9 @@ fn a_batch_of_one_that_ran_on_two_minions_at_once_is_found() {
         history.push(end);
     };
 
-    let mut history = good();
+    let mut history = valid_history();
     run_as_batch(&mut history, 39);
     assert_eq!(check(&history), []);
 
-    expect("ran on minion-1, minion-2 at one time", |history| run_as_batch(history, 41));
+    assert_violation("ran on minion-1, minion-2 at one time", |history| run_as_batch(history, 41));
 }

@@ -1,13 +1,13 @@
 //! `saltern-sim meta` checks determinism. It runs each seed twice, and the two histories must be
 //! identical.
 
-use crate::many::differing;
+use crate::many::check_determinism;
 use crate::{Nemesis, Options};
 use clap::Args;
 use std::process::ExitCode;
 
 #[derive(Args)]
-pub(super) struct Meta {
+pub(super) struct MetaArgs {
     /// The first seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -19,7 +19,7 @@ pub(super) struct Meta {
     steps: usize,
 }
 
-impl Meta {
+impl MetaArgs {
     pub(super) fn run(&self) -> ExitCode {
         let seeds = self.seed..self.seed.saturating_add(self.count);
         let all: Vec<Options> = seeds
@@ -28,7 +28,7 @@ impl Meta {
             })
             .map(|options| Options { faults: self.steps, ..options })
             .collect();
-        let failures = differing(&all);
+        let failures = check_determinism(&all);
         failures.iter().for_each(|outcome| println!("{outcome}"));
         println!(
             "{} runs made twice, {} of them not the same or broken",

@@ -16,11 +16,11 @@ use std::process::ExitCode;
 )]
 enum Command {
     /// Simulate clusters that run jobs under faults, one cluster per seed
-    Run(run::Simulation),
+    Run(run::RunArgs),
     /// Check determinism: run each seed twice and compare the histories byte for byte
-    Meta(meta::Meta),
+    Meta(meta::MetaArgs),
     /// Plant known bugs and check that the simulation catches each one
-    Planted(planted::Planted),
+    Planted(planted::PlantedArgs),
 }
 
 /// Parses this process's command line, runs the subcommand and returns the exit code.

@@ -11,7 +11,7 @@ use saltern_wire::testing::planted;
 use std::process::ExitCode;
 
 #[derive(Args)]
-pub(super) struct Planted {
+pub(super) struct PlantedArgs {
     /// Names of the bugs to plant [default: all that the simulation can reach]
     names: Vec<String>,
     /// The first seed
@@ -22,7 +22,7 @@ pub(super) struct Planted {
     seeds_max: u64,
 }
 
-impl Planted {
+impl PlantedArgs {
     /// Searches for each bug and prints its row of the table in RESULTS.md. The exit code is 1 if
     /// any bug was not caught.
     ///
@@ -31,7 +31,7 @@ impl Planted {
         let named: Vec<Hunt> = self
             .names
             .iter()
-            .map(|name| planted::by_name(name).map(Hunt::of))
+            .map(|name| planted::by_name(name).map(Hunt::for_bug))
             .collect::<Result<_, _>>()?;
         let hunts = if named.is_empty() { HUNTS.to_vec() } else { named };
         let program = std::env::current_exe().context("where this program is")?;
@@ -41,7 +41,7 @@ impl Planted {
         for hunt in hunts {
             let result = hunt.run(&program, self.seed, self.seeds_max)?;
             println!("{result}");
-            if let Some(failing_run) = &result.by {
+            if let Some(failing_run) = &result.failing_run {
                 eprintln!("  again: {failing_run}");
             }
             missed += usize::from(!result.is_caught());

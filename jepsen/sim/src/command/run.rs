@@ -5,9 +5,9 @@
 //! interrupted. A seed that finds a violation is appended to `jepsen/seeds.txt` if that file
 //! exists, and the tests replay it from then on.
 
-use crate::many::{Outcome, outcome_of, run_apart};
+use crate::many::{SimOutcome, run_on_new_thread, summarize_run};
 use crate::plan::FAULTS_DEFAULT;
-use crate::plan::shape::Shape;
+use crate::plan::shape::ClusterShape;
 use crate::{Nemesis, Options, history, process, seeds};
 use anyhow::Context;
 use clap::Args;
@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 #[derive(Args)]
-pub(super) struct Simulation {
+pub(super) struct RunArgs {
     /// The first seed. The same seed always gives the same history
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -50,7 +50,7 @@ pub(super) struct Simulation {
 /// The path of the regression seeds that the tests replay, relative to the repository's root.
 const SEEDS: &str = "jepsen/seeds.txt";
 
-impl Simulation {
+impl RunArgs {
     /// Runs all requested seeds and prints their results. The exit code is 1 if any seed found a
     /// violation.
     ///
@@ -60,29 +60,29 @@ impl Simulation {
         let options_for =
             |seed| Options { seed, faults: self.steps, nemesis: self.nemesis, planted: bug };
         if self.outcome {
-            let outcome = self.one(options_for(self.seed))?;
-            println!("{}", process::line(&outcome));
-            return Ok(code_of(outcome.broken.is_empty()));
+            let outcome = self.run_seed(options_for(self.seed))?;
+            println!("{}", process::to_json_line(&outcome));
+            return Ok(exit_code(outcome.violations.is_empty()));
         }
 
         let mut failed_seeds = 0;
         for seed in self.seed..self.seed + self.count {
-            let outcome = self.one(options_for(seed))?;
-            self.tell(&outcome)?;
-            failed_seeds += usize::from(!outcome.broken.is_empty());
+            let outcome = self.run_seed(options_for(seed))?;
+            self.report(&outcome)?;
+            failed_seeds += usize::from(!outcome.violations.is_empty());
         }
 
         println!("{} seeds, {failed_seeds} of them broke something", self.count);
-        Ok(code_of(failed_seeds == 0))
+        Ok(exit_code(failed_seeds == 0))
     }
 
     /// Runs one seed. With `--twice`, runs it again and fails if the histories differ.
-    fn one(&self, options: Options) -> anyhow::Result<Outcome> {
-        let first = self.once(options)?;
+    fn run_seed(&self, options: Options) -> anyhow::Result<SimOutcome> {
+        let first = self.run_once(options)?;
         if self.twice {
             let seed = options.seed;
             anyhow::ensure!(
-                self.once(options)?.digest == first.digest,
+                self.run_once(options)?.digest == first.digest,
                 "seed {seed}: the second history is not the first"
             );
         }
@@ -93,25 +93,25 @@ impl Simulation {
     ///
     /// With several seeds, each runs in a child process so that an abort does not end the others.
     /// `--history` turns this off, because a child process does not return its history.
-    fn once(&self, options: Options) -> anyhow::Result<Outcome> {
+    fn run_once(&self, options: Options) -> anyhow::Result<SimOutcome> {
         if self.count > 1 && self.history.is_none() {
             let program = std::env::current_exe().context("where this program is")?;
-            return Ok(process::outcome(&program, options)?);
+            return Ok(process::run_in_child_process(&program, options)?);
         }
 
-        let result = run_apart(options);
+        let result = run_on_new_thread(options);
         if let (Some(path), Ok(run)) = (&self.history, &result) {
             std::fs::write(path, history::to_bytes(&run.history))
                 .with_context(|| path.display().to_string())?;
         }
-        Ok(outcome_of(options, &result))
+        Ok(summarize_run(options, &result))
     }
 
     /// Prints the result of one seed. If it failed, also prints the command that replays it and
     /// appends it to the seeds file.
-    fn tell(&self, outcome: &Outcome) -> anyhow::Result<()> {
-        let Outcome { options, operations, broken, .. } = outcome;
-        let shape = Shape::of(options.nemesis, options.seed);
+    fn report(&self, outcome: &SimOutcome) -> anyhow::Result<()> {
+        let SimOutcome { options, operations, violations: broken, .. } = outcome;
+        let shape = ClusterShape::of(options.nemesis, options.seed);
         let seconds = outcome.simulated.as_secs();
         println!(
             "seed {} ({shape}): {operations} operations in {seconds} simulated seconds, \
@@ -127,7 +127,7 @@ impl Simulation {
         println!("{outcome}");
         let default_path = Some(Path::new(SEEDS)).filter(|path| path.exists());
         if let Some(path) = self.keep.as_deref().or(default_path)
-            && seeds::keep(path, outcome).with_context(|| path.display().to_string())?
+            && seeds::save_seed(path, outcome).with_context(|| path.display().to_string())?
         {
             println!("  kept in {}", path.display());
         }
@@ -136,6 +136,6 @@ impl Simulation {
     }
 }
 
-fn code_of(passed: bool) -> ExitCode {
+fn exit_code(passed: bool) -> ExitCode {
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -37,7 +37,7 @@ impl Executions {
         Box::pin(async move {
             let outcome = run.await;
             this.running.lock().remove(&jid);
-            this.note_end(jid, simulated_now());
+            this.record_end(jid, simulated_now());
             outcome
         })
     }
@@ -46,11 +46,11 @@ impl Executions {
     pub(super) fn end_all(&self, now: Duration) {
         let running = std::mem::take(&mut *self.running.lock());
         for jid in running {
-            self.note_end(jid, now);
+            self.record_end(jid, now);
         }
     }
 
-    fn note_end(&self, jid: JobId, at: Duration) {
+    fn record_end(&self, jid: JobId, at: Duration) {
         self.history.note(&self.minion, Op::End { jid: jid.to_string() }, 0, at);
     }
 }

@@ -3,7 +3,7 @@
 //! permanently refused.
 
 use crate::machine::Master;
-use crate::requests::{Answered, Ask, Requests, Ticket};
+use crate::requests::{OperatorRequest, OperatorResponse, RequestQueue, Ticket};
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
@@ -15,26 +15,26 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// The time to wait for a master's reply before retrying.
-const PATIENCE: Duration = Duration::from_secs(25);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// A membership operation that the simulation carries out through a running master.
-pub enum Errand {
+pub enum MembershipTask {
     /// Sends the request that the function builds from a request id. The content of the reply is
     /// ignored.
-    Ask(Box<dyn Fn(RequestId) -> Ask>),
+    Send(Box<dyn Fn(RequestId) -> OperatorRequest>),
     /// Obtains a new id for a master that has lost its data.
     Rejoin {
         /// The master's index in the simulation's list of masters.
-        at: usize,
+        index: usize,
         /// The master's former id.
-        gone: MasterId,
+        former_id: MasterId,
         /// The master's new key.
         identity: Box<Identity>,
     },
     /// Obtains a join token, and then joins a master as a new member.
     Join {
         /// The master's index in the simulation's list of masters.
-        at: usize,
+        index: usize,
         /// The master's new key.
         identity: Box<Identity>,
         /// The join token and the id of the request that uses it. `None` until a token has been
@@ -44,61 +44,61 @@ pub enum Errand {
 }
 
 /// The new identity that the cluster has granted to a joining or rejoining master.
-pub struct Fresh {
+pub struct GrantedIdentity {
     /// The master's index in the simulation's list of masters.
-    pub at: usize,
+    pub index: usize,
     /// The master's new key.
     pub identity: Box<Identity>,
     /// The credentials that the cluster granted.
     pub grant: Box<JoinGrant>,
     /// Whether the master joined as a new member, instead of rejoining after a loss of data.
-    pub joins: bool,
+    pub is_new_member: bool,
 }
 
 /// The progress of the first queued task.
 enum Phase {
     Idle,
     /// The request was sent to `master` at time `since`, and the reply is outstanding.
-    Asked {
-        requests: Rc<Requests>,
+    AwaitingReply {
+        requests: Rc<RequestQueue>,
         master: usize,
         boot: u64,
         ticket: Ticket,
         since: Duration,
     },
     /// An attempt failed, and the request is sent again at `until`.
-    Pause {
+    Backoff {
         until: Duration,
     },
 }
 
 /// Returns a new random request id.
-fn draw(rng: &mut ChaCha8Rng) -> RequestId {
+fn random_request_id(rng: &mut ChaCha8Rng) -> RequestId {
     let mut bytes = [0; 16];
     rng.fill_bytes(&mut bytes);
     RequestId::from_bytes(bytes)
 }
 
 /// A simulated client that carries out queued membership tasks, one at a time and with retries.
-pub struct Joining {
+pub struct MembershipClient {
     rng: ChaCha8Rng,
-    errands: VecDeque<(RequestId, Errand)>,
+    tasks: VecDeque<(RequestId, MembershipTask)>,
     phase: Phase,
 }
 
-impl Joining {
+impl MembershipClient {
     /// Creates a client with an empty queue.
     pub fn new(rng: ChaCha8Rng) -> Self {
-        Self { rng, errands: VecDeque::new(), phase: Phase::Idle }
+        Self { rng, tasks: VecDeque::new(), phase: Phase::Idle }
     }
 
     /// Appends a task to the queue, with a new request id.
-    pub fn take(&mut self, task: Errand) {
-        self.errands.push_back((draw(&mut self.rng), task));
+    pub fn enqueue(&mut self, task: MembershipTask) {
+        self.tasks.push_back((random_request_id(&mut self.rng), task));
     }
 
     /// Generates a random key for a master.
-    pub fn identity(&mut self) -> Identity {
+    pub fn new_identity(&mut self) -> Identity {
         let mut seed = [0; 32];
         self.rng.fill_bytes(&mut seed);
         Identity::from_seed(seed)
@@ -106,22 +106,22 @@ impl Joining {
 
     /// Returns whether all queued tasks are finished.
     pub fn is_idle(&self) -> bool {
-        self.errands.is_empty()
+        self.tasks.is_empty()
     }
 
     /// Advances the first queued task to the time `now`. Returns the master's new identity when a
     /// join or rejoin has just succeeded.
-    pub fn poll(&mut self, now: Duration, masters: &[Rc<Master>]) -> Option<Fresh> {
+    pub fn poll(&mut self, now: Duration, masters: &[Rc<Master>]) -> Option<GrantedIdentity> {
         match &self.phase {
-            Phase::Pause { until } if now < *until => {}
-            Phase::Idle | Phase::Pause { .. } => self.ask(now, masters),
-            Phase::Asked { requests, master, boot, ticket, since } => {
-                match requests.answer(*ticket) {
-                    Some(response) => return self.hear(response, now),
+            Phase::Backoff { until } if now < *until => {}
+            Phase::Idle | Phase::Backoff { .. } => self.send_request(now, masters),
+            Phase::AwaitingReply { requests, master, boot, ticket, since } => {
+                match requests.take_response(*ticket) {
+                    Some(response) => return self.handle_response(response, now),
                     None if masters[*master].boots.get() != *boot
-                        || now.saturating_sub(*since) > PATIENCE =>
+                        || now.saturating_sub(*since) > REPLY_TIMEOUT =>
                     {
-                        self.pause(now)
+                        self.back_off(now)
                     }
                     None => {}
                 }
@@ -133,37 +133,41 @@ impl Joining {
 
     /// Sends the request of the first queued task to a random running master. Backs off if no
     /// master is running.
-    fn ask(&mut self, now: Duration, masters: &[Rc<Master>]) {
-        let Some((request, task)) = self.errands.front() else {
+    fn send_request(&mut self, now: Duration, masters: &[Rc<Master>]) {
+        let Some((request, task)) = self.tasks.front() else {
             self.phase = Phase::Idle;
             return;
         };
 
         let message = match task {
-            Errand::Ask(build) => build(*request),
-            Errand::Rejoin { at, gone, identity } => masters[*at].rejoin(*gone, identity),
-            Errand::Join { at, identity, token: Some((secret, request)) } => {
-                masters[*at].join(identity, secret.clone(), *request)
+            MembershipTask::Send(build) => build(*request),
+            MembershipTask::Rejoin { index: at, former_id: gone, identity } => {
+                masters[*at].rejoin_request(*gone, identity)
             }
-            Errand::Join { token: None, .. } => Ask::Token { request: draw(&mut self.rng) },
+            MembershipTask::Join { index: at, identity, token: Some((secret, request)) } => {
+                masters[*at].join_request(identity, secret.clone(), *request)
+            }
+            MembershipTask::Join { token: None, .. } => {
+                OperatorRequest::CreateJoinToken { request: random_request_id(&mut self.rng) }
+            }
         };
 
         // Pick a running master.
         let running: Vec<usize> =
-            (0..masters.len()).filter(|index| masters[*index].open.borrow().is_some()).collect();
+            (0..masters.len()).filter(|index| masters[*index].running.borrow().is_some()).collect();
         let Some(master) = running.choose(&mut self.rng).copied() else {
-            self.pause(now);
+            self.back_off(now);
             return;
         };
         let Some(requests) =
-            masters[master].open.borrow().as_ref().map(|(requests, _)| Rc::clone(requests))
+            masters[master].running.borrow().as_ref().map(|(requests, _)| Rc::clone(requests))
         else {
-            self.pause(now);
+            self.back_off(now);
             return;
         };
 
-        let ticket = requests.ask(message);
-        self.phase = Phase::Asked {
+        let ticket = requests.send(message);
+        self.phase = Phase::AwaitingReply {
             requests,
             master,
             boot: masters[master].boots.get(),
@@ -173,9 +177,9 @@ impl Joining {
     }
 
     /// Schedules a retry after a random delay.
-    fn pause(&mut self, now: Duration) {
+    fn back_off(&mut self, now: Duration) {
         self.phase =
-            Phase::Pause { until: now + Duration::from_millis(self.rng.random_range(50..500)) };
+            Phase::Backoff { until: now + Duration::from_millis(self.rng.random_range(50..500)) };
     }
 
     /// Adapts the current task to a `failure` before it is retried.
@@ -183,26 +187,33 @@ impl Joining {
     /// A denied join gets a new token, because unused tokens expire when a master leaves. A rejoin
     /// becomes a join if the error demands that, which happens when the master was removed while it
     /// was down.
-    fn heed(&mut self, failure: &ApiError) {
-        if let Some((_, Errand::Join { token, .. })) = self.errands.front_mut()
+    fn adapt_to_failure(&mut self, failure: &ApiError) {
+        if let Some((_, MembershipTask::Join { token, .. })) = self.tasks.front_mut()
             && failure.code == ApiErrorCode::Denied
         {
             *token = None;
         }
 
         let must_join = failure.message.contains("join again with a token");
-        if !must_join || !matches!(self.errands.front(), Some((_, Errand::Rejoin { .. }))) {
+        if !must_join || !matches!(self.tasks.front(), Some((_, MembershipTask::Rejoin { .. }))) {
             return;
         }
-        if let Some((request, Errand::Rejoin { at, identity, .. })) = self.errands.pop_front() {
-            self.errands.push_front((request, Errand::Join { at, identity, token: None }));
+        if let Some((request, MembershipTask::Rejoin { index: at, identity, .. })) =
+            self.tasks.pop_front()
+        {
+            self.tasks
+                .push_front((request, MembershipTask::Join { index: at, identity, token: None }));
         }
     }
 
     /// Handles a master's response to the first queued task, which is then retried, continued or
     /// finished. Returns the master's new identity if a join or rejoin has succeeded.
-    fn hear(&mut self, response: Answered, now: Duration) -> Option<Fresh> {
-        if let Answered::Failed(failure) = &response {
+    fn handle_response(
+        &mut self,
+        response: OperatorResponse,
+        now: Duration,
+    ) -> Option<GrantedIdentity> {
+        if let OperatorResponse::Failed(failure) = &response {
             let again = match failure.code {
                 ApiErrorCode::Unknown
                 | ApiErrorCode::NoQuorum
@@ -217,16 +228,16 @@ impl Joining {
                 | ApiErrorCode::Internal
                 | ApiErrorCode::NoMatch => {
                     matches!(
-                        self.errands.front(),
-                        Some((_, Errand::Rejoin { .. } | Errand::Join { .. }))
+                        self.tasks.front(),
+                        Some((_, MembershipTask::Rejoin { .. } | MembershipTask::Join { .. }))
                     )
                 }
             };
 
             tracing::info!(%failure, again, "an errand was not done");
             if again {
-                self.heed(failure);
-                self.pause(now);
+                self.adapt_to_failure(failure);
+                self.back_off(now);
                 return None;
             }
         }
@@ -234,21 +245,23 @@ impl Joining {
         self.phase = Phase::Idle;
 
         // A join that has received its token stays queued for the second request.
-        if let (Some((_, Errand::Join { token, .. })), Answered::Token(secret)) =
-            (self.errands.front_mut(), &response)
+        if let (Some((_, MembershipTask::Join { token, .. })), OperatorResponse::Token(secret)) =
+            (self.tasks.front_mut(), &response)
         {
-            *token = Some((secret.clone(), draw(&mut self.rng)));
+            *token = Some((secret.clone(), random_request_id(&mut self.rng)));
             return None;
         }
 
         // The task is finished.
-        match (self.errands.pop_front(), response) {
-            (Some((_, Errand::Rejoin { at, identity, .. })), Answered::Joined(grant)) => {
-                Some(Fresh { at, identity, grant, joins: false })
-            }
-            (Some((_, Errand::Join { at, identity, .. })), Answered::Joined(grant)) => {
-                Some(Fresh { at, identity, grant, joins: true })
-            }
+        match (self.tasks.pop_front(), response) {
+            (
+                Some((_, MembershipTask::Rejoin { index: at, identity, .. })),
+                OperatorResponse::Joined(grant),
+            ) => Some(GrantedIdentity { index: at, identity, grant, is_new_member: false }),
+            (
+                Some((_, MembershipTask::Join { index: at, identity, .. })),
+                OperatorResponse::Joined(grant),
+            ) => Some(GrantedIdentity { index: at, identity, grant, is_new_member: true }),
             _ => None,
         }
     }

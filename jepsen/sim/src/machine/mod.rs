@@ -11,11 +11,11 @@ pub(crate) mod joining;
 use crate::edges::{SimClock, SimDisk, SimEntropy, WallClock};
 use crate::history::History;
 use crate::machine::executions::Executions;
-use crate::machine::joining::Fresh;
+use crate::machine::joining::GrantedIdentity;
 use crate::net::SimTransport;
 use crate::plan::Host;
-use crate::plan::shape::Shape;
-use crate::requests::{Ask, Requests, serve};
+use crate::plan::shape::ClusterShape;
+use crate::requests::{OperatorRequest, RequestQueue, serve};
 use crate::socket::Connections;
 use futures::future::BoxFuture;
 use saltern_config::{Config, MasterKeys};
@@ -29,10 +29,10 @@ use saltern_consensus::raft::machine::DiskWork;
 use saltern_delivery::sessions::Sessions;
 use saltern_fileserver::Repositories;
 use saltern_members::bootstrap::{self, BootstrapError};
-use saltern_minion::executor::Work;
+use saltern_minion::executor::JobSpec;
 use saltern_minion::modules::{Context, Invocation};
 use saltern_minion::{Agent, AgentHandle, Executor, InProcess};
-use saltern_node::{Edges, Node, NodeConfig, NodeError};
+use saltern_node::{Dependencies, Node, NodeConfig, NodeError};
 use saltern_repository::{MemoryRepository, Repository};
 use saltern_store::command::{Command, MasterCommand, Proposal};
 use saltern_store::kv::Engine;
@@ -63,27 +63,27 @@ const MINION_RESTART: Duration = Duration::from_millis(250);
 const MINION_DIR: &str = "/simulated/minion";
 
 /// The result with which a machine's software exits.
-pub type Ended = turmoil::Result;
+pub type SoftwareResult = turmoil::Result;
 
 /// The settings and the history that all machines of one simulation share.
 #[derive(Debug, Clone)]
-pub struct Common {
+pub struct SimContext {
     /// The seed from which all randomness is derived.
     pub seed: u64,
     /// The size and configuration of the cluster.
-    pub shape: Rc<Shape>,
+    pub shape: Rc<ClusterShape>,
     /// The history of the run.
     pub history: History,
 }
 
 /// A handle with which the simulation kills the process of one machine, valid for one boot.
 #[derive(Default)]
-pub struct Switch {
+pub struct KillSwitch {
     off: Notify,
     connections: Connections,
 }
 
-impl Switch {
+impl KillSwitch {
     /// Makes the machine close its connections in the next simulation step, as a kernel does for a
     /// killed process. The caller must crash the machine after that step.
     pub fn turn_off(&self) {
@@ -92,7 +92,7 @@ impl Switch {
 
     /// Runs `software` until it exits or the switch is turned off. In the latter case, closes all
     /// connections and waits for the simulation to crash the machine.
-    async fn run(&self, software: impl Future<Output = Ended>) -> Ended {
+    async fn run(&self, software: impl Future<Output = SoftwareResult>) -> SoftwareResult {
         tokio::pin!(software);
         tokio::select! {
             biased;
@@ -105,13 +105,13 @@ impl Switch {
 }
 
 /// Creates the simulated transport, clock, random source and disk for one boot of `host`.
-fn io(
-    common: &Common,
+fn simulated_io(
+    common: &SimContext,
     host: Host,
     boot: u64,
     wall: &WallClock,
     disk: &SimDisk,
-    switch: &Switch,
+    switch: &KillSwitch,
 ) -> Io {
     let master = match host {
         Host::Master(number) => Some(MasterId(u64::from(number))),
@@ -128,7 +128,7 @@ fn io(
 
 /// The reason why a simulated master exited by itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Fate {
+pub enum MasterExit {
     /// The master found its data corrupted, and must not take part in the cluster any more.
     Corrupt(String),
     /// The master hit another fatal error.
@@ -137,7 +137,7 @@ pub enum Fate {
     Removed(String),
 }
 
-impl fmt::Display for Fate {
+impl fmt::Display for MasterExit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (Self::Corrupt(cause) | Self::Failed(cause) | Self::Removed(cause)) = self;
         f.write_str(cause)
@@ -159,15 +159,15 @@ pub struct Master {
     /// The id with which the master last started, or 0 if it never has.
     pub id: Cell<MasterId>,
     /// The operators' request queue and the consensus handle. `None` unless the master is running.
-    pub open: RefCell<Option<(Rc<Requests>, Consensus)>>,
+    pub running: RefCell<Option<(Rc<RequestQueue>, Consensus)>>,
     /// The minion sessions. `None` unless the master is running.
     pub sessions: RefCell<Option<Sessions>>,
     /// The kill switch of the current boot.
-    pub switch: RefCell<Rc<Switch>>,
+    pub switch: RefCell<Rc<KillSwitch>>,
     /// The machine's wall clock.
     pub wall: WallClock,
     /// The reason why the master exited by itself, until the simulation has handled the exit.
-    pub fate: RefCell<Option<Fate>>,
+    pub exit: RefCell<Option<MasterExit>>,
     /// The storage engine for the tables and the Raft log.
     pub engine: MemoryEngine,
     /// The repository with the revisions of files.
@@ -178,7 +178,7 @@ pub struct Master {
     pub lost_files: Cell<bool>,
     /// An older copy of the tables and the log, for a later rollback.
     copy: RefCell<Option<MemoryEngine>>,
-    common: Common,
+    common: SimContext,
 }
 
 impl Master {
@@ -186,7 +186,7 @@ impl Master {
     /// ahead.
     ///
     /// Fails if no valid configuration can be built from the host's name.
-    pub fn new(host: Host, wall_skew_micros: i64, common: Common) -> Result<Self, String> {
+    pub fn new(host: Host, wall_skew_micros: i64, common: SimContext) -> Result<Self, String> {
         let config = Config::from_keys(MasterKeys::default(), &host.name())
             .map_err(|error| error.to_string())?;
         Ok(Self {
@@ -196,10 +196,10 @@ impl Master {
             boots: Cell::new(0),
             level: Cell::new(common.shape.level),
             id: Cell::new(MasterId(0)),
-            open: RefCell::new(None),
+            running: RefCell::new(None),
             sessions: RefCell::new(None),
             switch: RefCell::default(),
-            fate: RefCell::new(None),
+            exit: RefCell::new(None),
             engine: MemoryEngine::new(),
             files: Arc::default(),
             pillar: Arc::default(),
@@ -221,7 +221,7 @@ impl Master {
 
         let bootstrapped = bootstrap::init(
             &config,
-            RootKey::draw(&entropy),
+            RootKey::generate(&entropy),
             &self.disk,
             &entropy,
             &SimClock::new(self.wall.clone()),
@@ -236,34 +236,42 @@ impl Master {
     /// `keep` receives the amount of unsynced data and returns how much of it survives, as a
     /// prefix.
     pub fn crash(&self, keep: &mut dyn FnMut(usize) -> usize) {
-        self.let_go();
-        *self.fate.borrow_mut() = None;
+        self.drop_handles();
+        *self.exit.borrow_mut() = None;
         self.engine.crash_torn(keep);
         self.files.lose_power();
         self.pillar.lose_power();
     }
 
     /// Drops the handles to the running master, which must not outlive its boot.
-    pub fn let_go(&self) {
-        *self.open.borrow_mut() = None;
+    pub fn drop_handles(&self) {
+        *self.running.borrow_mut() = None;
         *self.sessions.borrow_mut() = None;
     }
 
     /// Builds the request for a new id that this master sends after losing its data, as
     /// `saltern-master rejoin` does.
-    pub fn rejoin(&self, former_id: MasterId, identity: &Identity) -> Ask {
+    pub fn rejoin_request(&self, former_id: MasterId, identity: &Identity) -> OperatorRequest {
         let joiner = bootstrap::joiner(&self.config, identity, self.level.get());
-        Ask::Rejoin {
-            gone: former_id,
+        OperatorRequest::Rejoin {
+            former_id,
             rejoin: Box::new(RejoinRequest::new(former_id, joiner, identity)),
         }
     }
 
     /// Builds the request with which this master joins as a new member with the token `secret`, as
     /// `saltern-master join` does.
-    pub fn join(&self, identity: &Identity, secret: JoinSecret, request: RequestId) -> Ask {
+    pub fn join_request(
+        &self,
+        identity: &Identity,
+        secret: JoinSecret,
+        request: RequestId,
+    ) -> OperatorRequest {
         let joiner = bootstrap::joiner(&self.config, identity, self.level.get());
-        Ask::Join { join: Box::new(JoinRequest::new(secret, joiner, identity)), request }
+        OperatorRequest::Join {
+            join: Box::new(JoinRequest::new(secret, joiner, identity)),
+            request,
+        }
     }
 
     /// Replaces this master's credentials with newly granted ones, and erases its log and tables.
@@ -271,13 +279,17 @@ impl Master {
     ///
     /// Fails if the old credentials cannot be read, if the grant does not match their CA, or if the
     /// disk fails.
-    pub fn come_back(&self, granted: Fresh) -> Result<(), String> {
+    pub fn install_identity(&self, granted: GrantedIdentity) -> Result<(), String> {
         let to_text = |error: &dyn fmt::Display| error.to_string();
         let pinned = self.credentials().map_err(|error| to_text(&error))?.ca.fingerprint();
-        let credentials =
-            bootstrap::accept(&self.config, *granted.identity, *granted.grant, pinned)?;
+        let credentials = bootstrap::credentials_from_grant(
+            &self.config,
+            *granted.identity,
+            *granted.grant,
+            pinned,
+        )?;
         self.wipe().map_err(|error| to_text(&error))?;
-        if granted.joins {
+        if granted.is_new_member {
             self.disk.format();
         }
         credentials.store(&self.disk, &self.config.data_dir).map_err(|error| to_text(&error))
@@ -306,15 +318,15 @@ impl Master {
 
     /// Rolls the master's storage back to the copy from [`Master::copy_disk`]. Does nothing if
     /// there is no copy.
-    pub fn put_back(&self) {
+    pub fn restore_disk_copy(&self) {
         if let Some(copy) = self.copy.take() {
-            self.engine.put_back(&self.config.data_dir, &copy);
+            self.engine.restore_from(&self.config.data_dir, &copy);
         }
     }
 
     /// Flips a bit in the log entry that is `back` entries before the last. Returns `false` if
     /// nothing was corrupted.
-    pub fn rot(&self, back: usize) -> bool {
+    pub fn corrupt_log(&self, back: usize) -> bool {
         let log = self.config.data_dir.join(saltern_store::dir::LOG);
         self.engine.rot(&log, back)
     }
@@ -329,8 +341,8 @@ impl Master {
     /// Runs one boot of the master, until the simulation crashes the machine.
     ///
     /// Fails if the master's credentials or bootstrap files cannot be read or updated.
-    pub async fn run(self: Rc<Self>) -> Ended {
-        let switch = Rc::new(Switch::default());
+    pub async fn run(self: Rc<Self>) -> SoftwareResult {
+        let switch = Rc::new(KillSwitch::default());
         *self.switch.borrow_mut() = Rc::clone(&switch);
         switch.run(self.serve(&switch)).await
     }
@@ -338,7 +350,7 @@ impl Master {
     /// Starts the master's node on simulated I/O, and serves operator requests until the node
     /// fails.
     #[expect(clippy::wildcard_enum_match_arm, reason = "all other errors are failures")]
-    async fn serve(&self, switch: &Switch) -> Ended {
+    async fn serve(&self, switch: &KillSwitch) -> SoftwareResult {
         let boot = self.boots.get() + 1;
         self.boots.set(boot);
 
@@ -352,23 +364,23 @@ impl Master {
         };
 
         self.id.set(credentials.master);
-        let io = io(&self.common, self.host, boot, &self.wall, &self.disk, switch);
-        let dependencies = Edges {
+        let io = simulated_io(&self.common, self.host, boot, &self.wall, &self.disk, switch);
+        let dependencies = Dependencies {
             mesh: Arc::new(SimTransport::new(Some(credentials.master), switch.connections.clone())),
             io,
             engine: Arc::new(self.engine.clone()),
             repositories: Repositories { files: self.files.clone(), pillar: self.pillar.clone() },
             flush: FlushBy::Caller,
             disk_work: DiskWork::InPlace,
-            group_on: None,
-            sessions_on: None,
+            raft_runtime: None,
+            sessions_runtime: None,
             connections_max: u64::MAX,
         };
 
         let node_config = NodeConfig {
             pillar: Default::default(),
             data_dir: self.config.data_dir.clone(),
-            bind: everywhere(&self.config.endpoints()),
+            bind: on_all_addresses(&self.config.endpoints()),
             follows_profile: false,
             configured_settings: Default::default(),
             group: GroupConfig {
@@ -388,23 +400,23 @@ impl Master {
             Err(error) => {
                 let exit = error
                     .corruption()
-                    .map_or_else(|| Fate::Failed(error.to_string()), Fate::Corrupt);
-                return self.end(exit).await;
+                    .map_or_else(|| MasterExit::Failed(error.to_string()), MasterExit::Corrupt);
+                return self.exit_with(exit).await;
             }
         };
 
         // Make the running master available to the operators and the checkers.
-        bootstrap::settle(&self.disk, &self.config.data_dir)?;
-        let requests = Rc::new(Requests::default());
-        *self.open.borrow_mut() = Some((Rc::clone(&requests), node.consensus.clone()));
+        bootstrap::remove_pending_proposal(&self.disk, &self.config.data_dir)?;
+        let requests = Rc::new(RequestQueue::default());
+        *self.running.borrow_mut() = Some((Rc::clone(&requests), node.consensus.clone()));
         *self.sessions.borrow_mut() = Some(node.sessions.clone());
 
         tokio::select! {
             () = serve(requests, Rc::clone(&node)) => Ok(()),
-            failure = node.failed() => self.end(match failure {
-                NodeError::Corrupt(reason) => Fate::Corrupt(reason),
-                NodeError::Removed(reason) => Fate::Removed(reason),
-                other => Fate::Failed(other.to_string()),
+            failure = node.failed() => self.exit_with(match failure {
+                NodeError::Corrupt(reason) => MasterExit::Corrupt(reason),
+                NodeError::Removed(reason) => MasterExit::Removed(reason),
+                other => MasterExit::Failed(other.to_string()),
             }).await,
         }
     }
@@ -413,7 +425,7 @@ impl Master {
     /// proposal's feature level is set to the simulated one, so that a cluster can start as an
     /// older version.
     fn bootstrap_proposal(&self) -> Result<Option<Proposal>, BootstrapError> {
-        let mut bootstrap = bootstrap::pending(&self.disk, &self.config.data_dir)?;
+        let mut bootstrap = bootstrap::read_pending_proposal(&self.disk, &self.config.data_dir)?;
         if let Some(Proposal {
             command: Command::Master(MasterCommand::Bootstrap { level, .. }),
             ..
@@ -426,22 +438,22 @@ impl Master {
 
     /// Records that the master has exited by itself, and never returns. The simulation crashes the
     /// machine after the current step.
-    async fn end(&self, exit: Fate) -> Ended {
-        self.let_go();
-        *self.fate.borrow_mut() = Some(exit);
+    async fn exit_with(&self, exit: MasterExit) -> SoftwareResult {
+        self.drop_handles();
+        *self.exit.borrow_mut() = Some(exit);
         std::future::pending().await
     }
 
     /// Returns the Raft configuration for the cluster's timing profile.
     fn timing(&self) -> GroupConfig {
         let mut group = GroupConfig::default();
-        group.follow(self.common.shape.profile.timing());
+        group.set_timing(self.common.shape.profile.timing());
         group
     }
 }
 
 /// Returns `endpoints` with each host replaced by `0.0.0.0`, for binding.
-fn everywhere(endpoints: &Endpoints) -> Endpoints {
+fn on_all_addresses(endpoints: &Endpoints) -> Endpoints {
     let any = |address: &Address| Address::new("0.0.0.0", address.port());
     Endpoints {
         fanout: any(&endpoints.fanout),
@@ -462,14 +474,14 @@ pub struct Minion {
     /// The agent. `None` unless the minion is running.
     pub agent: RefCell<Option<AgentHandle>>,
     /// The kill switch of the current boot.
-    pub switch: RefCell<Rc<Switch>>,
+    pub switch: RefCell<Rc<KillSwitch>>,
     /// The machine's wall clock.
     pub wall: WallClock,
     /// The disk with the minion's key, journal and outbox.
     pub disk: SimDisk,
     executions: Executions,
     ca_fingerprint: Fingerprint,
-    common: Common,
+    common: SimContext,
 }
 
 impl Minion {
@@ -481,7 +493,7 @@ impl Minion {
         host: Host,
         ca_fingerprint: Fingerprint,
         wall_skew_micros: i64,
-        common: Common,
+        common: SimContext,
     ) -> Result<Self, String> {
         Ok(Self {
             host,
@@ -512,25 +524,25 @@ impl Minion {
     /// Flips a bit in the minion's journal or in an outcome in its outbox. `file` and `bit` are
     /// taken modulo the number of files and of bits. Returns `false` if the chosen file is missing
     /// or empty.
-    pub fn rot(&self, file: usize, bit: usize) -> bool {
+    pub fn corrupt_file(&self, file: usize, bit: usize) -> bool {
         let dir = Path::new(MINION_DIR);
         let outcomes = self.disk.list(&outbox(dir)).unwrap_or_default();
         let outcomes = outcomes.iter().map(|name| outbox(dir).join(name));
         let files: Vec<PathBuf> = std::iter::once(dir.join("journal")).chain(outcomes).collect();
-        self.disk.rot(&files[file % files.len()], bit)
+        self.disk.flip_bit(&files[file % files.len()], bit)
     }
 
     /// Runs one boot of the minion, until the simulation crashes the machine.
     ///
     /// Fails if the agent does not start although its disk works.
-    pub async fn run(self: Rc<Self>) -> Ended {
-        let switch = Rc::new(Switch::default());
+    pub async fn run(self: Rc<Self>) -> SoftwareResult {
+        let switch = Rc::new(KillSwitch::default());
         *self.switch.borrow_mut() = Rc::clone(&switch);
         switch.run(self.serve(&switch)).await
     }
 
     /// Starts the minion's agent on simulated I/O, and keeps it running forever.
-    async fn serve(&self, switch: &Switch) -> Ended {
+    async fn serve(&self, switch: &KillSwitch) -> SoftwareResult {
         let config = saltern_minion::Config {
             masters: self
                 .common
@@ -549,17 +561,17 @@ impl Minion {
             let boot = self.boots.get() + 1;
             self.boots.set(boot);
             let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
-            let executor = Counting {
+            let executor = RecordingExecutor {
                 inner: InProcess::new(disk, outbox(&config.data_dir), facts.clone()),
                 relay: Arc::clone(&relay),
                 executions: self.executions.clone(),
             };
 
-            let io = io(&self.common, self.host, boot, &self.wall, &self.disk, switch);
+            let io = simulated_io(&self.common, self.host, boot, &self.wall, &self.disk, switch);
             match Agent::start(config.clone(), io, Arc::new(executor)) {
                 Ok(agent) => break agent,
                 // Retry until the disk works again, as a service manager would.
-                Err(error) if self.disk.is_refusing() => {
+                Err(error) if self.disk.is_failing() => {
                     tracing::info!(minion = %self.id, %error, "a minion does not start");
                     tokio::time::sleep(MINION_RESTART).await;
                 }
@@ -580,13 +592,13 @@ fn outbox(data_dir: &Path) -> PathBuf {
 
 /// An executor that runs jobs in the minion's process and records each start and end in the
 /// history, which survives crashes.
-struct Counting {
+struct RecordingExecutor {
     inner: InProcess,
     relay: Arc<OnceLock<saltern_states::masters::Relay>>,
     executions: Executions,
 }
 
-impl Executor for Counting {
+impl Executor for RecordingExecutor {
     fn facts(&self) -> Map {
         self.inner.facts()
     }
@@ -597,7 +609,7 @@ impl Executor for Counting {
 
     fn start(
         &self,
-        work: Work,
+        work: JobSpec,
         context: Context,
         ended: UnboundedSender<JobId>,
     ) -> std::io::Result<()> {
@@ -614,15 +626,15 @@ impl Executor for Counting {
         Ok(())
     }
 
-    fn is_living(&self, jid: JobId) -> std::io::Result<bool> {
-        self.inner.is_living(jid)
+    fn is_running(&self, jid: JobId) -> std::io::Result<bool> {
+        self.inner.is_running(jid)
     }
 
-    fn started(&self, jid: JobId) -> Option<Work> {
-        self.inner.started(jid)
+    fn started_job(&self, jid: JobId) -> Option<JobSpec> {
+        self.inner.started_job(jid)
     }
 
-    fn end(&self, jid: JobId) -> std::io::Result<bool> {
-        self.inner.end(jid)
+    fn kill(&self, jid: JobId) -> std::io::Result<bool> {
+        self.inner.kill(jid)
     }
 }

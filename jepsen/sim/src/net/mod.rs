@@ -166,7 +166,7 @@ impl Subscribers {
 
     /// Registers a subscriber and returns its queue of frames. This consumes `capability`. Returns
     /// `None` if the capability is not admitted.
-    fn enter(&self, capability: Capability) -> Option<mpsc::Receiver<Bytes>> {
+    fn register(&self, capability: Capability) -> Option<mpsc::Receiver<Bytes>> {
         let mut state = self.lock();
         if !state.admitted.remove(&capability) {
             return None;
@@ -176,7 +176,7 @@ impl Subscribers {
         Some(queue)
     }
 
-    fn leave(&self, capability: Capability) {
+    fn unregister(&self, capability: Capability) {
         self.lock().subscribers.remove(&capability);
     }
 }
@@ -225,7 +225,7 @@ async fn serve_subscriber(socket: Arc<Socket>, from: String, subscribers: Subscr
 
     let Ok(bytes) = <[u8; 16]>::try_from(hello.as_ref()) else { return };
     let capability = Capability(bytes);
-    let Some(mut queue) = subscribers.enter(capability) else { return };
+    let Some(mut queue) = subscribers.register(capability) else { return };
 
     // The first frame is the empty welcome.
     let send = async {
@@ -246,7 +246,7 @@ async fn serve_subscriber(socket: Arc<Socket>, from: String, subscribers: Subscr
         _ = reader.recv() => {}
     }
 
-    subscribers.leave(capability);
+    subscribers.unregister(capability);
 }
 
 #[async_trait::async_trait]

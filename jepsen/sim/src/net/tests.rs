@@ -5,20 +5,20 @@ use std::future::pending;
 
 const M1: MasterId = MasterId(1);
 
-fn host(master: Option<MasterId>) -> SimTransport {
+fn new_transport(master: Option<MasterId>) -> SimTransport {
     SimTransport::new(master, Connections::default())
 }
 
-fn at(port: u16) -> Address {
+fn server_address(port: u16) -> Address {
     Address::new("server", port)
 }
 
-fn any(port: u16) -> Address {
+fn bind_address(port: u16) -> Address {
     Address::new("0.0.0.0", port)
 }
 
 /// Runs `server` and `client` on two simulated hosts until the client finishes.
-fn run<S, C>(server: impl Fn() -> S + 'static, client: C)
+fn simulate<S, C>(server: impl Fn() -> S + 'static, client: C)
 where
     S: Future<Output = ()> + 'static,
     C: Future<Output = ()> + 'static,
@@ -43,7 +43,8 @@ where
 #[test]
 fn whole_messages_go_both_ways_in_order() {
     let server = || async {
-        let mut listener = Transport::listen(&host(None), &any(4506)).await.expect("listens");
+        let mut listener =
+            Transport::listen(&new_transport(None), &bind_address(4506)).await.expect("listens");
         let mut link = listener.accept().await.expect("a link");
         for _ in 0..3 {
             let message = link.receiver.recv().await.expect("a message");
@@ -52,8 +53,9 @@ fn whole_messages_go_both_ways_in_order() {
         assert!(link.receiver.recv().await.is_err(), "the client closed it");
     };
 
-    run(server, async {
-        let mut link = Transport::dial(&host(None), &at(4506)).await.expect("a link");
+    simulate(server, async {
+        let mut link =
+            Transport::dial(&new_transport(None), &server_address(4506)).await.expect("a link");
         let large = Bytes::from(vec![7; NOISE_MESSAGE_BYTES_MAX]);
         for message in [Bytes::from_static(b"one"), Bytes::new(), large.clone()] {
             link.sender.send(message.clone()).await.expect("sent");
@@ -70,20 +72,22 @@ fn whole_messages_go_both_ways_in_order() {
 #[test]
 fn masters_prove_who_they_are() {
     let server = || async {
-        let mut listener =
-            MeshTransport::listen(&host(Some(M1)), &any(4510)).await.expect("listens");
+        let mut listener = MeshTransport::listen(&new_transport(Some(M1)), &bind_address(4510))
+            .await
+            .expect("listens");
         let (from, mut link) = listener.accept().await.expect("a link");
         assert_eq!(from, MasterId(2));
         link.sender.send(Bytes::from_static(b"hello")).await.expect("sent");
         pending::<()>().await;
     };
 
-    run(server, async {
-        let transport = host(Some(MasterId(2)));
-        let mut link = MeshTransport::dial(&transport, M1, &at(4510)).await.expect("a link");
+    simulate(server, async {
+        let transport = new_transport(Some(MasterId(2)));
+        let mut link =
+            MeshTransport::dial(&transport, M1, &server_address(4510)).await.expect("a link");
         assert_eq!(link.receiver.recv().await.expect("a message"), "hello");
 
-        let wrong = MeshTransport::dial(&transport, MasterId(3), &at(4510)).await;
+        let wrong = MeshTransport::dial(&transport, MasterId(3), &server_address(4510)).await;
         assert!(
             matches!(wrong.err(), Some(TransportError::Protocol { .. })),
             "another master answers there"
@@ -92,12 +96,12 @@ fn masters_prove_who_they_are() {
 }
 
 #[test]
-fn a_subscriber_hears_everything_until_it_is_revoked() {
+fn a_subscriber_receives_every_frame_until_it_is_revoked() {
     let capability = Capability([1; 16]);
 
     // The server admits one subscriber, publishes ten frames to it, and then revokes it.
     let server = move || async move {
-        let fanout = host(None).fanout(&any(4505)).await.expect("listens");
+        let fanout = new_transport(None).fanout(&bind_address(4505)).await.expect("listens");
         fanout.admit(capability);
         while fanout.subscribers() == 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -114,16 +118,17 @@ fn a_subscriber_hears_everything_until_it_is_revoked() {
     };
 
     // The client can use only the admitted capability, and only once.
-    run(server, async move {
-        let transport = host(None);
+    simulate(server, async move {
+        let transport = new_transport(None);
         assert!(
-            transport.subscribe(&at(4505), Capability([2; 16])).await.is_err(),
+            transport.subscribe(&server_address(4505), Capability([2; 16])).await.is_err(),
             "an unknown capability"
         );
 
-        let mut frames = transport.subscribe(&at(4505), capability).await.expect("subscribed");
+        let mut frames =
+            transport.subscribe(&server_address(4505), capability).await.expect("subscribed");
         assert!(
-            transport.subscribe(&at(4505), capability).await.is_err(),
+            transport.subscribe(&server_address(4505), capability).await.is_err(),
             "it is good for one connection"
         );
         for number in 0..10 {
@@ -138,7 +143,7 @@ fn a_subscriber_hears_everything_until_it_is_revoked() {
 fn a_subscriber_that_does_not_drain_is_cut_off() {
     let capability = Capability([1; 16]);
     let server = move || async move {
-        let fanout = host(None).fanout(&any(4505)).await.expect("listens");
+        let fanout = new_transport(None).fanout(&bind_address(4505)).await.expect("listens");
         fanout.admit(capability);
         while fanout.subscribers() == 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -153,8 +158,11 @@ fn a_subscriber_that_does_not_drain_is_cut_off() {
         pending::<()>().await;
     };
 
-    run(server, async move {
-        let mut frames = host(None).subscribe(&at(4505), capability).await.expect("subscribed");
+    simulate(server, async move {
+        let mut frames = new_transport(None)
+            .subscribe(&server_address(4505), capability)
+            .await
+            .expect("subscribed");
         let mut received = 0;
         while frames.recv().await.is_ok() {
             received += 1;
@@ -166,24 +174,29 @@ fn a_subscriber_that_does_not_drain_is_cut_off() {
 #[test]
 fn dialling_into_a_partition_fails_in_time() {
     let server = || async {
-        let mut listener = Transport::listen(&host(None), &any(4506)).await.expect("listens");
+        let mut listener =
+            Transport::listen(&new_transport(None), &bind_address(4506)).await.expect("listens");
         while listener.accept().await.is_ok() {}
     };
 
-    run(server, async {
+    simulate(server, async {
         turmoil::partition("client", "server");
-        let dialled = Transport::dial(&host(None), &at(4506)).await;
+        let dialled = Transport::dial(&new_transport(None), &server_address(4506)).await;
         assert!(matches!(dialled.err(), Some(TransportError::TimedOut { .. })));
         turmoil::repair("client", "server");
-        assert!(Transport::dial(&host(None), &at(4506)).await.is_ok());
-        assert!(Transport::dial(&host(None), &at(9)).await.is_err(), "that port is closed");
+        assert!(Transport::dial(&new_transport(None), &server_address(4506)).await.is_ok());
+        assert!(
+            Transport::dial(&new_transport(None), &server_address(9)).await.is_err(),
+            "that port is closed"
+        );
     });
 }
 
 #[test]
 fn a_killed_machine_closes_every_connection() {
     let server = || async {
-        let mut listener = Transport::listen(&host(None), &any(4506)).await.expect("listens");
+        let mut listener =
+            Transport::listen(&new_transport(None), &bind_address(4506)).await.expect("listens");
         let mut links = Vec::new();
         let mut closed = Vec::new();
         for _ in 0..20 {
@@ -204,12 +217,12 @@ fn a_killed_machine_closes_every_connection() {
         assert_eq!(closed.len(), 20);
     };
 
-    run(server, async {
+    simulate(server, async {
         let connections = Connections::default();
         let transport = SimTransport::new(None, connections.clone());
         let mut links = Vec::new();
         for _ in 0..20 {
-            links.push(Transport::dial(&transport, &at(4506)).await.expect("a link"));
+            links.push(Transport::dial(&transport, &server_address(4506)).await.expect("a link"));
         }
 
         // Closing all connections, as a kill does, also breaks the client's own links.

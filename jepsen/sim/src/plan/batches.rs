@@ -1,50 +1,51 @@
 //! The plan `batches`: faults between the offer of a batched job and its start.
 
-use super::{Act, Draft, Host};
+use super::{Host, NemesisAction, PlanBuilder};
 use rand::RngExt;
-use saltern_wire::batch::TURN_CLOSES_MS;
+use saltern_wire::batch::OFFER_CUTOFF_MS;
 use std::time::Duration;
 
 /// The number of faults in one round: a one-way cut, a killed leader, and two restarts of agents.
 const FAULTS_PER_ROUND: usize = 4;
 
-impl Draft {
+impl PlanBuilder {
     /// Schedules rounds in which one minion is cut off from all masters, in one direction, for
     /// longer than its slot in a batch is reserved. Each round also kills the leader and restarts
     /// two agents.
     pub(super) fn batches(&mut self, faults: usize) {
         for round in 0..faults.div_ceil(FAULTS_PER_ROUND) {
             self.wait(200..1_000);
-            let minion = Host::Minion(self.minion());
-            let healed_at = self.now + self.millis(TURN_CLOSES_MS + 2_000..TURN_CLOSES_MS + 5_000);
+            let minion = Host::Minion(self.random_minion());
+            let healed_at =
+                self.now + self.random_millis(OFFER_CUTOFF_MS + 2_000..OFFER_CUTOFF_MS + 5_000);
 
             // Even rounds drop the minion's claims of its slot. Odd rounds drop the masters'
             // replies.
             for master in self.shape.masters() {
                 let (from, to) =
                     if round.is_multiple_of(2) { (minion, master) } else { (master, minion) };
-                self.push(self.now, Act::CutOneWay(from, to));
-                self.push(healed_at, Act::Mend(from, to));
+                self.push(self.now, NemesisAction::CutOneWay(from, to));
+                self.push(healed_at, NemesisAction::Heal(from, to));
             }
 
             self.wait(2_000..6_000);
             let down_ms = self.rng.random_range(200..2_000);
-            self.push(self.now, Act::KillLeader(down_ms));
+            self.push(self.now, NemesisAction::KillLeader(down_ms));
 
             // The first restart finds unanswered claims in the journal. The second one hits any
             // minion at any step.
             self.now = healed_at;
             self.restart(minion);
             self.wait(500..2_000);
-            let any = Host::Minion(self.minion());
+            let any = Host::Minion(self.random_minion());
             self.restart(any);
         }
     }
 
     /// Kills `minion` now and starts it 200 ms later.
     fn restart(&mut self, minion: Host) {
-        self.push(self.now, Act::Kill(minion));
+        self.push(self.now, NemesisAction::Kill(minion));
         self.now += Duration::from_millis(200);
-        self.push(self.now, Act::Start(minion));
+        self.push(self.now, NemesisAction::Start(minion));
     }
 }

@@ -1,15 +1,17 @@
 //! Plans that repeat a short fault sequence which has broken other systems. Each plan has only one
 //! kind of fault, so a violation points to its cause.
 
-use super::{Act, Draft, Host, Subject};
+use super::{FaultTarget, Host, NemesisAction, PlanBuilder};
 use rand::RngExt;
 use std::time::Duration;
 
-impl Draft {
+impl PlanBuilder {
     /// Schedules repeated power cuts of all masters, after which they restart one by one.
     pub(super) fn power(&mut self, faults: usize) {
         for _ in 0..faults.div_ceil(3) {
-            self.now = self.now.max(self.busy.get(&Subject::Masters).copied().unwrap_or_default());
+            self.now = self
+                .now
+                .max(self.busy_until.get(&FaultTarget::Masters).copied().unwrap_or_default());
             self.wait(700..2_500);
             self.power_cut();
         }
@@ -25,17 +27,17 @@ impl Draft {
             self.wait(1_000..2_000);
             let voter = self.rng.random_range(0..3_u8);
             let [voter, a, b] = [0, 1, 2].map(|offset| Host::Master((voter + offset) % 3 + 1));
-            self.push(self.now, Act::Cut(a, b));
-            self.push(self.now, Act::KillVoter(voter, 3_000));
-            let mut at = self.now + self.millis(100..400);
+            self.push(self.now, NemesisAction::Cut(a, b));
+            self.push(self.now, NemesisAction::KillVoter(voter, 3_000));
+            let mut at = self.now + self.random_millis(100..400);
             for _ in 0..6 {
-                self.push(at, Act::Kill(voter));
-                self.push(at + Duration::from_millis(1), Act::Start(voter));
-                at += self.millis(250..500);
+                self.push(at, NemesisAction::Kill(voter));
+                self.push(at + Duration::from_millis(1), NemesisAction::Start(voter));
+                at += self.random_millis(250..500);
             }
 
             self.now += Duration::from_millis(3_200);
-            self.push(self.now, Act::Mend(a, b));
+            self.push(self.now, NemesisAction::Heal(a, b));
         }
     }
 
@@ -44,7 +46,7 @@ impl Draft {
     pub(super) fn votes(&mut self, faults: usize) {
         for _ in 0..faults.div_ceil(4) {
             self.wait(1_000..2_000);
-            self.push(self.now, Act::Trigger);
+            self.push(self.now, NemesisAction::VoteTrap);
             // Allow time for an election, and twice the time that one of the two leaders needs to
             // acknowledge a write.
             self.now += Duration::from_millis(9_000);
@@ -57,8 +59,11 @@ impl Draft {
         for _ in 0..faults {
             self.wait(300..1_500);
             let ms = self.rng.random_range(300..2_000_u16);
-            let act =
-                if self.rng.random_bool(0.5) { Act::KillLeader(ms) } else { Act::CutLeader(ms) };
+            let act = if self.rng.random_bool(0.5) {
+                NemesisAction::KillLeader(ms)
+            } else {
+                NemesisAction::CutLeader(ms)
+            };
             self.push(self.now, act);
             self.now += Duration::from_millis(u64::from(ms) + 1);
         }
@@ -67,8 +72,8 @@ impl Draft {
     /// Schedules the rejection of an attached minion's key. Repeated leader faults follow, while
     /// the masters have to close the minion's sessions.
     pub(super) fn revocations(&mut self, faults: usize) {
-        if let Some(minion) = self.shape.stranger() {
-            self.push(self.now, Act::Reject(minion));
+        if let Some(minion) = self.shape.rejected_minion() {
+            self.push(self.now, NemesisAction::Reject(minion));
         }
         self.leaders(faults);
     }
@@ -77,10 +82,10 @@ impl Draft {
     pub(super) fn minion_power(&mut self, faults: usize) {
         for _ in 0..faults * 2 {
             self.wait(50..500);
-            let number = self.minion();
-            let (begin, end) = self.hold(Subject::Minion(number), 800);
-            self.push(begin, Act::PowerOff(Host::Minion(number)));
-            self.push(end, Act::Start(Host::Minion(number)));
+            let number = self.random_minion();
+            let (begin, end) = self.reserve(FaultTarget::Minion(number), 800);
+            self.push(begin, NemesisAction::PowerOff(Host::Minion(number)));
+            self.push(end, NemesisAction::Start(Host::Minion(number)));
         }
     }
 
@@ -89,16 +94,19 @@ impl Draft {
     pub(super) fn clocks(&mut self, faults: usize) {
         for _ in 0..faults {
             self.wait(300..1_500);
-            let host =
-                if self.rng.random_bool(0.8) { Host::Minion(self.minion()) } else { self.master() };
+            let host = if self.rng.random_bool(0.8) {
+                Host::Minion(self.random_minion())
+            } else {
+                self.random_master()
+            };
             let ms = self.rng.random_range(-60_000..60_000);
-            self.push(self.now, Act::StepClock(host, ms));
+            self.push(self.now, NemesisAction::StepClock(host, ms));
         }
 
         self.now += Duration::from_secs(2);
-        let host = self.master();
-        self.push(self.now, Act::Kill(host));
-        self.push(self.now + Duration::from_secs(1), Act::Start(host));
+        let host = self.random_master();
+        self.push(self.now, NemesisAction::Kill(host));
+        self.push(self.now + Duration::from_secs(1), NemesisAction::Start(host));
     }
 
     /// Schedules rounds in which a master stays down until the others have purged the log entries
@@ -106,14 +114,14 @@ impl Draft {
     pub(super) fn snapshots(&mut self, faults: usize) {
         for _ in 0..faults.div_ceil(4) {
             self.wait(300..900);
-            let host = self.master();
-            self.push(self.now, Act::Kill(host));
+            let host = self.random_master();
+            self.push(self.now, NemesisAction::Kill(host));
             self.wait(4_000..7_000);
-            self.push(self.now, Act::Start(host));
+            self.push(self.now, NemesisAction::Start(host));
             self.wait(400..2_500);
-            self.push(self.now, Act::PowerOff(host));
+            self.push(self.now, NemesisAction::PowerOff(host));
             self.wait(200..800);
-            self.push(self.now, Act::Start(host));
+            self.push(self.now, NemesisAction::Start(host));
             self.now += Duration::from_millis(1_500);
         }
     }
@@ -134,30 +142,34 @@ impl Draft {
             // master restarts, and a few seconds after that.
             let (at_copy, at_restart, after_restart) = match self.rng.random_range(0..5_u8) {
                 0 => (vec![], vec![], vec![]),
-                1 => (vec![], vec![Act::Kill(third)], vec![Act::Start(third)]),
+                1 => (vec![], vec![NemesisAction::Kill(third)], vec![NemesisAction::Start(third)]),
                 2 => (
-                    vec![Act::Cut(third, copied), Act::Cut(third, second)],
-                    vec![Act::Mend(third, copied)],
-                    vec![Act::Mend(third, second)],
+                    vec![NemesisAction::Cut(third, copied), NemesisAction::Cut(third, second)],
+                    vec![NemesisAction::Heal(third, copied)],
+                    vec![NemesisAction::Heal(third, second)],
                 ),
                 _ => (
-                    vec![Act::Kill(third)],
-                    vec![Act::Kill(second), Act::Start(second), Act::Start(third)],
+                    vec![NemesisAction::Kill(third)],
+                    vec![
+                        NemesisAction::Kill(second),
+                        NemesisAction::Start(second),
+                        NemesisAction::Start(third),
+                    ],
                     vec![],
                 ),
             };
 
-            self.push(self.now, Act::CopyDisk(copied));
+            self.push(self.now, NemesisAction::CopyDisk(copied));
             at_copy.into_iter().for_each(|act| self.push(self.now, act));
             self.now += Duration::from_secs(12);
-            self.push(self.now, Act::Kill(copied));
-            self.push(self.now, Act::PutBack(copied));
+            self.push(self.now, NemesisAction::Kill(copied));
+            self.push(self.now, NemesisAction::RestoreDisk(copied));
 
             // Wait long enough for an election, so that the master that goes down next is not the
             // only one with the acknowledged entries.
             self.wait(1_500..2_000);
             at_restart.into_iter().for_each(|act| self.push(self.now, act));
-            self.push(self.now, Act::Start(copied));
+            self.push(self.now, NemesisAction::Start(copied));
             self.wait(3_000..4_000);
             after_restart.into_iter().for_each(|act| self.push(self.now, act));
             self.now += Duration::from_secs(2);
@@ -169,27 +181,27 @@ impl Draft {
     /// One master lags while the other two commit entries. Then `damage` hits the disk of one of
     /// those two, and the other loses power. The lagging and the damaged master must not form a
     /// majority that drops the entries.
-    pub(super) fn usurpers(&mut self, faults: usize, damage: fn(Host) -> Act) {
+    pub(super) fn damaged_majorities(&mut self, faults: usize, damage: fn(Host) -> NemesisAction) {
         for _ in 0..faults.div_ceil(4) {
             self.wait(1_500..2_500);
             let lagging = self.rng.random_range(0..3_u8);
             let [lagging, damaged, dying] =
                 [0, 1, 2].map(|offset| Host::Master((lagging + offset) % 3 + 1));
             for other in [damaged, dying] {
-                self.push(self.now, Act::Cut(lagging, other));
+                self.push(self.now, NemesisAction::Cut(lagging, other));
             }
 
             self.wait(800..1_500);
-            self.push(self.now, Act::PowerOff(damaged));
+            self.push(self.now, NemesisAction::PowerOff(damaged));
             self.push(self.now, damage(damaged));
-            self.push(self.now, Act::PowerOff(dying));
+            self.push(self.now, NemesisAction::PowerOff(dying));
             for other in [damaged, dying] {
-                self.push(self.now, Act::Mend(lagging, other));
+                self.push(self.now, NemesisAction::Heal(lagging, other));
             }
 
-            self.push(self.now, Act::Start(damaged));
+            self.push(self.now, NemesisAction::Start(damaged));
             self.wait(2_000..3_500);
-            self.push(self.now, Act::Start(dying));
+            self.push(self.now, NemesisAction::Start(dying));
 
             // The damaged master needs this long until it votes under its new id.
             self.now += Duration::from_secs(4);

@@ -1,7 +1,7 @@
 //! The plan `full`: the faults of `wide`, plus operator actions and failing minion disks.
 
-use super::wide::SORTS;
-use super::{Act, Draft, Host, Subject};
+use super::wide::WIDE_FAULT_KINDS;
+use super::{FaultTarget, Host, NemesisAction, PlanBuilder};
 use rand::RngExt;
 use saltern_wire::level::LEVEL;
 use std::time::Duration;
@@ -12,7 +12,7 @@ const REPLACEMENT: Duration = Duration::from_secs(8);
 /// The time that an upgraded master gets to catch up before the next one goes down.
 const CATCHING_UP: Duration = Duration::from_millis(1_500);
 
-impl Draft {
+impl PlanBuilder {
     /// Schedules `faults` faults of all kinds, with a power cut of all masters in the middle. A
     /// cluster that starts with an old version also gets a rolling upgrade.
     pub(super) fn full(&mut self, faults: usize) {
@@ -20,16 +20,18 @@ impl Draft {
         let mut upgraded = self.shape.level == LEVEL;
         for number in 0..faults {
             self.wait(100..1_200);
-            match self.rng.random_range(0..SORTS + 6) {
+            match self.rng.random_range(0..WIDE_FAULT_KINDS + 6) {
                 _ if number == faults / 2 => self.power_cut(),
                 // Upgrade early, so that many faults happen while the versions are mixed.
                 _ if !upgraded && number >= faults / 4 => {
                     upgraded = true;
                     self.upgrade();
                 }
-                kind if kind < SORTS => self.one_of_wide(kind, &mut damaged),
-                kind if kind < SORTS + 2 && self.shape.masters >= 3 => self.replacement(),
-                _ => self.disk_of_minion(),
+                kind if kind < WIDE_FAULT_KINDS => self.wide_fault(kind, &mut damaged),
+                kind if kind < WIDE_FAULT_KINDS + 2 && self.shape.masters >= 3 => {
+                    self.replacement()
+                }
+                _ => self.minion_disk_fault(),
             }
         }
     }
@@ -41,41 +43,48 @@ impl Draft {
         let first = self.rng.random_range(0..self.shape.masters);
         for offset in 0..count {
             let host = Host::Master((first + offset) % count + 1);
-            let downtime = self.millis(200..1_500);
-            let begin = self.quiet(downtime + CATCHING_UP);
-            self.push(begin, Act::Kill(host));
-            self.push(begin, Act::Upgrade(host));
-            self.push(begin + downtime, Act::Start(host));
+            let downtime = self.random_millis(200..1_500);
+            let begin = self.reserve_masters(downtime + CATCHING_UP);
+            self.push(begin, NemesisAction::Kill(host));
+            self.push(begin, NemesisAction::Upgrade(host));
+            self.push(begin + downtime, NemesisAction::Start(host));
         }
     }
 
     /// Schedules the removal of a random master, whose machine then joins as a new one.
     fn replacement(&mut self) {
-        let host = self.master();
-        let begin = self.quiet(REPLACEMENT);
-        self.push(begin, Act::Remove(host));
+        let host = self.random_master();
+        let begin = self.reserve_masters(REPLACEMENT);
+        self.push(begin, NemesisAction::Remove(host));
     }
 
     /// Schedules a disk fault on a random minion. Either a bit flips while the minion is powered
     /// off, or writes fail for a while.
-    fn disk_of_minion(&mut self) {
-        let number = self.minion();
+    fn minion_disk_fault(&mut self) {
+        let number = self.random_minion();
         let host = Host::Minion(number);
-        let (begin, end) = self.hold(Subject::Minion(number), 3_000);
+        let (begin, end) = self.reserve(FaultTarget::Minion(number), 3_000);
         match self.rng.random_range(0..4_u8) {
             0 => {
-                self.push(begin, Act::PowerOff(host));
-                self.push(begin, Act::Rot(host));
-                self.push(end, Act::Start(host));
+                self.push(begin, NemesisAction::PowerOff(host));
+                self.push(begin, NemesisAction::Rot(host));
+                self.push(end, NemesisAction::Start(host));
             }
             kind => {
-                self.push(begin, if kind == 1 { Act::FillDisk(host) } else { Act::FailDisk(host) });
+                self.push(
+                    begin,
+                    if kind == 1 {
+                        NemesisAction::FillDisk(host)
+                    } else {
+                        NemesisAction::FailDisk(host)
+                    },
+                );
                 // In half of the cases, the minion is also restarted while its disk fails.
                 if self.rng.random_bool(0.5) {
-                    self.push(begin + (end - begin) / 3, Act::Kill(host));
-                    self.push(begin + (end - begin) / 2, Act::Start(host));
+                    self.push(begin + (end - begin) / 3, NemesisAction::Kill(host));
+                    self.push(begin + (end - begin) / 2, NemesisAction::Start(host));
                 }
-                self.push(end, Act::MendDisk(host));
+                self.push(end, NemesisAction::HealDisk(host));
             }
         }
     }

@@ -22,7 +22,7 @@ mod full;
 pub mod shape;
 mod wide;
 
-use crate::plan::shape::Shape;
+use crate::plan::shape::ClusterShape;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
@@ -164,7 +164,7 @@ impl FromStr for Nemesis {
 
 /// One action of the nemesis: a fault, the healing of a fault, or an operator's command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Act {
+pub enum NemesisAction {
     /// Kills the process. Unsynced writes are lost, and the kernel closes its connections.
     Kill(Host),
     /// Cuts the machine's power. Unsynced writes are lost, and its peers are not notified.
@@ -180,7 +180,7 @@ pub enum Act {
     /// Delays messages between the two hosts by up to this many milliseconds.
     Slow(Host, Host, u16),
     /// Heals the link between the two hosts. Messages that were held back are delivered.
-    Mend(Host, Host),
+    Heal(Host, Host),
     /// Kills the current leader, and restarts it after this many milliseconds.
     KillLeader(u16),
     /// For this many milliseconds, kills and at once restarts this master whenever it has voted and
@@ -191,7 +191,7 @@ pub enum Act {
     CutLeader(u16),
     /// Cuts off the leader, and then cuts the power of the master that votes for a successor. See
     /// `crate::world::vote_trap`.
-    Trigger,
+    VoteTrap,
     /// Flips a bit on the disk of a machine that is down. On a master it hits the log, and the
     /// master rejoins under a new id. On a minion it hits the journal or the outbox.
     Rot(Host),
@@ -221,7 +221,7 @@ pub enum Act {
     /// An operator promotes a learner to a voter.
     Promote(Host),
     /// Makes a minion's disk accept writes again.
-    MendDisk(Host),
+    HealDisk(Host),
     /// Installs the newest version on a master that is down.
     Upgrade(Host),
     /// An operator removes a master. After it has exited, its machine joins as a new master.
@@ -229,14 +229,14 @@ pub enum Act {
     /// An operator copies the durable part of a master's log, tables and snapshots.
     CopyDisk(Host),
     /// An operator restores the copy from `CopyDisk` while the master is down.
-    PutBack(Host),
+    RestoreDisk(Host),
     /// Erases the repositories of a running master.
     LoseFiles(Host),
     /// Corrupts an object in the repository of a master that is down.
     RotFiles(Host),
 }
 
-impl fmt::Display for Act {
+impl fmt::Display for NemesisAction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Kill(host) => write!(f, "kill {host}"),
@@ -246,11 +246,11 @@ impl fmt::Display for Act {
             Self::Stall(a, b) => write!(f, "stall {a} {b}"),
             Self::CutOneWay(a, b) => write!(f, "cut {a} > {b}"),
             Self::Slow(a, b, ms) => write!(f, "slow {a} {b} {ms} ms"),
-            Self::Mend(a, b) => write!(f, "mend {a} {b}"),
+            Self::Heal(a, b) => write!(f, "mend {a} {b}"),
             Self::KillLeader(ms) => write!(f, "kill-leader {ms} ms"),
             Self::KillVoter(host, ms) => write!(f, "kill-voter {host} {ms} ms"),
             Self::CutLeader(ms) => write!(f, "cut-leader {ms} ms"),
-            Self::Trigger => write!(f, "trigger"),
+            Self::VoteTrap => write!(f, "trigger"),
             Self::Rot(host) => write!(f, "rot {host}"),
             Self::Wipe(host) => write!(f, "wipe {host}"),
             Self::FailDisk(host) => write!(f, "fail-disk {host}"),
@@ -263,11 +263,11 @@ impl fmt::Display for Act {
             Self::Undrain(host) => write!(f, "undrain {host}"),
             Self::Demote(host) => write!(f, "demote {host}"),
             Self::Promote(host) => write!(f, "promote {host}"),
-            Self::MendDisk(host) => write!(f, "mend-disk {host}"),
+            Self::HealDisk(host) => write!(f, "mend-disk {host}"),
             Self::Upgrade(host) => write!(f, "upgrade {host}"),
             Self::Remove(host) => write!(f, "remove {host}"),
             Self::CopyDisk(host) => write!(f, "copy-disk {host}"),
-            Self::PutBack(host) => write!(f, "put-back {host}"),
+            Self::RestoreDisk(host) => write!(f, "put-back {host}"),
             Self::LoseFiles(host) => write!(f, "lose-files {host}"),
             Self::RotFiles(host) => write!(f, "rot-files {host}"),
         }
@@ -280,29 +280,35 @@ pub struct Step {
     /// The time of the action, counted from the start of the phase of faults.
     pub at: Duration,
     /// The action to perform.
-    pub act: Act,
+    pub action: NemesisAction,
 }
 
 /// The faults of one simulation run, as determined by its seed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plan {
+pub struct FaultPlan {
     /// The scheduled actions, sorted by time.
     pub steps: Vec<Step>,
     /// The initial offset of each machine's wall clock, in microseconds. Positive means ahead.
     pub wall_skew_micros: BTreeMap<Host, i64>,
 }
 
-impl Plan {
+impl FaultPlan {
     /// Generates the plan for `seed`, with about `faults` faults of the kind `nemesis`, for a
     /// cluster of the given `shape`.
-    pub fn new(nemesis: Nemesis, shape: &Shape, seed: u64, faults: usize) -> Self {
+    pub fn new(nemesis: Nemesis, shape: &ClusterShape, seed: u64, faults: usize) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(STREAM);
-        let wall_skew_micros = shape.hosts().map(|host| (host, skew(&mut rng))).collect();
+        let wall_skew_micros =
+            shape.hosts().map(|host| (host, random_clock_skew(&mut rng))).collect();
 
         let shape = shape.clone();
-        let mut builder =
-            Draft { rng, shape, now: Duration::ZERO, busy: BTreeMap::new(), steps: Vec::new() };
+        let mut builder = PlanBuilder {
+            rng,
+            shape,
+            now: Duration::ZERO,
+            busy_until: BTreeMap::new(),
+            steps: Vec::new(),
+        };
         match nemesis {
             Nemesis::Classic => builder.classic(faults),
             Nemesis::Wide => builder.wide(faults),
@@ -313,8 +319,8 @@ impl Plan {
             Nemesis::Minions => builder.minion_power(faults),
             Nemesis::Clocks => builder.clocks(faults),
             Nemesis::Snapshots => builder.snapshots(faults),
-            Nemesis::Rot => builder.usurpers(faults, Act::Rot),
-            Nemesis::Wipe => builder.usurpers(faults, Act::Wipe),
+            Nemesis::Rot => builder.damaged_majorities(faults, NemesisAction::Rot),
+            Nemesis::Wipe => builder.damaged_majorities(faults, NemesisAction::Wipe),
             Nemesis::Revocations => builder.revocations(faults),
             Nemesis::Full => builder.full(faults),
             Nemesis::Rollback => builder.rollbacks(faults),
@@ -338,7 +344,7 @@ impl Plan {
     /// Returns whether the plan rejects the key of `minion` during the run. Such a minion is
     /// accepted until then.
     pub fn rejects(&self, minion: Host) -> bool {
-        self.steps.iter().any(|step| step.act == Act::Reject(minion))
+        self.steps.iter().any(|step| step.action == NemesisAction::Reject(minion))
     }
 
     /// Returns the time of the last step, or zero if the plan is empty.
@@ -349,14 +355,14 @@ impl Plan {
 
 /// Draws the initial offset of a wall clock, in microseconds. Most are within half a second, but
 /// one in eight may be hours off.
-fn skew(rng: &mut ChaCha8Rng) -> i64 {
+fn random_clock_skew(rng: &mut ChaCha8Rng) -> i64 {
     let micros = rng.random_range(-500_000..500_000);
     if rng.random_bool(0.125) { micros * 20_000 } else { micros }
 }
 
 /// A part of the cluster that may have only one fault at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Subject {
+enum FaultTarget {
     /// All masters together, because only one of them may be down at a time.
     Masters,
     Minion(u8),
@@ -366,52 +372,56 @@ enum Subject {
 }
 
 /// The state of a fault plan while it is being generated.
-struct Draft {
+struct PlanBuilder {
     rng: ChaCha8Rng,
-    shape: Shape,
+    shape: ClusterShape,
     /// The time in the plan at which the next fault is scheduled.
     now: Duration,
     /// The time until which each target already has a fault.
-    busy: BTreeMap<Subject, Duration>,
+    busy_until: BTreeMap<FaultTarget, Duration>,
     steps: Vec<Step>,
 }
 
-impl Draft {
-    fn master(&mut self) -> Host {
+impl PlanBuilder {
+    fn random_master(&mut self) -> Host {
         Host::Master(self.rng.random_range(1..=self.shape.masters))
     }
 
     /// Returns the number of a random minion, counted from 1.
-    fn minion(&mut self) -> u8 {
+    fn random_minion(&mut self) -> u8 {
         self.rng.random_range(1..=self.shape.minions)
     }
 
-    fn millis(&mut self, range: std::ops::Range<u64>) -> Duration {
+    fn random_millis(&mut self, range: std::ops::Range<u64>) -> Duration {
         Duration::from_millis(self.rng.random_range(range))
     }
 
     /// Advances the plan's time by a random number of milliseconds in `range`.
     fn wait(&mut self, range: std::ops::Range<u64>) {
-        let time = self.millis(range);
+        let time = self.random_millis(range);
         self.now += time;
     }
 
     /// Reserves `target` for a fault of a random length from 200 to `ms_max` milliseconds, starting
     /// as soon as the target is free. Returns the fault's start and end.
-    fn hold(&mut self, target: Subject, ms_max: u64) -> (Duration, Duration) {
-        let begin = self.now.max(self.busy.get(&target).copied().unwrap_or_default());
+    fn reserve(&mut self, target: FaultTarget, ms_max: u64) -> (Duration, Duration) {
+        let begin = self.now.max(self.busy_until.get(&target).copied().unwrap_or_default());
         let end = begin + Duration::from_millis(self.rng.random_range(200..ms_max));
-        self.busy.insert(target, end + Duration::from_millis(1));
+        self.busy_until.insert(target, end + Duration::from_millis(1));
         (begin, end)
     }
 
-    fn push(&mut self, at: Duration, act: Act) {
-        self.steps.push(Step { at, act });
+    fn push(&mut self, at: Duration, act: NemesisAction) {
+        self.steps.push(Step { at, action: act });
     }
 
     /// Returns an action that takes `host` down: a kill (60 %) or a power loss.
-    fn down(&mut self, host: Host) -> Act {
-        if self.rng.random_bool(0.6) { Act::Kill(host) } else { Act::PowerOff(host) }
+    fn kill_or_power_off(&mut self, host: Host) -> NemesisAction {
+        if self.rng.random_bool(0.6) {
+            NemesisAction::Kill(host)
+        } else {
+            NemesisAction::PowerOff(host)
+        }
     }
 }
 

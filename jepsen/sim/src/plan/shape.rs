@@ -31,14 +31,14 @@ const STEP_MACHINES: usize = 16;
 
 /// The size, configuration and workload of a simulated cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Shape {
+pub struct ClusterShape {
     /// The number of masters. At most five vote, and the others are learners.
     pub masters: u8,
     /// The number of minions that get jobs.
     pub minions: u8,
     /// Whether there is one extra minion whose key is rejected. That happens at the start, unless
     /// the plan schedules it for later.
-    pub stranger: bool,
+    pub has_rejected_minion: bool,
     /// The profile of Raft's timeouts.
     pub profile: Profile,
     /// The maximum latency of a message, in milliseconds. Most messages take far less.
@@ -56,28 +56,28 @@ pub struct Shape {
     /// Whether mine values are written and read.
     pub mine: bool,
     /// Whether a crash may keep a prefix of a master's unsynced writes, instead of losing them all.
-    pub torn: bool,
+    pub torn_writes: bool,
     /// The number of messages in 10,000 that briefly break their link, during the phase of faults.
     pub losses_per_10_000: u16,
     /// The highest feature level that the masters support at the start. If it is below [`LEVEL`],
     /// they are upgraded during the run.
     pub level: u32,
     /// Whether operators occasionally send a request to two masters at once.
-    pub doubled: bool,
+    pub duplicates_requests: bool,
     /// Whether operators push files concurrently.
     pub pushes: bool,
     /// Whether jobs with side effects run `state.apply`.
-    pub runs: bool,
+    pub applies_states: bool,
 }
 
-impl Shape {
+impl ClusterShape {
     /// Returns the basic shape, with three masters and four minions. Snapshots are frequent, so
     /// that every run takes and sends some.
     pub fn classic() -> Self {
         Self {
             masters: 3,
             minions: 4,
-            stranger: false,
+            has_rejected_minion: false,
             profile: Profile::Lan,
             latency_ms_max: 15,
             snapshot_entries: 100,
@@ -86,26 +86,29 @@ impl Shape {
             batches: false,
             short_slots: false,
             mine: false,
-            torn: false,
+            torn_writes: false,
             losses_per_10_000: 0,
             level: LEVEL,
-            doubled: false,
+            duplicates_requests: false,
             pushes: false,
-            runs: false,
+            applies_states: false,
         }
     }
 
     /// Returns the cluster's shape for `nemesis` and `seed`.
     pub fn of(nemesis: Nemesis, seed: u64) -> Self {
-        let small = Self { minions: 3, torn: true, ..Self::classic() };
+        let small = Self { minions: 3, torn_writes: true, ..Self::classic() };
         match nemesis {
             Nemesis::Classic => Self::classic(),
             Nemesis::Wide => Self::wide(seed),
             Nemesis::Full => Self::full(seed),
             Nemesis::Clocks => Self { mine: true, ..small },
-            Nemesis::Snapshots => {
-                Self { stranger: true, snapshot_entries: 40, log_keep_entries: 5, ..small }
-            }
+            Nemesis::Snapshots => Self {
+                has_rejected_minion: true,
+                snapshot_entries: 40,
+                log_keep_entries: 5,
+                ..small
+            },
             // With even seeds the rolled-back master catches up from the log, and with odd ones
             // from a snapshot.
             Nemesis::Rollback if seed.is_multiple_of(2) => {
@@ -115,11 +118,16 @@ impl Shape {
                 let masters = if seed.is_multiple_of(5) { 5 } else { 3 };
                 Self { masters, minions: 2, operators: 1, pushes: true, ..small }
             }
-            Nemesis::Runs => {
-                Self { masters: 3, minions: 3, operators: 1, batches: true, runs: true, ..small }
-            }
+            Nemesis::Runs => Self {
+                masters: 3,
+                minions: 3,
+                operators: 1,
+                batches: true,
+                applies_states: true,
+                ..small
+            },
             Nemesis::Batches => Self { operators: 1, batches: true, short_slots: true, ..small },
-            Nemesis::Revocations => Self { stranger: true, ..small },
+            Nemesis::Revocations => Self { has_rejected_minion: true, ..small },
             Nemesis::Power
             | Nemesis::Elections
             | Nemesis::Votes
@@ -158,7 +166,7 @@ impl Shape {
         Self {
             masters,
             minions,
-            stranger: rng.random_bool(0.3),
+            has_rejected_minion: rng.random_bool(0.3),
             profile,
             latency_ms_max,
             snapshot_entries: rng.random_range(30..=300),
@@ -167,12 +175,12 @@ impl Shape {
             batches: rng.random_bool(0.5),
             short_slots: false,
             mine: rng.random_bool(0.5),
-            torn: rng.random_bool(0.7),
+            torn_writes: rng.random_bool(0.7),
             losses_per_10_000: if rng.random_bool(0.3) { rng.random_range(1..=10) } else { 0 },
             level: LEVEL,
-            doubled: false,
+            duplicates_requests: false,
             pushes: false,
-            runs: false,
+            applies_states: false,
         }
     }
 
@@ -182,7 +190,7 @@ impl Shape {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(STREAM_OF_FULL);
         let level = if rng.random_bool(0.5) { rng.random_range(0..LEVEL) } else { LEVEL };
-        Self { level, doubled: rng.random_bool(0.5), ..Self::wide(seed) }
+        Self { level, duplicates_requests: rng.random_bool(0.5), ..Self::wide(seed) }
     }
 
     /// Returns the master hosts, in order.
@@ -197,8 +205,8 @@ impl Shape {
     }
 
     /// Returns the extra minion whose key is rejected, if the cluster has one.
-    pub fn stranger(&self) -> Option<Host> {
-        self.stranger.then_some(Host::Minion(self.minions + 1))
+    pub fn rejected_minion(&self) -> Option<Host> {
+        self.has_rejected_minion.then_some(Host::Minion(self.minions + 1))
     }
 
     /// Returns the simulated duration of one step, which is also the minimum latency of a message.
@@ -215,11 +223,11 @@ impl Shape {
     /// Returns all machines, in order: the masters, the minions, and the minion whose key is
     /// rejected.
     pub fn hosts(&self) -> impl Iterator<Item = Host> + use<> {
-        self.masters().chain(self.minions()).chain(self.stranger())
+        self.masters().chain(self.minions()).chain(self.rejected_minion())
     }
 }
 
-impl fmt::Display for Shape {
+impl fmt::Display for ClusterShape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { masters, minions, profile, latency_ms_max, snapshot_entries, .. } = self;
         write!(
@@ -232,15 +240,15 @@ impl fmt::Display for Shape {
         }
 
         for (is_enabled, feature) in [
-            (self.stranger, "a stranger"),
+            (self.has_rejected_minion, "a stranger"),
             (self.batches, "batches"),
             (self.short_slots, "short slots"),
             (self.mine, "mine"),
-            (self.torn, "torn tails"),
+            (self.torn_writes, "torn tails"),
             (self.losses_per_10_000 > 0, "losses"),
-            (self.doubled, "asked twice"),
+            (self.duplicates_requests, "asked twice"),
             (self.pushes, "pushes"),
-            (self.runs, "states"),
+            (self.applies_states, "states"),
         ] {
             if is_enabled {
                 write!(f, ", {feature}")?;
@@ -258,7 +266,8 @@ mod tests {
 
     #[test]
     fn small_shapes_are_common_and_large_ones_come_up() {
-        let shapes: Vec<Shape> = (0..400).map(|seed| Shape::of(Nemesis::Wide, seed)).collect();
+        let shapes: Vec<ClusterShape> =
+            (0..400).map(|seed| ClusterShape::of(Nemesis::Wide, seed)).collect();
         let masters: BTreeSet<u8> = shapes.iter().map(|shape| shape.masters).collect();
         assert_eq!(masters, [1, 2, 3, 4, 5, 7].into());
         assert!(
@@ -268,6 +277,6 @@ mod tests {
 
         let small = shapes.iter().filter(|shape| shape.masters <= 3 && shape.minions < 10).count();
         assert!(small > 200, "{small} of 400");
-        assert_eq!(Shape::of(Nemesis::Wide, 9), Shape::of(Nemesis::Wide, 9));
+        assert_eq!(ClusterShape::of(Nemesis::Wide, 9), ClusterShape::of(Nemesis::Wide, 9));
     }
 }

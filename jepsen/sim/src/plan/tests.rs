@@ -3,8 +3,8 @@
 use super::*;
 use std::collections::BTreeSet;
 
-fn plan(nemesis: Nemesis, seed: u64, faults: usize) -> Plan {
-    Plan::new(nemesis, &Shape::of(nemesis, seed), seed, faults)
+fn plan(nemesis: Nemesis, seed: u64, faults: usize) -> FaultPlan {
+    FaultPlan::new(nemesis, &ClusterShape::of(nemesis, seed), seed, faults)
 }
 
 #[test]
@@ -19,14 +19,14 @@ fn the_same_seed_gives_the_same_plan() {
 
 /// Replays a plan, and panics if a host, link or disk gets two faults at once or is never healed.
 /// Returns the times at which a master went down while another one was already down.
-fn follow(plan: &Plan) -> Vec<Duration> {
+fn check_plan(plan: &FaultPlan) -> Vec<Duration> {
     let mut down = BTreeSet::new();
     let mut broken_links = BTreeSet::new();
     let mut overlaps = Vec::new();
     let mut failing_disks = BTreeSet::new();
     for step in &plan.steps {
-        match step.act {
-            Act::Kill(host) | Act::PowerOff(host) => {
+        match step.action {
+            NemesisAction::Kill(host) | NemesisAction::PowerOff(host) => {
                 if matches!(host, Host::Master(_))
                     && down.iter().any(|down| matches!(down, Host::Master(_)))
                 {
@@ -34,43 +34,50 @@ fn follow(plan: &Plan) -> Vec<Duration> {
                 }
                 assert!(down.insert(host), "{host} is down already");
             }
-            Act::Start(host) => assert!(down.remove(&host), "{host} is not down"),
-            Act::Cut(a, b) | Act::Stall(a, b) | Act::CutOneWay(a, b) | Act::Slow(a, b, _) => {
+            NemesisAction::Start(host) => assert!(down.remove(&host), "{host} is not down"),
+            NemesisAction::Cut(a, b)
+            | NemesisAction::Stall(a, b)
+            | NemesisAction::CutOneWay(a, b)
+            | NemesisAction::Slow(a, b, _) => {
                 assert!(
                     a != b && broken_links.insert((a.min(b), a.max(b))),
                     "{a} {b} is broken already"
                 );
             }
-            Act::Mend(a, b) => {
+            NemesisAction::Heal(a, b) => {
                 assert!(broken_links.remove(&(a.min(b), a.max(b))), "{a} {b} is whole")
             }
-            Act::Rot(host) | Act::Wipe(host) | Act::Upgrade(host) | Act::PutBack(host) => {
+            NemesisAction::Rot(host)
+            | NemesisAction::Wipe(host)
+            | NemesisAction::Upgrade(host)
+            | NemesisAction::RestoreDisk(host) => {
                 assert!(down.contains(&host), "{host} is up")
             }
-            Act::FailDisk(host @ Host::Minion(_)) | Act::FillDisk(host @ Host::Minion(_)) => {
+            NemesisAction::FailDisk(host @ Host::Minion(_))
+            | NemesisAction::FillDisk(host @ Host::Minion(_)) => {
                 assert!(failing_disks.insert(host), "the disk of {host} fails already");
             }
-            Act::MendDisk(host) => {
+            NemesisAction::HealDisk(host) => {
                 assert!(failing_disks.remove(&host), "the disk of {host} is well")
             }
-            Act::KillLeader(_)
-            | Act::KillVoter(..)
-            | Act::CutLeader(_)
-            | Act::Trigger
-            | Act::CopyDisk(_)
-            | Act::LoseFiles(_)
-            | Act::RotFiles(_)
-            | Act::FailDisk(_)
-            | Act::FillDisk(_)
-            | Act::StepClock(..)
-            | Act::DriftClock(..)
-            | Act::HandOver
-            | Act::Reject(_)
-            | Act::Drain(_)
-            | Act::Undrain(_)
-            | Act::Demote(_)
-            | Act::Promote(_)
-            | Act::Remove(_) => {}
+            NemesisAction::KillLeader(_)
+            | NemesisAction::KillVoter(..)
+            | NemesisAction::CutLeader(_)
+            | NemesisAction::VoteTrap
+            | NemesisAction::CopyDisk(_)
+            | NemesisAction::LoseFiles(_)
+            | NemesisAction::RotFiles(_)
+            | NemesisAction::FailDisk(_)
+            | NemesisAction::FillDisk(_)
+            | NemesisAction::StepClock(..)
+            | NemesisAction::DriftClock(..)
+            | NemesisAction::HandOver
+            | NemesisAction::Reject(_)
+            | NemesisAction::Drain(_)
+            | NemesisAction::Undrain(_)
+            | NemesisAction::Demote(_)
+            | NemesisAction::Promote(_)
+            | NemesisAction::Remove(_) => {}
         }
     }
 
@@ -82,20 +89,20 @@ fn follow(plan: &Plan) -> Vec<Duration> {
 }
 
 #[test]
-fn one_master_is_down_at_a_time_but_for_one_power_cut() {
+fn only_one_master_is_down_at_a_time_except_in_the_power_cut() {
     for seed in 0..200 {
         let classic = plan(Nemesis::Classic, seed, 20);
         assert!(classic.steps.is_sorted_by_key(|step| step.at));
-        let overlaps = follow(&classic);
+        let overlaps = check_plan(&classic);
         assert_eq!(overlaps.len(), 2, "seed {seed}: the second and third master of the power cut");
         assert_eq!(overlaps[0], overlaps[1], "seed {seed}: at one moment");
 
         // In the power cut, every master but the first goes down while another one is down.
         for nemesis in [Nemesis::Wide, Nemesis::Full] {
-            let overlaps = follow(&plan(nemesis, seed, 20));
+            let overlaps = check_plan(&plan(nemesis, seed, 20));
             assert_eq!(
                 overlaps.len(),
-                usize::from(Shape::of(nemesis, seed).masters) - 1,
+                usize::from(ClusterShape::of(nemesis, seed).masters) - 1,
                 "seed {seed}"
             );
             assert!(overlaps.iter().all(|at| *at == overlaps[0]), "seed {seed}: at one moment");
@@ -110,7 +117,7 @@ fn one_master_is_down_at_a_time_but_for_one_power_cut() {
             Nemesis::Rot,
             Nemesis::Rollback,
         ] {
-            follow(&plan(nemesis, seed, 12));
+            check_plan(&plan(nemesis, seed, 12));
         }
     }
 }
@@ -121,8 +128,8 @@ fn every_kind_of_fault_comes_up() {
         let mut kinds = BTreeSet::new();
         for seed in 0..60 {
             for step in plan(nemesis, seed, FAULTS_DEFAULT).steps {
-                kinds.insert(step.act.to_string().split(' ').take(1).collect::<String>());
-                if matches!(step.act, Act::CutOneWay(..)) {
+                kinds.insert(step.action.to_string().split(' ').take(1).collect::<String>());
+                if matches!(step.action, NemesisAction::CutOneWay(..)) {
                     kinds.insert("one way".into());
                 }
             }
@@ -136,15 +143,17 @@ fn every_kind_of_fault_comes_up() {
 }
 
 #[test]
-fn an_upgrade_reaches_every_master_and_comes_where_versions_are_old() {
+fn exactly_the_clusters_with_old_versions_upgrade_all_their_masters() {
     let mut old = 0;
     let mut new = 0;
     for seed in 0..200 {
-        let shape = Shape::of(Nemesis::Full, seed);
+        let shape = ClusterShape::of(Nemesis::Full, seed);
         let steps = plan(Nemesis::Full, seed, 4).steps;
         let upgraded: BTreeSet<Host> = steps
             .iter()
-            .filter_map(|step| if let Act::Upgrade(host) = step.act { Some(host) } else { None })
+            .filter_map(|step| {
+                if let NemesisAction::Upgrade(host) = step.action { Some(host) } else { None }
+            })
             .collect();
 
         if shape.level == saltern_wire::level::LEVEL {

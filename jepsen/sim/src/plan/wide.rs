@@ -2,7 +2,7 @@
 //! Stored regression seeds depend on it, so do not change which random numbers it draws, or their
 //! order.
 
-use super::{Act, Draft, Host, Subject};
+use super::{FaultTarget, Host, NemesisAction, PlanBuilder};
 use rand::RngExt;
 use std::time::Duration;
 
@@ -11,56 +11,57 @@ use std::time::Duration;
 const RECOVERY: Duration = Duration::from_secs(6);
 
 /// The number of values of `kind` from which [`PlanBuilder::wide_fault`] selects a fault.
-pub(super) const SORTS: u8 = 16;
+pub(super) const WIDE_FAULT_KINDS: u8 = 16;
 
-impl Draft {
+impl PlanBuilder {
     /// Schedules `faults` random faults. The one in the middle is a power cut of all masters.
     pub(super) fn wide(&mut self, faults: usize) {
         let mut damaged = false;
         for number in 0..faults {
             self.wait(100..1_200);
-            let kind = self.rng.random_range(0..SORTS);
+            let kind = self.rng.random_range(0..WIDE_FAULT_KINDS);
             if number == faults / 2 {
                 self.power_cut();
             } else {
-                self.one_of_wide(kind, &mut damaged);
+                self.wide_fault(kind, &mut damaged);
             }
         }
     }
 
     /// Schedules the fault that `kind` selects. `damaged` tracks whether the plan has already
     /// damaged a master's disk, which it does at most once.
-    pub(super) fn one_of_wide(&mut self, kind: u8, damaged: &mut bool) {
+    pub(super) fn wide_fault(&mut self, kind: u8, damaged: &mut bool) {
         match kind {
-            0..=4 => self.ordinary(),
+            0..=4 => self.basic_fault(),
             5..=6 => self.partition(),
-            7 => self.slow(),
+            7 => self.slow_link(),
             8 => {
                 let ms = self.rng.random_range(300..3_000_u16);
-                let begin = self.quiet(Duration::from_millis(u64::from(ms) + 1));
-                self.push(begin, Act::KillLeader(ms));
+                let begin = self.reserve_masters(Duration::from_millis(u64::from(ms) + 1));
+                self.push(begin, NemesisAction::KillLeader(ms));
             }
             9 => {
                 let ms = self.rng.random_range(300..3_000_u16);
-                self.push(self.now, Act::CutLeader(ms));
+                self.push(self.now, NemesisAction::CutLeader(ms));
             }
             // Three masters can survive only one damaged disk, and fewer masters none.
             10 if self.shape.masters >= 3 && !*damaged => {
                 *damaged = true;
-                self.damage();
+                self.damage_disk();
             }
-            11 => self.refusal(),
-            12..=13 => self.clock(),
-            14 => self.push(self.now, Act::HandOver),
-            _ => self.members(),
+            11 => self.failing_disk(),
+            12..=13 => self.clock_fault(),
+            14 => self.push(self.now, NemesisAction::HandOver),
+            _ => self.role_change(),
         }
     }
 
     /// Reserves the masters for the duration `time`, so that no other fault takes one down. Returns
     /// the start of that period, which is as early as possible.
-    pub(super) fn quiet(&mut self, time: Duration) -> Duration {
-        let begin = self.now.max(self.busy.get(&Subject::Masters).copied().unwrap_or_default());
-        self.busy.insert(Subject::Masters, begin + time);
+    pub(super) fn reserve_masters(&mut self, time: Duration) -> Duration {
+        let begin =
+            self.now.max(self.busy_until.get(&FaultTarget::Masters).copied().unwrap_or_default());
+        self.busy_until.insert(FaultTarget::Masters, begin + time);
         begin
     }
 
@@ -73,7 +74,7 @@ impl Draft {
 
         let kind = self.rng.random_range(0..3_u8);
         let one_way = self.rng.random_bool(0.25);
-        let end = self.now + self.millis(500..5_000);
+        let end = self.now + self.random_millis(500..5_000);
         for (i, a) in all.iter().enumerate() {
             for (j, b) in all.iter().enumerate().skip(i + 1) {
                 let cut = match kind {
@@ -85,85 +86,99 @@ impl Draft {
                     _ => i != middle && j != middle && (i < middle) != (j < middle),
                 };
 
-                let subject = Subject::Link(*a.min(b), *a.max(b));
-                if !cut || self.busy.get(&subject).is_some_and(|busy| *busy > self.now) {
+                let subject = FaultTarget::Link(*a.min(b), *a.max(b));
+                if !cut || self.busy_until.get(&subject).is_some_and(|busy| *busy > self.now) {
                     continue;
                 }
 
-                self.busy.insert(subject, end + Duration::from_millis(1));
+                self.busy_until.insert(subject, end + Duration::from_millis(1));
                 self.push(
                     self.now,
-                    if one_way { Act::CutOneWay(*a, *b) } else { Act::Cut(*a, *b) },
+                    if one_way {
+                        NemesisAction::CutOneWay(*a, *b)
+                    } else {
+                        NemesisAction::Cut(*a, *b)
+                    },
                 );
-                self.push(end, Act::Mend(*a, *b));
+                self.push(end, NemesisAction::Heal(*a, *b));
             }
         }
     }
 
     /// Schedules a period of high latency on a random link, between two masters or between a master
     /// and a minion.
-    fn slow(&mut self) {
-        let a = self.master();
-        let b = Host::Minion(self.minion());
-        let other = self.master();
+    fn slow_link(&mut self) {
+        let a = self.random_master();
+        let b = Host::Minion(self.random_minion());
+        let other = self.random_master();
         let (a, b) = if other == a || self.rng.random_bool(0.3) {
             (a, b)
         } else {
             (a.min(other), a.max(other))
         };
-        let (begin, end) = self.hold(Subject::Link(a.min(b), a.max(b)), 6_000);
+        let (begin, end) = self.reserve(FaultTarget::Link(a.min(b), a.max(b)), 6_000);
         let ms = self.rng.random_range(50..400_u16);
-        self.push(begin, Act::Slow(a, b, ms));
-        self.push(end, Act::Mend(a, b));
+        self.push(begin, NemesisAction::Slow(a, b, ms));
+        self.push(end, NemesisAction::Heal(a, b));
     }
 
     /// Schedules a power loss of a random master, a corruption or erasure of its disk, and its
     /// restart.
-    fn damage(&mut self) {
-        let host = self.master();
-        let downtime = self.millis(300..2_000);
-        let begin = self.quiet(downtime + RECOVERY);
-        self.push(begin, Act::PowerOff(host));
-        let damage = if self.rng.random_bool(0.5) { Act::Rot(host) } else { Act::Wipe(host) };
+    fn damage_disk(&mut self) {
+        let host = self.random_master();
+        let downtime = self.random_millis(300..2_000);
+        let begin = self.reserve_masters(downtime + RECOVERY);
+        self.push(begin, NemesisAction::PowerOff(host));
+        let damage = if self.rng.random_bool(0.5) {
+            NemesisAction::Rot(host)
+        } else {
+            NemesisAction::Wipe(host)
+        };
         self.push(begin, damage);
-        self.push(begin + downtime, Act::Start(host));
+        self.push(begin + downtime, NemesisAction::Start(host));
     }
 
     /// Schedules failing writes on a random master's disk. The master exits because of them and is
     /// restarted.
-    fn refusal(&mut self) {
-        let host = self.master();
-        let begin = self.quiet(Duration::from_secs(2));
-        let fault =
-            if self.rng.random_bool(0.5) { Act::FailDisk(host) } else { Act::FillDisk(host) };
+    fn failing_disk(&mut self) {
+        let host = self.random_master();
+        let begin = self.reserve_masters(Duration::from_secs(2));
+        let fault = if self.rng.random_bool(0.5) {
+            NemesisAction::FailDisk(host)
+        } else {
+            NemesisAction::FillDisk(host)
+        };
         self.push(begin, fault);
 
         // A master that had nothing to write is still running, so kill it.
-        self.push(begin + Duration::from_millis(900), Act::Kill(host));
-        self.push(begin + Duration::from_millis(1_000), Act::Start(host));
+        self.push(begin + Duration::from_millis(900), NemesisAction::Kill(host));
+        self.push(begin + Duration::from_millis(1_000), NemesisAction::Start(host));
     }
 
     /// Schedules a jump of up to ten minutes, or a drift of up to 10 %, of a random machine's wall
     /// clock.
-    fn clock(&mut self) {
-        let host =
-            if self.rng.random_bool(0.5) { Host::Minion(self.minion()) } else { self.master() };
-        let act = if self.rng.random_bool(0.7) {
-            Act::StepClock(host, self.rng.random_range(-600_000..600_000))
+    fn clock_fault(&mut self) {
+        let host = if self.rng.random_bool(0.5) {
+            Host::Minion(self.random_minion())
         } else {
-            Act::DriftClock(host, self.rng.random_range(-100..100))
+            self.random_master()
+        };
+        let act = if self.rng.random_bool(0.7) {
+            NemesisAction::StepClock(host, self.rng.random_range(-600_000..600_000))
+        } else {
+            NemesisAction::DriftClock(host, self.rng.random_range(-100..100))
         };
         self.push(self.now, act);
     }
 
     /// Schedules a change of a random master's role (drain or demote), and its reversal.
-    fn members(&mut self) {
-        let host = self.master();
-        let (begin, end) = self.hold(Subject::Members, 4_000);
+    fn role_change(&mut self) {
+        let host = self.random_master();
+        let (begin, end) = self.reserve(FaultTarget::Members, 4_000);
         let (change, undo) = if self.rng.random_bool(0.5) || self.shape.masters < 3 {
-            (Act::Drain(host), Act::Undrain(host))
+            (NemesisAction::Drain(host), NemesisAction::Undrain(host))
         } else {
-            (Act::Demote(host), Act::Promote(host))
+            (NemesisAction::Demote(host), NemesisAction::Promote(host))
         };
         self.push(begin, change);
         self.push(end, undo);

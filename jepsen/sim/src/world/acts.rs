@@ -7,11 +7,11 @@
 //! definite reply.
 
 use crate::history::Op;
-use crate::machine::joining::Errand;
-use crate::machine::{Fate, Master, Minion};
-use crate::plan::{Act, Host};
-use crate::requests::Ask;
-use crate::world::{RunError, World};
+use crate::machine::joining::MembershipTask;
+use crate::machine::{Master, MasterExit, Minion};
+use crate::plan::{Host, NemesisAction};
+use crate::requests::OperatorRequest;
+use crate::world::{RunError, Simulation};
 use rand::RngExt;
 use saltern_wire::MasterId;
 use saltern_wire::api::member::{MemberChange, MemberRequest};
@@ -24,77 +24,80 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// The delay before a master that exited by itself is restarted, as by a service manager.
-const RESTART: Duration = Duration::from_millis(300);
+const RESTART_DELAY: Duration = Duration::from_millis(300);
 
 /// The time for which a killed voter is cut off from the candidate that it voted for, in
 /// milliseconds.
-const VOTE_AWAY_MS: u64 = 800;
+const VOTER_CUT_MS: u64 = 800;
 
 /// The number of newest log entries among which a bit is flipped. These are the entries that only
 /// one other master may have acknowledged.
 const ROT_BACK_MAX: usize = 12;
 
-impl World {
+impl Simulation {
     /// Records `act` in the history and performs it.
     ///
     /// Fails if a machine's software fails during a step that the action takes, or if a master's
     /// disk cannot be wiped or its credentials read.
-    pub(crate) fn act(&mut self, act: Act) -> Result<(), RunError> {
+    pub(crate) fn perform(&mut self, act: NemesisAction) -> Result<(), RunError> {
         tracing::info!(at = ?self.now(), %act, "a fault");
         self.history.note("nemesis", Op::Fault { fault: act.to_string() }, 0, self.now());
 
         match act {
-            Act::Kill(host) => self.kill(host)?,
-            Act::PowerOff(host) => self.power_off(host),
-            Act::Start(host) => self.start(host),
-            Act::Cut(a, b) | Act::Stall(a, b) | Act::CutOneWay(a, b) | Act::Slow(a, b, _) => {
-                self.cut(a, b, act)
-            }
-            Act::Mend(a, b) => self.mend(a, b),
-            Act::KillLeader(ms) => {
+            NemesisAction::Kill(host) => self.kill(host)?,
+            NemesisAction::PowerOff(host) => self.power_off(host),
+            NemesisAction::Start(host) => self.start(host),
+            NemesisAction::Cut(a, b)
+            | NemesisAction::Stall(a, b)
+            | NemesisAction::CutOneWay(a, b)
+            | NemesisAction::Slow(a, b, _) => self.cut(a, b, act),
+            NemesisAction::Heal(a, b) => self.heal(a, b),
+            NemesisAction::KillLeader(ms) => {
                 if let Some(host) = self.leader() {
                     self.kill(host)?;
-                    self.later(u64::from(ms), Act::Start(host));
+                    self.schedule(u64::from(ms), NemesisAction::Start(host));
                 }
             }
-            Act::KillVoter(host, ms) => {
-                self.voter = Some((host, self.now() + Duration::from_millis(u64::from(ms))));
+            NemesisAction::KillVoter(host, ms) => {
+                self.kill_on_vote = Some((host, self.now() + Duration::from_millis(u64::from(ms))));
             }
-            Act::CutLeader(ms) => self.cut_leader(u64::from(ms)),
-            Act::Trigger => self.lie_in_wait(),
-            Act::Rot(host @ Host::Minion(_)) => self.rot_minion(host),
-            Act::Rot(host) => self.damage(host, true)?,
-            Act::Wipe(host) => self.damage(host, false)?,
-            Act::CopyDisk(host) => {
+            NemesisAction::CutLeader(ms) => self.cut_leader(u64::from(ms)),
+            NemesisAction::VoteTrap => self.start_vote_trap(),
+            NemesisAction::Rot(host @ Host::Minion(_)) => self.rot_minion(host),
+            NemesisAction::Rot(host) => self.damage_disk(host, true)?,
+            NemesisAction::Wipe(host) => self.damage_disk(host, false)?,
+            NemesisAction::CopyDisk(host) => {
                 self.master(host).iter().for_each(|(_, master)| master.copy_disk())
             }
-            Act::PutBack(host) => {
-                self.master(host).iter().for_each(|(_, master)| master.put_back())
+            NemesisAction::RestoreDisk(host) => {
+                self.master(host).iter().for_each(|(_, master)| master.restore_disk_copy())
             }
-            Act::LoseFiles(host) => self.damage_files(host, false),
-            Act::RotFiles(host) => self.damage_files(host, true),
-            Act::FailDisk(host) => self.refuse(host, ErrorKind::Other),
-            Act::FillDisk(host) => self.refuse(host, ErrorKind::StorageFull),
-            Act::MendDisk(host) => {
-                self.minions_at(host).for_each(|minion| minion.disk.refuse(None))
+            NemesisAction::LoseFiles(host) => self.damage_files(host, false),
+            NemesisAction::RotFiles(host) => self.damage_files(host, true),
+            NemesisAction::FailDisk(host) => self.fail_disk(host, ErrorKind::Other),
+            NemesisAction::FillDisk(host) => self.fail_disk(host, ErrorKind::StorageFull),
+            NemesisAction::HealDisk(host) => {
+                self.minions_at(host).for_each(|minion| minion.disk.fail_writes(None))
             }
-            Act::StepClock(host, ms) => {
-                self.clock(host, |wall, _| wall.step(i64::from(ms) * 1_000))
+            NemesisAction::StepClock(host, ms) => {
+                self.change_clock(host, |wall, _| wall.step(i64::from(ms) * 1_000))
             }
-            Act::DriftClock(host, permille) => {
-                self.clock(host, |wall, now| wall.drift(now, i64::from(permille)))
+            NemesisAction::DriftClock(host, permille) => {
+                self.change_clock(host, |wall, now| wall.drift(now, i64::from(permille)))
             }
-            Act::HandOver => self.joining.take(Errand::Ask(Box::new(|_| Ask::HandOver))),
-            Act::Reject(host) => self.reject(host),
-            Act::Drain(host) => self.change(host, MemberChange::Drain),
-            Act::Undrain(host) => self.change(host, MemberChange::Undrain),
-            Act::Demote(host) => self.change(host, MemberChange::Demote),
-            Act::Promote(host) => self.change(host, MemberChange::Promote),
-            Act::Remove(host) => {
+            NemesisAction::HandOver => self
+                .admin_client
+                .enqueue(MembershipTask::Send(Box::new(|_| OperatorRequest::HandOver))),
+            NemesisAction::Reject(host) => self.reject(host),
+            NemesisAction::Drain(host) => self.change_membership(host, MemberChange::Drain),
+            NemesisAction::Undrain(host) => self.change_membership(host, MemberChange::Undrain),
+            NemesisAction::Demote(host) => self.change_membership(host, MemberChange::Demote),
+            NemesisAction::Promote(host) => self.change_membership(host, MemberChange::Promote),
+            NemesisAction::Remove(host) => {
                 self.leaving.insert(host);
-                self.change(host, MemberChange::Remove);
+                self.change_membership(host, MemberChange::Remove);
             }
-            Act::Upgrade(host) => {
+            NemesisAction::Upgrade(host) => {
                 self.masters
                     .iter()
                     .filter(|master| master.host == host)
@@ -106,7 +109,7 @@ impl World {
     }
 
     /// Schedules `act` to be performed in `ms` milliseconds.
-    pub(crate) fn later(&mut self, ms: u64, act: Act) {
+    pub(crate) fn schedule(&mut self, ms: u64, act: NemesisAction) {
         self.pending.insert((self.now() + Duration::from_millis(ms), act));
     }
 
@@ -115,46 +118,46 @@ impl World {
     ///
     /// Fails if a master exited unexpectedly or cannot be given its new identity.
     #[expect(clippy::wildcard_enum_match_arm, reason = "only two actions are special")]
-    pub(crate) fn catch_up(&mut self) -> Result<(), RunError> {
+    pub(crate) fn after_step(&mut self) -> Result<(), RunError> {
         let now = self.now();
 
         // Perform the actions that are due. Restarts and heals are not recorded as faults.
         while let Some((at, act)) = self.pending.first().copied().filter(|(at, _)| *at <= now) {
             self.pending.remove(&(at, act));
             match act {
-                Act::Start(host) => self.start(host),
-                Act::Mend(a, b) => self.mend(a, b),
-                other => self.act(other)?,
+                NemesisAction::Start(host) => self.start(host),
+                NemesisAction::Heal(a, b) => self.heal(a, b),
+                other => self.perform(other)?,
             }
         }
 
         // Handle masters that have exited by themselves.
         for at in 0..self.masters.len() {
-            let exit = self.masters[at].fate.borrow_mut().take();
+            let exit = self.masters[at].exit.borrow_mut().take();
             if let Some(exit) = exit {
-                self.bury(at, &exit)?;
+                self.handle_master_exit(at, &exit)?;
             }
         }
 
         // Continue the faults that wait for a vote.
         self.kill_voter()?;
-        self.trigger();
+        self.advance_vote_trap();
 
         // Restart a master that has been granted a new id.
-        let granted = self.serve_rejoins.poll(now, &self.masters);
+        let granted = self.rejoin_client.poll(now, &self.masters);
         if let Some(granted) = granted {
-            let master = Rc::clone(&self.masters[granted.at]);
+            let master = Rc::clone(&self.masters[granted.index]);
             master
-                .come_back(granted)
+                .install_identity(granted)
                 .map_err(|cause| RunError::Setup { seed: self.seed, cause })?;
             let name = master.host.name();
             self.history.note(name.clone(), Op::Rejoin { master: name }, 0, now);
-            self.lost.remove(&master.host);
+            self.awaiting_id.remove(&master.host);
             self.down.insert(master.host);
             self.start(master.host);
         }
 
-        self.joining.poll(now, &self.masters);
+        self.admin_client.poll(now, &self.masters);
         Ok(())
     }
 
@@ -162,7 +165,7 @@ impl World {
     /// fault or its removal explains the exit.
     ///
     /// Fails with `Software` if nothing explains the exit.
-    fn bury(&mut self, index: usize, exit: &Fate) -> Result<(), RunError> {
+    fn handle_master_exit(&mut self, index: usize, exit: &MasterExit) -> Result<(), RunError> {
         let master = Rc::clone(&self.masters[index]);
         tracing::info!(host = %master.host, fate = %exit, "a master ended by itself");
         let tampered = self.tampered.remove(&master.host);
@@ -174,12 +177,14 @@ impl World {
         self.crash(master.host);
 
         match exit {
-            Fate::Removed(_) if self.leaving.contains(&master.host) => self.ask_to_join(index),
-            Fate::Failed(_) | Fate::Removed(_) if tampered => {
-                self.later(RESTART.as_millis() as u64, Act::Start(master.host))
+            MasterExit::Removed(_) if self.leaving.contains(&master.host) => {
+                self.request_join(index)
             }
-            Fate::Corrupt(_) if tampered => self.ask_for_fresh_id(index)?,
-            Fate::Failed(cause) | Fate::Corrupt(cause) | Fate::Removed(cause) => {
+            MasterExit::Failed(_) | MasterExit::Removed(_) if tampered => {
+                self.schedule(RESTART_DELAY.as_millis() as u64, NemesisAction::Start(master.host))
+            }
+            MasterExit::Corrupt(_) if tampered => self.request_new_id(index)?,
+            MasterExit::Failed(cause) | MasterExit::Corrupt(cause) | MasterExit::Removed(cause) => {
                 let cause = format!("{}: {cause}", master.host);
                 return Err(RunError::Software { seed: self.seed, at: self.now(), cause });
             }
@@ -190,27 +195,27 @@ impl World {
 
     /// Queues a rejoin under a new id for the master at `index`, which has lost its data. Fails if
     /// its credentials cannot be read.
-    fn ask_for_fresh_id(&mut self, index: usize) -> Result<(), RunError> {
+    fn request_new_id(&mut self, index: usize) -> Result<(), RunError> {
         let seed = self.seed;
         let credentials = self.masters[index].credentials();
         let former_id =
             credentials.map_err(|error| RunError::Setup { seed, cause: error.to_string() })?.master;
-        let identity = Box::new(self.serve_rejoins.identity());
-        self.lost.insert(self.masters[index].host);
-        self.serve_rejoins.take(Errand::Rejoin { at: index, gone: former_id, identity });
+        let identity = Box::new(self.rejoin_client.new_identity());
+        self.awaiting_id.insert(self.masters[index].host);
+        self.rejoin_client.enqueue(MembershipTask::Rejoin { index, former_id, identity });
         Ok(())
     }
 
     /// Queues a join as a new member for the removed master at `index`.
-    fn ask_to_join(&mut self, index: usize) {
-        let identity = Box::new(self.serve_rejoins.identity());
-        self.lost.insert(self.masters[index].host);
-        self.serve_rejoins.take(Errand::Join { at: index, identity, token: None });
+    fn request_join(&mut self, index: usize) {
+        let identity = Box::new(self.rejoin_client.new_identity());
+        self.awaiting_id.insert(self.masters[index].host);
+        self.rejoin_client.enqueue(MembershipTask::Join { index, identity, token: None });
     }
 
     /// Queues an operator's request to apply `change` to the master `host`.
-    fn change(&mut self, host: Host, change: MemberChange) {
-        let build_request = move |request| Ask::Change {
+    fn change_membership(&mut self, host: Host, change: MemberChange) {
+        let build_request = move |request| OperatorRequest::ChangeMembers {
             change: MemberRequest {
                 change,
                 master: host.name(),
@@ -219,11 +224,11 @@ impl World {
             },
             request,
         };
-        self.joining.take(Errand::Ask(Box::new(build_request)));
+        self.admin_client.enqueue(MembershipTask::Send(Box::new(build_request)));
     }
 
     /// Calls `change` with the wall clock of `host` and the current time.
-    fn clock(&self, host: Host, change: impl Fn(&crate::edges::WallClock, Duration)) {
+    fn change_clock(&self, host: Host, change: impl Fn(&crate::edges::WallClock, Duration)) {
         let now = self.now();
         self.masters
             .iter()
@@ -246,7 +251,7 @@ impl World {
     /// Returns the running master that leads in the highest term, if any.
     pub(crate) fn leader(&self) -> Option<Host> {
         let leading = self.masters.iter().filter_map(|master| {
-            let state = master.open.borrow().as_ref()?.1.group().leader_state();
+            let state = master.running.borrow().as_ref()?.1.group().leader_state();
             state.is_self.then_some((state.term, master.host))
         });
         leading.max().map(|(_, host)| host)
@@ -255,21 +260,21 @@ impl World {
     /// Kills and restarts the master that `KillVoter` targets if it has just voted, that is, if its
     /// term has risen and it has no leader.
     fn kill_voter(&mut self) -> Result<(), RunError> {
-        let Some((host, until)) = self.voter else { return Ok(()) };
+        let Some((host, until)) = self.kill_on_vote else { return Ok(()) };
         if self.now() >= until {
-            self.voter = None;
+            self.kill_on_vote = None;
             return Ok(());
         }
 
         let leaderless_term = |master: &Rc<Master>| {
-            let state = master.open.borrow().as_ref()?.1.group().leader_state();
+            let state = master.running.borrow().as_ref()?.1.group().leader_state();
             (state.leader.is_none() && !state.is_self).then_some(state.term)
         };
         let Some(term) = self.master(host).and_then(|(_, master)| leaderless_term(&master)) else {
             return Ok(());
         };
 
-        let has_voted = self.voted.insert(host, term).is_some_and(|before| term > before);
+        let has_voted = self.leaderless_term.insert(host, term).is_some_and(|before| term > before);
         if !has_voted {
             return Ok(());
         }
@@ -278,14 +283,14 @@ impl World {
         // it voted for heal a little later.
         let leader = self.leader();
         self.kill(host)?;
-        self.later(1, Act::Start(host));
+        self.schedule(1, NemesisAction::Start(host));
 
         for other in self.shape.masters().filter(|other| *other != host && Some(*other) != leader) {
             let a = host.min(other);
             let b = host.max(other);
-            if leader.is_some() && !self.links.contains_key(&(a, b)) {
-                self.cut(a, b, Act::Cut(a, b));
-                self.later(VOTE_AWAY_MS, Act::Mend(a, b));
+            if leader.is_some() && !self.link_faults.contains_key(&(a, b)) {
+                self.cut(a, b, NemesisAction::Cut(a, b));
+                self.schedule(VOTER_CUT_MS, NemesisAction::Heal(a, b));
             }
         }
 
@@ -300,9 +305,9 @@ impl World {
         for other in others {
             let a = leader.min(other);
             let b = leader.max(other);
-            if !self.links.contains_key(&(a, b)) {
-                self.cut(a, b, Act::Cut(a, b));
-                self.later(ms, Act::Mend(a, b));
+            if !self.link_faults.contains_key(&(a, b)) {
+                self.cut(a, b, NemesisAction::Cut(a, b));
+                self.schedule(ms, NemesisAction::Heal(a, b));
             }
         }
     }
@@ -316,18 +321,18 @@ impl World {
     fn rot_minion(&mut self, host: Host) {
         let file = self.rng.random_range(0..100);
         let bit = self.rng.random_range(0..1_000_000);
-        let rotten = self.minions_at(host).any(|minion| minion.rot(file, bit));
+        let rotten = self.minions_at(host).any(|minion| minion.corrupt_file(file, bit));
         tracing::info!(%host, rotten, "a bit flips on the disk of a minion");
     }
 
     /// Makes writes to the disk of `host` fail with `kind`. A minion's disk fails until it is
     /// healed, and a master's until the master exits. A master that is down or waits for a new id
     /// is left alone.
-    fn refuse(&mut self, host: Host, kind: ErrorKind) {
-        self.minions_at(host).for_each(|minion| minion.disk.refuse(Some(kind)));
+    fn fail_disk(&mut self, host: Host, kind: ErrorKind) {
+        self.minions_at(host).for_each(|minion| minion.disk.fail_writes(Some(kind)));
 
         let Some((_, master)) = self.master(host) else { return };
-        if !self.down.contains(&host) && !self.lost.contains(&host) {
+        if !self.down.contains(&host) && !self.awaiting_id.contains(&host) {
             self.tampered.insert(host);
             master.engine.fail_writes(kind);
         }
@@ -338,15 +343,18 @@ impl World {
     ///
     /// Does nothing if some master is not intact yet, or if the other voters are not a majority.
     /// For example, after a demotion three masters have only two voters, and neither can be spared.
-    fn damage(&mut self, host: Host, flip_bit: bool) -> Result<(), RunError> {
+    fn damage_disk(&mut self, host: Host, flip_bit: bool) -> Result<(), RunError> {
         let Some((index, master)) = self.master(host) else { return Ok(()) };
-        if !self.down.contains(&host) || !self.is_whole() || !self.can_spare(master.id.get()) {
+        if !self.down.contains(&host)
+            || !self.membership_is_intact()
+            || !self.can_spare(master.id.get())
+        {
             return Ok(());
         }
 
         if flip_bit {
             let back = self.rng.random_range(0..ROT_BACK_MAX);
-            if master.rot(back) {
+            if master.corrupt_log(back) {
                 self.tampered.insert(host);
             }
             return Ok(());
@@ -358,7 +366,7 @@ impl World {
 
         // Like `saltern-master run`, do not start a master that has credentials but no data. It
         // needs a new id, unless the planted bug reuses the old one.
-        if planted::is(Planted::ReusedNodeId) { Ok(()) } else { self.ask_for_fresh_id(index) }
+        if planted::is(Planted::ReusedNodeId) { Ok(()) } else { self.request_new_id(index) }
     }
 
     /// Returns whether the voters other than `id` are still a majority, according to the running
@@ -366,7 +374,7 @@ impl World {
     /// masters are down, returns `true`, because one of three can be spared.
     fn can_spare(&self, id: MasterId) -> bool {
         let views = self.masters.iter().filter_map(|master| {
-            let open = master.open.borrow();
+            let open = master.running.borrow();
             let (_, consensus) = open.as_ref()?;
             let group = consensus.group().leader_state();
             let remaining = group.voters.iter().filter(|voter| **voter != id).count();
@@ -378,18 +386,18 @@ impl World {
     /// Returns whether the cluster's membership is intact. No master may wait for a new id or have
     /// a tampered disk, and both the master list and the Raft members must be exactly the simulated
     /// masters.
-    pub(crate) fn is_whole(&self) -> bool {
-        if !self.lost.is_empty() || !self.tampered.is_empty() {
+    pub(crate) fn membership_is_intact(&self) -> bool {
+        if !self.awaiting_id.is_empty() || !self.tampered.is_empty() {
             return false;
         }
 
         let ids: BTreeSet<_> = self.masters.iter().map(|master| master.id.get()).collect();
         let views = self.masters.iter().filter_map(|master| {
-            let open = master.open.borrow();
+            let open = master.running.borrow();
             let (_, consensus) = open.as_ref()?;
             let listed: BTreeSet<_> = {
                 let master_list = consensus.tables().master_list()?;
-                let master_list = master_list.peek().ok()?;
+                let master_list = master_list.decode_unverified().ok()?;
                 master_list
                     .masters
                     .iter()
@@ -410,18 +418,18 @@ impl World {
 
     /// Applies the fault `act` to the link between `a` and `b`. An existing fault of that link is
     /// healed first, because healing undoes only the latest fault.
-    pub(crate) fn cut(&mut self, a: Host, b: Host, act: Act) {
-        self.mend(a, b);
-        self.links.insert((a.min(b), a.max(b)), act);
+    pub(crate) fn cut(&mut self, a: Host, b: Host, act: NemesisAction) {
+        self.heal(a, b);
+        self.link_faults.insert((a.min(b), a.max(b)), act);
         self.break_link(act);
     }
 
     /// Removes the fault of the link between `a` and `b`, if it has one.
-    pub(crate) fn mend(&mut self, a: Host, b: Host) {
+    pub(crate) fn heal(&mut self, a: Host, b: Host) {
         let normal_latency = self.shape.latency_max();
-        match self.links.remove(&(a.min(b), a.max(b))) {
-            Some(Act::Stall(..)) => self.sim.release(a.name(), b.name()),
-            Some(Act::Slow(..)) => {
+        match self.link_faults.remove(&(a.min(b), a.max(b))) {
+            Some(NemesisAction::Stall(..)) => self.sim.release(a.name(), b.name()),
+            Some(NemesisAction::Slow(..)) => {
                 self.sim.set_link_max_message_latency(a.name(), b.name(), normal_latency)
             }
             Some(_) => self.sim.repair(a.name(), b.name()),
@@ -431,12 +439,12 @@ impl World {
 
     /// Applies a link fault to turmoil's network. Other actions are ignored.
     #[expect(clippy::wildcard_enum_match_arm, reason = "only link faults apply here")]
-    fn break_link(&self, act: Act) {
+    fn break_link(&self, act: NemesisAction) {
         match act {
-            Act::Cut(a, b) => self.sim.partition(a.name(), b.name()),
-            Act::Stall(a, b) => self.sim.hold(a.name(), b.name()),
-            Act::CutOneWay(from, to) => self.sim.partition_oneway(from.name(), to.name()),
-            Act::Slow(a, b, ms) => {
+            NemesisAction::Cut(a, b) => self.sim.partition(a.name(), b.name()),
+            NemesisAction::Stall(a, b) => self.sim.hold(a.name(), b.name()),
+            NemesisAction::CutOneWay(from, to) => self.sim.partition_oneway(from.name(), to.name()),
+            NemesisAction::Slow(a, b, ms) => {
                 self.sim.set_link_max_message_latency(
                     a.name(),
                     b.name(),
@@ -450,7 +458,7 @@ impl World {
     /// Boots `host` if it is down.
     fn start(&mut self, host: Host) {
         // A master that waits for a new id is started only once it has one.
-        if !self.lost.contains(&host) && self.down.remove(&host) {
+        if !self.awaiting_id.contains(&host) && self.down.remove(&host) {
             self.sim.bounce(host.name());
         }
     }
@@ -463,7 +471,7 @@ impl World {
         }
 
         for master in self.masters.iter().filter(|master| master.host == host) {
-            master.let_go();
+            master.drop_handles();
             master.switch.borrow().turn_off();
         }
 
@@ -504,7 +512,7 @@ impl World {
         // End the isolation, and restore the faults that its links had before.
         for other in self.shape.hosts().filter(|other| *other != host) {
             self.sim.repair(host.name(), other.name());
-            if let Some(fault) = self.links.get(&(host.min(other), host.max(other))) {
+            if let Some(fault) = self.link_faults.get(&(host.min(other), host.max(other))) {
                 self.break_link(*fault);
             }
         }
@@ -513,15 +521,15 @@ impl World {
     /// Stops the runtime of `host`, and discards a master's unsynced writes. With torn writes, a
     /// random prefix of them survives.
     fn crash(&mut self, host: Host) {
-        self.crashed = self.now();
+        self.last_crash = self.now();
 
         // Drop the simulation's handles first, or they would outlive the machine's runtime.
         for master in self.masters.iter().filter(|master| master.host == host) {
-            master.let_go();
+            master.drop_handles();
         }
 
         self.sim.crash(host.name());
-        let torn = self.shape.torn;
+        let torn = self.shape.torn_writes;
         let rng = &mut self.rng;
         let mut keep = |unsynced: usize| if torn { rng.random_range(0..=unsynced) } else { 0 };
         for master in self.masters.iter().filter(|master| master.host == host) {
@@ -531,6 +539,6 @@ impl World {
         self.minions
             .iter()
             .filter(|minion| minion.host == host)
-            .for_each(|minion| minion.crash(self.crashed));
+            .for_each(|minion| minion.crash(self.last_crash));
     }
 }

@@ -1,6 +1,6 @@
 //! Injects faults into masters' repositories, and performs the final checks of a run with pushes.
 
-use super::{RunError, SETTLING_MAX, World};
+use super::{RunError, SETTLING_MAX, Simulation};
 use crate::check::Violation;
 use crate::plan::Host;
 use crate::pusher::is_cleaned_up;
@@ -16,7 +16,7 @@ const CLEAN_UP_MAX: Duration = Duration::from_secs(180);
 /// takes longer than the rest of the run.
 const CLEAN_UP_EVERY: u64 = 4;
 
-impl World {
+impl Simulation {
     /// Damages the repositories of the master `host`. Corrupts one random revision if `corrupt_one`
     /// is true, and erases both repositories otherwise.
     pub(super) fn damage_files(&mut self, host: Host, corrupt_one: bool) {
@@ -42,20 +42,21 @@ impl World {
 
         let is_clean = |world: &Self| world.masters.iter().all(|master| is_cleaned_up(master));
         let clean =
-            !self.seed.is_multiple_of(CLEAN_UP_EVERY) || self.until(CLEAN_UP_MAX, is_clean)?;
+            !self.seed.is_multiple_of(CLEAN_UP_EVERY) || self.run_until(CLEAN_UP_MAX, is_clean)?;
         let is_settled = |world: &Self| {
-            world.agree() && world.pusher.iter().all(|pusher| pusher.is_settled(&world.masters))
+            world.masters_agree()
+                && world.pusher.iter().all(|pusher| pusher.is_settled(&world.masters))
         };
-        let settled = self.until(SETTLING_MAX, is_settled)?;
+        let settled = self.run_until(SETTLING_MAX, is_settled)?;
         let Some(pusher) = &mut self.pusher else { return Ok(()) };
-        pusher.read_all(&self.masters);
+        pusher.check_final_revisions(&self.masters);
 
         if !clean {
             let reason = "a master keeps revisions that are not usable";
-            pusher.found.insert(Violation::Files(reason.into()));
+            pusher.violations.insert(Violation::Files(reason.into()));
         }
         if !settled {
-            pusher.found.insert(Violation::Files("a master does not catch up".into()));
+            pusher.violations.insert(Violation::Files("a master does not catch up".into()));
         }
 
         Ok(())

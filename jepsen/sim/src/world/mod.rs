@@ -20,17 +20,17 @@ pub use error::RunError;
 
 use crate::check::{Violation, check};
 use crate::history::{History, Op, Operation};
-use crate::machine::joining::Joining;
-use crate::machine::{Common, Master, Minion};
+use crate::machine::joining::MembershipClient;
+use crate::machine::{Master, Minion, SimContext};
 use crate::miner::Miner;
-use crate::operator::{Load, Operator};
-use crate::plan::shape::Shape;
-use crate::plan::{Act, FAULTS_DEFAULT, Host, Nemesis, Plan};
+use crate::operator::{Operator, OperatorWorkload};
+use crate::plan::shape::ClusterShape;
+use crate::plan::{FAULTS_DEFAULT, FaultPlan, Host, Nemesis, NemesisAction};
 use crate::pusher::Pusher;
-use crate::reads::read_all;
-use crate::requests::{Answered, Ask};
-use crate::watch::Watch;
-use crate::world::trigger::Trigger;
+use crate::reads::record_final_state;
+use crate::requests::{OperatorRequest, OperatorResponse};
+use crate::watch::InvariantChecker;
+use crate::world::trigger::VoteTrap;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use saltern_consensus::raft::runtime::seed_elections;
@@ -141,57 +141,60 @@ impl fmt::Display for Run {
 pub fn run(options: Options) -> Result<Run, RunError> {
     let _bug = planted::choose(options.planted);
     seed_elections(options.seed);
-    let shape = Shape::of(options.nemesis, options.seed);
-    let plan = Plan::new(options.nemesis, &shape, options.seed, options.faults);
-    let mut world = World::new(options.seed, shape, &plan)?;
+    let shape = ClusterShape::of(options.nemesis, options.seed);
+    let plan = FaultPlan::new(options.nemesis, &shape, options.seed, options.faults);
+    let mut world = Simulation::new(options.seed, shape, &plan)?;
 
     // Form the cluster, and run load without faults.
-    world.form()?;
-    world.begin("quiet");
-    world.pass(QUIET)?;
+    world.form_cluster()?;
+    world.begin_phase("quiet");
+    world.run_for(QUIET)?;
 
     // Perform each action of the plan at its time.
-    world.begin("faults");
+    world.begin_phase("faults");
     let start = world.now();
     for step in &plan.steps {
-        world.pass((start + step.at).saturating_sub(world.now()))?;
-        world.act(step.act)?;
-        if options.planted.is_some() && world.watch.is_broken() {
+        world.run_for((start + step.at).saturating_sub(world.now()))?;
+        world.perform(step.action)?;
+        if options.planted.is_some() && world.invariants.has_violations() {
             // The planted bug is caught, so the rest of the run would add nothing.
-            return Ok(world.judge(false));
+            return Ok(world.collect_result(false));
         }
     }
 
     // Keep the load running for a while after the last fault has healed.
-    world.begin("healed");
-    world.need("the end of every fault", |world| {
-        world.pending.is_empty() && world.down.is_empty() && world.trigger.is_none()
+    world.begin_phase("healed");
+    world.require("the end of every fault", |world| {
+        world.pending.is_empty() && world.down.is_empty() && world.vote_trap.is_none()
     })?;
-    world.pass(QUIET)?;
+    world.run_for(QUIET)?;
 
     // Stop the load and let the cluster converge. If an optional wait times out, the final checks
     // report what is missing.
-    world.begin("settling");
-    world.become_whole()?;
-    world.until(SETTLING_MAX, World::is_quiet)?;
-    world.until(LIVENESS_MAX, World::all_done)?;
+    world.begin_phase("settling");
+    world.wait_for_all_masters()?;
+    world.run_until(SETTLING_MAX, Simulation::clients_are_idle)?;
+    world.run_until(LIVENESS_MAX, Simulation::all_jobs_done)?;
     world.settle_files()?;
-    world.until(AGREEMENT_MAX, World::agree)?;
-    world.need("the feature level that every master knows", World::is_risen)?;
-    world.look_for_the_rejected()?;
+    world.run_until(AGREEMENT_MAX, Simulation::masters_agree)?;
+    world.require(
+        "the feature level that every master knows",
+        Simulation::feature_level_is_current,
+    )?;
+    world.check_late_rejection()?;
 
     // Read every master's final state, and check the history.
-    world.begin("reads");
+    world.begin_phase("reads");
     world.operators.iter_mut().for_each(Operator::give_up);
-    world.read()?;
-    Ok(world.judge(true))
+    world.read_final_state()?;
+    Ok(world.collect_result(true))
 }
 
 /// The state of one simulation run: the machines, the simulated clients, the active faults and the
 /// checkers.
-pub(super) struct World {
+pub(super) struct Simulation {
     pub(super) seed: u64,
-    pub(super) shape: Rc<Shape>,
+    pub(super) shape: Rc<ClusterShape>,
     pub(super) sim: turmoil::Sim<'static>,
     pub(super) rng: ChaCha8Rng,
     pub(super) masters: Vec<Rc<Master>>,
@@ -200,45 +203,45 @@ pub(super) struct World {
     miner: Option<Miner>,
     pusher: Option<Pusher>,
     /// The client for the operators' membership changes and leadership transfers.
-    pub(super) joining: Joining,
+    pub(super) admin_client: MembershipClient,
     /// The client that obtains new ids for masters that lost their data or were removed.
-    pub(super) serve_rejoins: Joining,
-    watch: Watch,
+    pub(super) rejoin_client: MembershipClient,
+    invariants: InvariantChecker,
     /// The minion that no master may serve. It is set once the rejection of its key must be in
     /// effect.
     rejected: Option<Host>,
     /// Whether operators submit new jobs.
     submitting: bool,
     /// The current fault of each broken link, keyed by the ordered pair of its hosts.
-    pub(super) links: BTreeMap<(Host, Host), Act>,
+    pub(super) link_faults: BTreeMap<(Host, Host), NemesisAction>,
     /// The machines that are down.
     pub(super) down: BTreeSet<Host>,
     /// The masters that are waiting for a new id.
-    pub(super) lost: BTreeSet<Host>,
+    pub(super) awaiting_id: BTreeSet<Host>,
     /// The masters that an operator has removed or is about to remove.
     pub(super) leaving: BTreeSet<Host>,
     /// The masters whose disks were corrupted or made to fail, and which are therefore allowed to
     /// exit.
     pub(super) tampered: BTreeSet<Host>,
     /// The actions that are scheduled for later, with their times.
-    pub(super) pending: BTreeSet<(Duration, Act)>,
+    pub(super) pending: BTreeSet<(Duration, NemesisAction)>,
     /// The master to kill whenever it votes, and the time until which that applies.
-    pub(super) voter: Option<(Host, Duration)>,
+    pub(super) kill_on_vote: Option<(Host, Duration)>,
     /// The last term in which each master of `kill_on_vote` was seen without a leader.
-    pub(super) voted: BTreeMap<Host, u64>,
+    pub(super) leaderless_term: BTreeMap<Host, u64>,
     /// The progress of the fault sequence that cuts a voter's power, if one is active.
-    pub(super) trigger: Option<Trigger>,
+    pub(super) vote_trap: Option<VoteTrap>,
     /// The time at which a machine last went down.
-    pub(super) crashed: Duration,
+    pub(super) last_crash: Duration,
     /// The time at which unsynced data was last written back.
-    settled: Duration,
+    last_write_back: Duration,
     /// The highest term whose leader has been recorded in the history.
     newest_term: u64,
     pub(super) history: History,
 }
 
 /// Creates the turmoil simulation, with the step length and latencies of `shape`.
-fn network(seed: u64, shape: &Shape) -> turmoil::Sim<'static> {
+fn network(seed: u64, shape: &ClusterShape) -> turmoil::Sim<'static> {
     turmoil::Builder::new()
         .rng_seed(seed)
         .epoch(std::time::SystemTime::UNIX_EPOCH)
@@ -250,14 +253,14 @@ fn network(seed: u64, shape: &Shape) -> turmoil::Sim<'static> {
         .build()
 }
 
-impl World {
+impl Simulation {
     /// Creates the machines and the simulated clients, and initializes the first master. No time
     /// has passed yet.
-    fn new(seed: u64, shape: Shape, plan: &Plan) -> Result<Self, RunError> {
+    fn new(seed: u64, shape: ClusterShape, plan: &FaultPlan) -> Result<Self, RunError> {
         let setup_error = |cause: String| RunError::Setup { seed, cause };
         let history = History::default();
         let shape = Rc::new(shape);
-        let common = Common { seed, shape: Rc::clone(&shape), history: history.clone() };
+        let common = SimContext { seed, shape: Rc::clone(&shape), history: history.clone() };
         let mut sim = network(seed, &shape);
         let skew = |host: &Host| plan.wall_skew_micros.get(host).copied().unwrap_or(0);
 
@@ -271,7 +274,7 @@ impl World {
         let fingerprint = masters[0].bootstrap().map_err(setup_error)?;
         let minions = shape
             .minions()
-            .chain(shape.stranger())
+            .chain(shape.rejected_minion())
             .map(|host| Minion::new(host, fingerprint, skew(&host), common.clone()).map(Rc::new))
             .collect::<Result<Vec<_>, _>>()
             .map_err(setup_error)?;
@@ -296,18 +299,18 @@ impl World {
 
         // The first operator decides on all keys. It accepts all but a minion that is rejected from
         // the start.
-        let rejected = shape.stranger().filter(|minion| !plan.rejects(*minion));
+        let rejected = shape.rejected_minion().filter(|minion| !plan.rejects(*minion));
         let mut keys: Vec<_> = minions
             .iter()
             .map(|minion| (minion.id.clone(), Some(minion.host) != rejected))
             .collect();
 
-        let workload = Load {
+        let workload = OperatorWorkload {
             minions: shape.minions().map(Host::name).collect(),
             batches: shape.batches,
             short_slots: shape.short_slots,
-            doubled: shape.doubled,
-            runs: shape.runs,
+            duplicates_requests: shape.duplicates_requests,
+            applies_states: shape.applies_states,
         };
 
         let operators = (1..=usize::from(shape.operators)).map(|number| {
@@ -332,22 +335,22 @@ impl World {
             operators,
             miner,
             pusher,
-            joining: Joining::new(stream(101)),
-            serve_rejoins: Joining::new(stream(102)),
-            watch: Watch::default(),
+            admin_client: MembershipClient::new(stream(101)),
+            rejoin_client: MembershipClient::new(stream(102)),
+            invariants: InvariantChecker::default(),
             rejected,
             submitting: false,
-            links: BTreeMap::new(),
+            link_faults: BTreeMap::new(),
             down: BTreeSet::new(),
-            lost: BTreeSet::new(),
+            awaiting_id: BTreeSet::new(),
             leaving: BTreeSet::new(),
             tampered: BTreeSet::new(),
             pending: BTreeSet::new(),
-            voter: None,
-            voted: BTreeMap::new(),
-            trigger: None,
-            crashed: Duration::ZERO,
-            settled: Duration::ZERO,
+            kill_on_vote: None,
+            leaderless_term: BTreeMap::new(),
+            vote_trap: None,
+            last_crash: Duration::ZERO,
+            last_write_back: Duration::ZERO,
             newest_term: 0,
             history,
         })
@@ -355,13 +358,13 @@ impl World {
 
     /// Collects the run's history and violations. The checks of the final state run only if
     /// `has_final_reads` is true.
-    fn judge(&self, has_final_reads: bool) -> Run {
+    fn collect_result(&self, has_final_reads: bool) -> Run {
         let history = self.history.operations();
-        let mut violations = self.watch.found();
-        violations.extend(self.pusher.iter().flat_map(|pusher| pusher.found.clone()));
+        let mut violations = self.invariants.violations();
+        violations.extend(self.pusher.iter().flat_map(|pusher| pusher.violations.clone()));
         if has_final_reads {
             violations.extend(check(&history));
-            violations.extend(self.judge_runs());
+            violations.extend(self.check_state_runs());
         }
         Run { violations: violations.into_iter().collect(), history, simulated: self.now() }
     }
@@ -372,7 +375,7 @@ impl World {
 
     /// Starts the named phase and records it in the history. The phase determines whether jobs are
     /// submitted and whether messages are lost at random.
-    fn begin(&mut self, phase: &str) {
+    fn begin_phase(&mut self, phase: &str) {
         self.submitting = matches!(phase, "quiet" | "faults" | "healed");
         let losses = if phase == "faults" { self.shape.losses_per_10_000 } else { 0 };
         self.sim.set_fail_rate(f64::from(losses) / 10_000.0);
@@ -398,7 +401,7 @@ impl World {
         if let Some(miner) = &mut self.miner
             && let Some((minion, mined)) = miner.poll(now, &self.masters, self.submitting)
         {
-            self.watch.note_mined(minion, mined);
+            self.invariants.record_mine_value(minion, mined);
         }
         if let Some(pusher) = &mut self.pusher {
             pusher.poll(now, &self.masters, self.submitting);
@@ -407,15 +410,15 @@ impl World {
         self.publish_trees();
 
         // Record a new leader, and check the invariants.
-        self.watch_leader();
-        let calm = self.down.is_empty() && now >= self.crashed + CALM_AFTER;
-        self.watch.look_at_starts(&self.history, &self.masters, calm);
-        self.watch.look(&self.masters, &self.minions, self.rejected);
+        self.record_new_leader();
+        let calm = self.down.is_empty() && now >= self.last_crash + CALM_AFTER;
+        self.invariants.check_job_starts(&self.history, &self.masters, calm);
+        self.invariants.check_step(&self.masters, &self.minions, self.rejected);
 
         // Write back unsynced data from time to time, as a kernel does.
-        if now >= self.settled + WRITE_BACK_EVERY {
-            self.settled = now;
-            self.masters.iter().for_each(|master| master.engine.settle_names());
+        if now >= self.last_write_back + WRITE_BACK_EVERY {
+            self.last_write_back = now;
+            self.masters.iter().for_each(|master| master.engine.persist_renames());
         }
 
         Ok(())
@@ -425,17 +428,17 @@ impl World {
     /// exited.
     fn advance(&mut self) -> Result<(), RunError> {
         self.step()?;
-        self.catch_up()
+        self.after_step()
     }
 
     /// Returns whether no operator and no mine writer has an operation in progress.
-    fn is_quiet(&self) -> bool {
+    fn clients_are_idle(&self) -> bool {
         self.operators.iter().all(Operator::is_idle)
             && self.miner.as_ref().is_none_or(Miner::is_idle)
     }
 
     /// Advances the simulation by `time`.
-    fn pass(&mut self, time: Duration) -> Result<(), RunError> {
+    fn run_for(&mut self, time: Duration) -> Result<(), RunError> {
         let end = self.now() + time;
         while self.now() < end {
             self.advance()?;
@@ -445,7 +448,11 @@ impl World {
 
     /// Advances the simulation until `done` holds. Returns `false` if that does not happen `within`
     /// the limit.
-    fn until(&mut self, within: Duration, done: impl Fn(&Self) -> bool) -> Result<bool, RunError> {
+    fn run_until(
+        &mut self,
+        within: Duration,
+        done: impl Fn(&Self) -> bool,
+    ) -> Result<bool, RunError> {
         let end = self.now() + within;
         while !done(self) {
             if self.now() >= end {
@@ -458,14 +465,20 @@ impl World {
 
     /// Advances the simulation until `done` holds. Fails with `Stuck`, naming `what`, if that takes
     /// longer than [`FORMING_MAX`].
-    fn need(&mut self, what: &'static str, done: impl Fn(&Self) -> bool) -> Result<(), RunError> {
+    fn require(
+        &mut self,
+        what: &'static str,
+        done: impl Fn(&Self) -> bool,
+    ) -> Result<(), RunError> {
         let seed = self.seed;
         let within = FORMING_MAX;
-        if self.until(within, done)? {
+        if self.run_until(within, done)? {
             return Ok(());
         }
 
-        let Self { pending, down, lost, leaving, tampered, links, .. } = self;
+        let Self {
+            pending, down, awaiting_id: lost, leaving, tampered, link_faults: links, ..
+        } = self;
         tracing::error!(
             what,
             ?pending,
@@ -474,7 +487,7 @@ impl World {
             ?leaving,
             ?tampered,
             ?links,
-            errands = !self.joining.is_idle(),
+            errands = !self.admin_client.is_idle(),
             "stuck"
         );
 
@@ -487,33 +500,35 @@ impl World {
     /// turmoil never retransmits, so a leader can wait ten minutes for a lost confirmation that a
     /// snapshot was installed. A real kernel would retransmit it or close the connection within
     /// seconds. The restart has the same effect.
-    fn become_whole(&mut self) -> Result<(), RunError> {
-        let is_intact = |world: &Self| world.joining.is_idle() && world.is_whole();
-        if self.until(FORMING_MAX, is_intact)? {
+    fn wait_for_all_masters(&mut self) -> Result<(), RunError> {
+        let is_intact = |world: &Self| world.admin_client.is_idle() && world.membership_is_intact();
+        if self.run_until(FORMING_MAX, is_intact)? {
             return Ok(());
         }
         if let Some(leader) = self.leader() {
-            self.act(Act::Kill(leader))?;
-            self.act(Act::Start(leader))?;
+            self.perform(NemesisAction::Kill(leader))?;
+            self.perform(NemesisAction::Start(leader))?;
         }
-        self.need("the return of every master", is_intact)
+        self.require("the return of every master", is_intact)
     }
 
     /// Bootstraps the cluster, has the other masters join, and waits until every minion is accepted
     /// and attached.
-    fn form(&mut self) -> Result<(), RunError> {
-        self.begin("forming");
-        self.need("the first master's start", |world| world.masters[0].open.borrow().is_some())?;
+    fn form_cluster(&mut self) -> Result<(), RunError> {
+        self.begin_phase("forming");
+        self.require("the first master's start", |world| {
+            world.masters[0].running.borrow().is_some()
+        })?;
         for index in 1..self.masters.len() {
             self.join(index)?;
         }
 
-        self.need("the activity of every master", Self::is_complete)?;
-        self.need("the acceptance of every minion", |world| {
+        self.require("the activity of every master", Self::is_formed)?;
+        self.require("the acceptance of every minion", |world| {
             world.operators.iter().all(Operator::is_idle)
         })?;
 
-        self.need("every minion's attachment", |world| {
+        self.require("every minion's attachment", |world| {
             world
                 .minions
                 .iter()
@@ -534,11 +549,11 @@ impl World {
     ///
     /// The check cannot start earlier, because a master that was cut off may serve the minion until
     /// it applies the rejection. The first wait gives every master time to act on it.
-    fn look_for_the_rejected(&mut self) -> Result<(), RunError> {
-        if self.rejected != self.shape.stranger() {
-            self.pass(QUIET)?;
-            self.rejected = self.shape.stranger();
-            self.pass(QUIET)?;
+    fn check_late_rejection(&mut self) -> Result<(), RunError> {
+        if self.rejected != self.shape.rejected_minion() {
+            self.run_for(QUIET)?;
+            self.rejected = self.shape.rejected_minion();
+            self.run_for(QUIET)?;
         }
         Ok(())
     }
@@ -562,7 +577,7 @@ impl World {
 
         let config = self.masters[index].config.clone();
         let first = self.masters[0]
-            .open
+            .running
             .borrow()
             .as_ref()
             .map(|(requests, consensus)| (Rc::clone(requests), consensus.clone()));
@@ -572,18 +587,18 @@ impl World {
 
         // Request a join token, and then join with it.
         let request = RequestId::from_bytes(request);
-        let mut ticket = requests.ask(Ask::Token { request });
+        let mut ticket = requests.send(OperatorRequest::CreateJoinToken { request });
         let end = self.now() + FORMING_MAX;
         let grant = loop {
-            match requests.answer(ticket) {
-                Some(Answered::Token(secret)) => {
-                    ticket = requests.ask(self.masters[index].join(
+            match requests.take_response(ticket) {
+                Some(OperatorResponse::Token(secret)) => {
+                    ticket = requests.send(self.masters[index].join_request(
                         &identity,
                         secret,
                         RequestId::from_bytes(join_request_bytes),
                     ));
                 }
-                Some(Answered::Joined(grant)) => break grant,
+                Some(OperatorResponse::Joined(grant)) => break grant,
                 Some(other) => {
                     return Err(setup_error(format!("{} may not join: {other:?}", config.id)));
                 }
@@ -601,20 +616,20 @@ impl World {
         // Verify the grant against the cluster's CA, and store the credentials.
         let pinned = consensus.tables().ca().map(|ca| ca.public_key.fingerprint());
         let pinned = pinned.ok_or_else(|| setup_error("the first master knows no CA".into()))?;
-        let credentials =
-            bootstrap::accept(&config, identity, *grant, pinned).map_err(setup_error)?;
+        let credentials = bootstrap::credentials_from_grant(&config, identity, *grant, pinned)
+            .map_err(setup_error)?;
         let disk = &self.masters[index].disk;
         credentials.store(disk, &config.data_dir).map_err(|error| setup_error(error.to_string()))
     }
 
     /// Returns whether every master is running, lists all masters as active, and sees the expected
     /// number of voters. The voters are not counted in a cluster of four.
-    fn is_complete(&self) -> bool {
+    fn is_formed(&self) -> bool {
         self.masters.iter().all(|master| {
-            let open = master.open.borrow();
+            let open = master.running.borrow();
             let Some((_, consensus)) = open.as_ref() else { return false };
             let master_list =
-                consensus.tables().master_list().and_then(|signed| signed.peek().ok());
+                consensus.tables().master_list().and_then(|signed| signed.decode_unverified().ok());
             let active = master_list.map_or(0, |master_list| {
                 master_list
                     .masters
@@ -631,9 +646,9 @@ impl World {
     }
 
     /// Records in the history when a master becomes the leader of a new term.
-    fn watch_leader(&mut self) {
+    fn record_new_leader(&mut self) {
         for master in &self.masters {
-            let open = master.open.borrow();
+            let open = master.running.borrow();
             let Some((_, consensus)) = open.as_ref() else { continue };
             if !consensus.group().leading().is_self {
                 continue;
@@ -651,10 +666,10 @@ impl World {
     }
 
     /// Returns whether every master is running and has no open jobs.
-    fn all_done(&self) -> bool {
+    fn all_jobs_done(&self) -> bool {
         self.masters.iter().all(|master| {
             master
-                .open
+                .running
                 .borrow()
                 .as_ref()
                 .is_some_and(|(_, consensus)| consensus.tables().counts().open_jobs == 0)
@@ -662,35 +677,35 @@ impl World {
     }
 
     /// Returns whether all masters are running and have applied the same log index.
-    fn agree(&self) -> bool {
+    fn masters_agree(&self) -> bool {
         let applied =
-            self.masters.iter().map(|master| Some(master.open.borrow().as_ref()?.1.revision()));
+            self.masters.iter().map(|master| Some(master.running.borrow().as_ref()?.1.revision()));
         let applied: BTreeSet<Option<LogIndex>> = applied.collect();
         applied.len() == 1 && !applied.contains(&None)
     }
 
     /// Returns whether every master has reached the highest feature level that all of them support.
-    fn is_risen(&self) -> bool {
+    fn feature_level_is_current(&self) -> bool {
         let supported = self.masters.iter().map(|master| master.level.get()).min();
         let current_level = |master: &Rc<Master>| {
-            master.open.borrow().as_ref().map(|(_, consensus)| consensus.tables().level())
+            master.running.borrow().as_ref().map(|(_, consensus)| consensus.tables().level())
         };
         self.masters.iter().all(|master| current_level(master) >= supported)
     }
 
     /// Records the final jobs, keys and digest of every running master in the history.
-    fn read(&self) -> Result<(), RunError> {
+    fn read_final_state(&self) -> Result<(), RunError> {
         for master in &self.masters {
             let name = master.host.name();
             let Some(consensus) =
-                master.open.borrow().as_ref().map(|(_, consensus)| consensus.clone())
+                master.running.borrow().as_ref().map(|(_, consensus)| consensus.clone())
             else {
                 continue;
             };
 
-            read_all(consensus.tables(), &name, self.now(), &self.history).map_err(|error| {
-                RunError::Read { seed: self.seed, master: name, cause: error.to_string() }
-            })?;
+            record_final_state(consensus.tables(), &name, self.now(), &self.history).map_err(
+                |error| RunError::Read { seed: self.seed, master: name, cause: error.to_string() },
+            )?;
         }
         Ok(())
     }
@@ -700,6 +715,6 @@ impl World {
 fn is_attached(minion: &Minion) -> bool {
     minion.agent.borrow().as_ref().is_some_and(|agent| {
         let status = agent.status();
-        status.subscribed && matches!(status.standing, Some(KeyStatus::Accepted { .. }))
+        status.subscribed && matches!(status.key_status, Some(KeyStatus::Accepted { .. }))
     })
 }

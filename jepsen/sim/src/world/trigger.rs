@@ -16,60 +16,64 @@
 //! powers off, even if it is abandoned.
 
 use crate::machine::Master;
-use crate::plan::{Act, Host};
-use crate::world::World;
+use crate::plan::{Host, NemesisAction};
+use crate::world::Simulation;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// The time after which the sequence is abandoned, because it has missed the vote.
-const PATIENCE: Duration = Duration::from_secs(6);
+const VOTE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The time for which the voter is without power, in milliseconds. It is longer than the
 /// candidate's messages are in flight.
-const DARK_MS: u64 = 60;
+const POWER_OFF_MS: u64 = 60;
 
 /// The time for which the voter is connected only to the old leader, in milliseconds. It is long
 /// because a leader that has lost its majority stays silent for two election timeouts.
-const APART_MS: u64 = 2_500;
+const WITH_OLD_LEADER_MS: u64 = 2_500;
 
 /// The time for which the voter is then connected only to the candidate, in milliseconds.
-const TOGETHER_MS: u64 = 2_000;
+const WITH_CANDIDATE_MS: u64 = 2_000;
 
 /// The progress of the fault sequence that cuts a voter's power right after its vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Trigger {
+pub(crate) struct VoteTrap {
     /// The old leader, which is cut off from the election.
     leader: Host,
     /// The old leader's term.
     term: u64,
     /// The candidate and the voter, once they are known.
-    seen: Option<(Host, Host)>,
+    roles: Option<(Host, Host)>,
     /// The time at which the sequence is abandoned.
     until: Duration,
 }
 
 /// A master's Raft status, as the simulation observes it.
-struct Seen {
+struct ObservedStatus {
     term: u64,
-    leads: bool,
-    knows_leader: bool,
+    is_leader: bool,
+    has_leader: bool,
 }
 
 /// Returns the Raft status of `master`, or `None` if it is down.
-fn seen(master: &Master) -> Option<Seen> {
-    let open = master.open.borrow();
+fn observe(master: &Master) -> Option<ObservedStatus> {
+    let open = master.running.borrow();
     let state = open.as_ref()?.1.group().leader_state();
-    Some(Seen { term: state.term, leads: state.is_self, knows_leader: state.leader.is_some() })
+    Some(ObservedStatus {
+        term: state.term,
+        is_leader: state.is_self,
+        has_leader: state.leader.is_some(),
+    })
 }
 
-impl World {
+impl Simulation {
     /// Starts the fault sequence by cutting the leader off, so that the other two masters hold an
     /// election. Does nothing unless the cluster has exactly three masters, a leader and no other
     /// fault.
-    pub(crate) fn lie_in_wait(&mut self) {
+    pub(crate) fn start_vote_trap(&mut self) {
         let Some(leader) = self.leader() else { return };
-        if self.trigger.is_some()
-            || !self.links.is_empty()
+        if self.vote_trap.is_some()
+            || !self.link_faults.is_empty()
             || !self.down.is_empty()
             || self.masters.len() != 3
         {
@@ -77,45 +81,46 @@ impl World {
         }
 
         let leader_machine = self.masters.iter().find(|master| master.host == leader);
-        let Some(status) = leader_machine.and_then(|master| seen(master)) else { return };
+        let Some(status) = leader_machine.and_then(|master| observe(master)) else { return };
         let term = status.term;
 
         for other in self.shape.masters().filter(|other| *other != leader) {
             let a = leader.min(other);
             let b = leader.max(other);
-            self.cut(a, b, Act::Cut(a, b));
+            self.cut(a, b, NemesisAction::Cut(a, b));
         }
 
-        self.trigger = Some(Trigger { leader, term, seen: None, until: self.now() + PATIENCE });
+        self.vote_trap =
+            Some(VoteTrap { leader, term, roles: None, until: self.now() + VOTE_TIMEOUT });
     }
 
     /// Advances the fault sequence that cuts a voter's power, if one is active. Call it after every
     /// step.
-    pub(crate) fn trigger(&mut self) {
-        let Some(trap) = self.trigger else { return };
+    pub(crate) fn advance_vote_trap(&mut self) {
+        let Some(trap) = self.vote_trap else { return };
         if self.now() >= trap.until {
-            self.give_up(trap);
+            self.abandon_vote_trap(trap);
             return;
         }
 
-        match trap.seen {
-            None => self.watch_votes(trap),
-            Some((candidate, voter)) => self.strike(trap, candidate, voter),
+        match trap.roles {
+            None => self.identify_candidate(trap),
+            Some((candidate, voter)) => self.cut_off_voter(trap, candidate, voter),
         }
     }
 
     /// Identifies the candidate and the voter. The master whose term rises first is the candidate,
     /// and the other one is the voter.
-    fn watch_votes(&mut self, trap: Trigger) {
+    fn identify_candidate(&mut self, trap: VoteTrap) {
         let others: Vec<Rc<Master>> =
             self.masters.iter().filter(|master| master.host != trap.leader).cloned().collect();
         let in_new_term: Vec<Host> = others
             .iter()
-            .filter(|master| seen(master).is_some_and(|status| status.term > trap.term))
+            .filter(|master| observe(master).is_some_and(|status| status.term > trap.term))
             .map(|master| master.host)
             .collect();
         let has_new_leader = others.iter().any(|master| {
-            seen(master).is_some_and(|status| status.term > trap.term && status.knows_leader)
+            observe(master).is_some_and(|status| status.term > trap.term && status.has_leader)
         });
 
         match in_new_term[..] {
@@ -127,30 +132,33 @@ impl World {
                     .find(|host| *host != candidate)
                     .unwrap_or(candidate);
                 // The candidate's request for the vote is now on its way to the voter.
-                self.trigger = Some(Trigger { seen: Some((candidate, voter)), ..trap });
+                self.vote_trap = Some(VoteTrap { roles: Some((candidate, voter)), ..trap });
             }
             // Both terms rose at once, or the election is already over. The voter cannot be
             // distinguished from the candidate.
-            _ => self.give_up(trap),
+            _ => self.abandon_vote_trap(trap),
         }
     }
 
     /// Drops the candidate's messages to the voter once the vote is cast. When the candidate has
     /// won, cuts the voter's power and schedules the rest of the sequence.
-    fn strike(&mut self, trap: Trigger, candidate: Host, voter: Host) {
+    fn cut_off_voter(&mut self, trap: VoteTrap, candidate: Host, voter: Host) {
         let status_of = |host: Host| {
-            self.masters.iter().find(|master| master.host == host).and_then(|master| seen(master))
+            self.masters
+                .iter()
+                .find(|master| master.host == host)
+                .and_then(|master| observe(master))
         };
         let (Some(candidate_status), Some(voter_status)) = (status_of(candidate), status_of(voter))
         else {
-            self.give_up(trap);
+            self.abandon_vote_trap(trap);
             return;
         };
 
         // The sequence is too late if the voter already follows the new leader.
         let has_voted = voter_status.term > trap.term;
-        if has_voted && voter_status.knows_leader {
-            self.give_up(trap);
+        if has_voted && voter_status.has_leader {
+            self.abandon_vote_trap(trap);
             return;
         }
 
@@ -158,42 +166,42 @@ impl World {
         // A link is named by the ordered pair of its hosts.
         let link = |a: Host, b: Host| (a.min(b), a.max(b));
         let (a, b) = link(candidate, voter);
-        if has_voted && !self.links.contains_key(&(a, b)) {
-            self.cut(a, b, Act::CutOneWay(candidate, voter));
+        if has_voted && !self.link_faults.contains_key(&(a, b)) {
+            self.cut(a, b, NemesisAction::CutOneWay(candidate, voter));
         }
-        if !candidate_status.leads {
+        if !candidate_status.is_leader {
             return;
         }
 
         // The candidate has won. Cut the voter's power, and restart it with only the old leader.
-        self.mend(a, b);
-        self.cut(a, b, Act::Cut(a, b));
+        self.heal(a, b);
+        self.cut(a, b, NemesisAction::Cut(a, b));
         self.power_off(voter);
         let (c, d) = link(trap.leader, voter);
-        self.mend(c, d);
-        self.later(DARK_MS, Act::Start(voter));
+        self.heal(c, d);
+        self.schedule(POWER_OFF_MS, NemesisAction::Start(voter));
 
         // Later, move the voter from the old leader to the candidate.
-        let switch_ms = DARK_MS + APART_MS;
-        self.later(switch_ms, Act::Cut(c, d));
-        self.later(switch_ms, Act::Mend(a, b));
+        let switch_ms = POWER_OFF_MS + WITH_OLD_LEADER_MS;
+        self.schedule(switch_ms, NemesisAction::Cut(c, d));
+        self.schedule(switch_ms, NemesisAction::Heal(a, b));
 
         // Finally, reconnect the old leader to both.
-        let end_ms = switch_ms + TOGETHER_MS;
-        self.later(end_ms, Act::Mend(c, d));
+        let end_ms = switch_ms + WITH_CANDIDATE_MS;
+        self.schedule(end_ms, NemesisAction::Heal(c, d));
         let (e, f) = link(trap.leader, candidate);
-        self.later(end_ms, Act::Mend(e, f));
-        self.trigger = None;
+        self.schedule(end_ms, NemesisAction::Heal(e, f));
+        self.vote_trap = None;
     }
 
     /// Abandons the fault sequence, and heals the links that it has cut.
-    fn give_up(&mut self, trap: Trigger) {
-        self.trigger = None;
+    fn abandon_vote_trap(&mut self, trap: VoteTrap) {
+        self.vote_trap = None;
         for other in self.shape.masters().filter(|other| *other != trap.leader) {
-            self.mend(trap.leader.min(other), trap.leader.max(other));
+            self.heal(trap.leader.min(other), trap.leader.max(other));
         }
-        if let Some((a, b)) = trap.seen {
-            self.mend(a.min(b), a.max(b));
+        if let Some((a, b)) = trap.roles {
+            self.heal(a.min(b), a.max(b));
         }
     }
 }

@@ -17,62 +17,62 @@ const COMMITTED_IS_LOST: &[&str] =
 
 /// Asserts that the simulation catches `bug`, with a violation that contains one of the `expected`
 /// texts.
-fn caught(bug: Planted, expected: &[&str]) {
+fn assert_caught(bug: Planted, expected: &[&str]) {
     let program = Path::new(env!("CARGO_BIN_EXE_saltern-sim"));
-    let hunt = Hunt::of(bug).run(program, 1, SEEDS_MAX).expect("every run has an outcome");
+    let hunt = Hunt::for_bug(bug).run(program, 1, SEEDS_MAX).expect("every run has an outcome");
     assert!(hunt.is_caught(), "{hunt}");
 
     let is_expected = |violation: &String| expected.iter().any(|text| violation.contains(text));
     assert!(
-        hunt.broken.iter().any(is_expected),
+        hunt.violations.iter().any(is_expected),
         "none of {expected:?} is among {:#?}",
-        hunt.broken
+        hunt.violations
     );
 }
 
 #[test]
 fn a_log_that_acknowledges_before_it_syncs_is_caught() {
-    caught(Planted::AcknowledgeBeforeFsync, COMMITTED_IS_LOST);
+    assert_caught(Planted::AcknowledgeBeforeFsync, COMMITTED_IS_LOST);
 }
 
 #[test]
 fn a_master_that_lets_minions_in_on_stale_keys_is_caught() {
-    caught(Planted::AuthenticateFromStaleFollower, &["heard no majority since its start"]);
+    assert_caught(Planted::AuthenticateFromStaleFollower, &["heard no majority since its start"]);
 }
 
 #[test]
-fn a_master_that_goes_on_serving_a_rejected_key_is_caught() {
-    caught(Planted::RejectedKeyServed, &["its key is rejected"]);
+fn a_master_that_keeps_serving_a_rejected_key_is_caught() {
+    assert_caught(Planted::RejectedKeyServed, &["its key is rejected"]);
 }
 
 #[test]
-fn a_master_that_gives_the_ca_away_is_caught() {
-    caught(Planted::WholeKeyEach, &["make up the key of the CA"]);
+fn a_master_that_leaks_the_ca_key_is_caught() {
+    assert_caught(Planted::WholeKeyEach, &["make up the key of the CA"]);
 }
 
 /// Raft's own assertion detects that a follower would truncate committed entries. It panics in the
 /// middle of a run, and a second panic may then abort the whole process, so any panic counts.
 #[test]
 fn a_vote_that_is_not_on_disk_is_caught() {
-    caught(Planted::VoteNotPersisted, &["panic: "]);
+    assert_caught(Planted::VoteNotPersisted, &["panic: "]);
 }
 
 #[test]
-fn a_mine_that_believes_wall_clocks_is_caught() {
-    caught(Planted::MineByWallClock, &["P6"]);
+fn a_mine_that_trusts_wall_clocks_is_caught() {
+    assert_caught(Planted::MineByWallClock, &["P6"]);
 }
 
 #[test]
-fn an_older_copy_that_votes_at_once_is_caught() {
-    caught(Planted::OldCopyVotes, COMMITTED_IS_LOST);
+fn a_rolled_back_master_that_votes_immediately_is_caught() {
+    assert_caught(Planted::OldCopyVotes, COMMITTED_IS_LOST);
 }
 
 #[test]
 fn a_revision_that_is_announced_before_a_majority_holds_it_is_caught() {
-    caught(Planted::AnnounceBeforeMajority, &["with 1 of 2 copies"]);
+    assert_caught(Planted::AnnounceBeforeMajority, &["with 1 of 2 copies"]);
 }
 
 #[test]
 fn a_minion_that_starts_before_its_slot_is_confirmed_is_caught() {
-    caught(Planted::StartBeforeSlotConfirmed, &["P17"]);
+    assert_caught(Planted::StartBeforeSlotConfirmed, &["P17"]);
 }

@@ -2,26 +2,26 @@
 //! partitioned and replaced.
 
 use saltern_repository::MemoryRepository;
-use saltern_sim::many::{differing, run_all};
+use saltern_sim::many::{check_determinism, run_all};
 use saltern_sim::{Nemesis, Options, runs};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, TreeKind};
 
 /// Returns the options for a simulation of state runs with five faults.
-fn of_seed(seed: u64) -> Options {
+fn options_for_seed(seed: u64) -> Options {
     Options { faults: 5, ..Options::new(Nemesis::Runs, seed) }
 }
 
 #[test]
 fn every_run_has_the_revision_and_the_pillar_of_its_job() {
-    for outcome in run_all(&[1, 2].map(of_seed), |_| ()) {
-        assert!(outcome.broken.is_empty(), "{outcome}");
+    for outcome in run_all(&[1, 2].map(options_for_seed), |_| ()) {
+        assert!(outcome.violations.is_empty(), "{outcome}");
     }
 }
 
 #[test]
 fn the_same_seed_gives_the_same_runs() {
-    let differences = differing(&[Options { faults: 1, ..of_seed(1) }]);
+    let differences = check_determinism(&[Options { faults: 1, ..options_for_seed(1) }]);
     assert!(differences.is_empty(), "{differences:#?}");
 }
 
@@ -30,7 +30,7 @@ fn a_run_that_mixes_revisions_is_noticed() {
     let first_revision = |tree| {
         [(
             Environment::base(),
-            runs::write(&MemoryRepository::default(), tree, "1").expect("written"),
+            runs::write_numbered_tree(&MemoryRepository::default(), tree, "1").expect("written"),
         )]
     };
 
@@ -41,7 +41,7 @@ fn a_run_that_mixes_revisions_is_noticed() {
     };
     let judge = |last: &str| {
         let diff = format!("- files=1 pillar=1\n+ files=1 {last}");
-        runs::judge(
+        runs::check_state_run(
             &job_revisions,
             &serde_json::json!({"file_|-second_|-/out_|-managed": {"changes": {"diff": diff}}}),
         )

@@ -4,8 +4,8 @@
 //! `SALTERN_SIM_SEEDS=N` runs N random seeds instead of twenty. A random seed that fails is added
 //! to `jepsen/seeds.txt` and runs every time from then on. Commit that file with the fix.
 
-use saltern_sim::many::{Outcome, differing, run_all};
-use saltern_sim::plan::shape::Shape;
+use saltern_sim::many::{SimOutcome, check_determinism, run_all};
+use saltern_sim::plan::shape::ClusterShape;
 use saltern_sim::{Nemesis, Options, seeds};
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
@@ -21,18 +21,18 @@ const HOSTS_MAX: usize = 7;
 
 /// Returns options for `count` runs with all kinds of faults. The seeds count up from `first`,
 /// skipping those whose cluster has more than `HOSTS_MAX` machines.
-fn full(first: u64, count: usize) -> Vec<Options> {
-    let small = |seed: &u64| Shape::of(Nemesis::Full, *seed).hosts().count() <= HOSTS_MAX;
+fn full_nemesis_runs(first: u64, count: usize) -> Vec<Options> {
+    let small = |seed: &u64| ClusterShape::of(Nemesis::Full, *seed).hosts().count() <= HOSTS_MAX;
     let seeds = (first..).filter(small).take(count);
     seeds.map(|seed| Options { faults: FAULTS, ..Options::new(Nemesis::Full, seed) }).collect()
 }
 
 /// Asserts that no run had a violation and that every run performed more than 20 operations. The
 /// panic message lists each failed run with the command that replays it.
-fn all_good(outcomes: &[Outcome]) {
+fn assert_all_pass(outcomes: &[SimOutcome]) {
     let broken: Vec<String> = outcomes
         .iter()
-        .filter(|outcome| !outcome.broken.is_empty())
+        .filter(|outcome| !outcome.violations.is_empty())
         .map(ToString::to_string)
         .collect();
     assert!(
@@ -51,7 +51,7 @@ fn all_good(outcomes: &[Outcome]) {
 
 #[test]
 fn sixty_seeds_keep_every_promise() {
-    all_good(&run_all(&full(1, 60), |_| ()));
+    assert_all_pass(&run_all(&full_nemesis_runs(1, 60), |_| ()));
 }
 
 #[test]
@@ -62,47 +62,47 @@ fn twenty_fresh_seeds_keep_every_promise() {
     let first = random >> 16;
     println!("{count} seeds from {first} on");
 
-    let outcomes = run_all(&full(first, count), |_| ());
+    let outcomes = run_all(&full_nemesis_runs(first, count), |_| ());
     for outcome in &outcomes {
-        if seeds::keep(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../seeds.txt"), outcome)
+        if seeds::save_seed(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../seeds.txt"), outcome)
             .expect("the seeds are there")
         {
             println!("kept in jepsen/seeds.txt: {}", outcome.options);
         }
     }
 
-    all_good(&outcomes);
+    assert_all_pass(&outcomes);
 }
 
 #[test]
-fn seeds_that_found_something_keep_every_promise() {
-    let kept = seeds::kept();
+fn seeds_that_once_found_a_bug_keep_every_promise() {
+    let kept = seeds::regression_seeds();
     assert!(kept.len() >= 7, "every line that is no comment is read: {kept:?}");
-    all_good(&run_all(&kept, |_| ()));
+    assert_all_pass(&run_all(&kept, |_| ()));
 }
 
 #[test]
-fn a_master_that_is_put_back_to_an_older_copy_breaks_no_promise() {
+fn a_master_rolled_back_to_an_older_copy_breaks_no_promise() {
     let of_seed = |seed| Options { faults: FAULTS, ..Options::new(Nemesis::Rollback, seed) };
-    all_good(&run_all(&(1..=8).map(of_seed).collect::<Vec<_>>(), |_| ()));
+    assert_all_pass(&run_all(&(1..=8).map(of_seed).collect::<Vec<_>>(), |_| ()));
 }
 
 #[test]
 fn no_batch_exceeds_its_size_while_claims_and_their_answers_are_lost() {
     let of_seed = |seed| Options { faults: 2 * FAULTS, ..Options::new(Nemesis::Batches, seed) };
-    all_good(&run_all(&[1, 2, 3].map(of_seed), |_| ()));
+    assert_all_pass(&run_all(&[1, 2, 3].map(of_seed), |_| ()));
 }
 
 #[test]
 fn the_classic_plan_keeps_every_promise() {
-    all_good(&run_all(&[2, 5, 7].map(|seed| Options::new(Nemesis::Classic, seed)), |_| ()));
+    assert_all_pass(&run_all(&[2, 5, 7].map(|seed| Options::new(Nemesis::Classic, seed)), |_| ()));
 }
 
 #[test]
 fn the_same_seed_gives_the_same_bytes() {
     let classic =
         (1..=2).map(|seed| Options { faults: FAULTS, ..Options::new(Nemesis::Classic, seed) });
-    let all: Vec<Options> = classic.chain(full(1, 3)).collect();
-    let differences = differing(&all);
+    let all: Vec<Options> = classic.chain(full_nemesis_runs(1, 3)).collect();
+    let differences = check_determinism(&all);
     assert!(differences.is_empty(), "{differences:#?}");
 }

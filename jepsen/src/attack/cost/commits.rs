@@ -4,9 +4,9 @@
 //! The entrances are `git push`, the upload of `saltern files push`, a git remote and a watched
 //! directory. The attackers are two authors whose tokens may push only to their own environments.
 
-use super::entrances::Input;
-use super::{Attack, Attempt, Verdict};
-use crate::real::{World, said};
+use super::entrances::ExpensiveInput;
+use super::{Attempt, CostAttack, Verdict};
+use crate::real::{RealCluster, describe_output};
 use anyhow::{Context, ensure};
 use flate2::Compression;
 use flate2::write::ZlibEncoder;
@@ -35,7 +35,7 @@ const MARKER: &str = "marker";
 const TRIES: usize = 300;
 
 /// The phrases by which a master's answer asks the client to retry.
-const PASSING: [&str; 5] =
+const RETRY_PHRASES: [&str; 5] =
     ["no quorum", "outcome is unknown", "ask another", "voters that it needs", "push again"];
 
 // The routes that take a commit. The last two make masters read the remote and the watched
@@ -53,11 +53,11 @@ const LINK: &str = "120000";
 const DIRECTORY: &str = "40000";
 
 /// The git remote and the watched directory through which hostile commits reach the masters.
-pub struct Commits {
+pub struct CommitSources {
     directory: TempDir,
 }
 
-impl Commits {
+impl CommitSources {
     /// Creates an empty git remote and a harmless watched directory.
     ///
     /// Fails if git or a file operation fails.
@@ -87,7 +87,7 @@ impl Commits {
     /// `attack`.
     ///
     /// Fails if a commit cannot be built or a master does not answer at all.
-    pub async fn send(&self, attack: &Attack<'_>) -> anyhow::Result<()> {
+    pub async fn send(&self, attack: &CostAttack<'_>) -> anyhow::Result<()> {
         let ada = Author::new(attack.world, "ada")?;
         let bob = Author::new(attack.world, "bob")?;
 
@@ -97,16 +97,16 @@ impl Commits {
 
     /// Sends commits that exceed the masters' limits, and records whether each one is refused with
     /// the expected message.
-    async fn send_hostile(&self, attack: &Attack<'_>, author: &Author) -> anyhow::Result<()> {
+    async fn send_hostile(&self, attack: &CostAttack<'_>, author: &Author) -> anyhow::Result<()> {
         let world = attack.world;
         let expect_refusal = |entrance, description: &str, answer: &str, expected_text: &str| {
-            note(attack, entrance, description, Verdict::Refused, answer, expected_text)
+            record_attempt(attack, entrance, description, Verdict::Refused, answer, expected_text)
         };
         let too_large_message = "directories and links of the tree have more than";
         let too_long_message = "paths of the tree have more than";
 
         // Send symlinks into huge directories, by push and through the remote.
-        let linked = Objects::linked_directories(16)?;
+        let linked = TreeObjects::linked_directories(16)?;
         expect_refusal(
             GIT_PUSH,
             "links to huge directories, pushed",
@@ -118,7 +118,7 @@ impl Commits {
         expect_refusal(
             UPDATE,
             "links to huge directories, fetched",
-            &update(world, too_large_message).await?,
+            &update_sources_until(world, too_large_message).await?,
             too_large_message,
         );
 
@@ -137,7 +137,7 @@ impl Commits {
 
         // Send a tree whose paths are too long in total, by push, by upload and as a watched
         // directory.
-        let long = Objects::long_paths()?;
+        let long = TreeObjects::long_paths()?;
         expect_refusal(
             GIT_PUSH,
             "long paths, pushed",
@@ -154,13 +154,13 @@ impl Commits {
         expect_refusal(
             UPDATE,
             "long paths, watched",
-            &update(world, too_long_message).await?,
+            &update_sources_until(world, too_long_message).await?,
             too_long_message,
         );
         self.watch("harmless")?;
 
         // Upload an oversized list of file modes.
-        let modes = Objects::endless_modes()?;
+        let modes = TreeObjects::oversized_modes()?;
         expect_refusal(
             UPLOAD,
             "millions of modes, uploaded",
@@ -175,13 +175,13 @@ impl Commits {
     /// whether each one is accepted.
     async fn send_largest(
         &self,
-        attack: &Attack<'_>,
+        attack: &CostAttack<'_>,
         ada: &Author,
         bob: &Author,
     ) -> anyhow::Result<()> {
         let world = attack.world;
         let expect_success = |entrance, description: &str, answer: &str, expected_text: &str| {
-            note(attack, entrance, description, Verdict::Accepted, answer, expected_text)
+            record_attempt(attack, entrance, description, Verdict::Accepted, answer, expected_text)
         };
 
         expect_success(
@@ -192,11 +192,11 @@ impl Commits {
         );
 
         // The second revision changes every file, so that masters compare two such trees.
-        let first = Objects::largest(FILE)?;
-        let second = Objects::largest(EXECUTABLE)?;
+        let first = TreeObjects::largest(FILE)?;
+        let second = TreeObjects::largest(EXECUTABLE)?;
         let mut previous = None;
         for objects in [&first, &second] {
-            let replaces = bob.dir_layer().await?;
+            let replaces = bob.uploaded_layer().await?;
             let (pushed, uploaded) =
                 tokio::try_join!(ada.push(objects, previous), bob.upload(objects, replaces))?;
             expect_success(GIT_PUSH, "the largest tree, pushed", &pushed, "ok refs/heads/ada");
@@ -235,7 +235,7 @@ impl Commits {
             expect_success(
                 UPDATE,
                 &format!("the largest tree, {environment}"),
-                &arrival(world, environment).await?,
+                &wait_for_marker(world, environment).await?,
                 "arrived",
             );
         }
@@ -261,12 +261,12 @@ impl Commits {
             .spawn()?
             .wait_with_output()
             .await?;
-        ensure!(output.status.success(), "git {arguments:?}: {}", said(&output));
+        ensure!(output.status.success(), "git {arguments:?}: {}", describe_output(&output));
         Ok(())
     }
 
     /// Commits `objects` to the branch `fetched` of the remote.
-    async fn serve_remote(&self, objects: &Objects) -> anyhow::Result<()> {
+    async fn serve_remote(&self, objects: &TreeObjects) -> anyhow::Result<()> {
         fs::write(self.path("new.pack"), objects.pack()?)?;
         self.git(&["index-pack", "--stdin"], fs::File::open(self.path("new.pack"))?.into()).await?;
         self.git(
@@ -292,8 +292,8 @@ impl Commits {
         let original = top.join("000");
         fs::create_dir_all(&original)?;
         for number in 0..250 {
-            fs::write(original.join(numbered('f', number, name_bytes)), number.to_string())?;
-            fs::create_dir(original.join(numbered('d', number, name_bytes)))?;
+            fs::write(original.join(padded_name('f', number, name_bytes)), number.to_string())?;
+            fs::create_dir(original.join(padded_name('d', number, name_bytes)))?;
         }
 
         for copy in 1..TREE_FILES_MAX / 251 {
@@ -307,8 +307,8 @@ impl Commits {
 
 /// Records an attempt to send a commit. The verdict is `expected` if the master's `answer` contains
 /// `expected_text`, and `Failed` otherwise.
-fn note(
-    attack: &Attack<'_>,
+fn record_attempt(
+    attack: &CostAttack<'_>,
     entrance: &'static str,
     description: &str,
     expected: Verdict,
@@ -316,8 +316,13 @@ fn note(
     expected_text: &str,
 ) {
     let verdict = if answer.contains(expected_text) { expected } else { Verdict::Failed };
-    attack.note(
-        Attempt { input: Input::Commit, entrance, what: description.into(), expected },
+    attack.record(
+        Attempt {
+            input: ExpensiveInput::Commit,
+            entrance,
+            description: description.into(),
+            expected,
+        },
         verdict,
         answer,
     );
@@ -325,10 +330,10 @@ fn note(
 
 /// Runs the `saltern` CLI as an admin against the master with index `number`, and returns all its
 /// output.
-async fn saltern(world: &World, number: usize, arguments: &[&str]) -> anyhow::Result<String> {
+async fn saltern(world: &RealCluster, number: usize, arguments: &[&str]) -> anyhow::Result<String> {
     let fleet = &world.cluster.fleet;
     let server = format!("unix://{}", fleet.masters[number].socket().display());
-    Ok(said(
+    Ok(describe_output(
         &Command::new(&fleet.binaries().cli)
             .args(arguments)
             .env("SALTERN_SERVER", server)
@@ -341,7 +346,7 @@ async fn saltern(world: &World, number: usize, arguments: &[&str]) -> anyhow::Re
 /// `expected_text`. Returns all output, newest first.
 ///
 /// The masters must be tried in turn because only one of them watches the directory.
-async fn update(world: &World, expected_text: &str) -> anyhow::Result<String> {
+async fn update_sources_until(world: &RealCluster, expected_text: &str) -> anyhow::Result<String> {
     let mut answers = String::new();
     for number in (0..world.cluster.fleet.masters.len()).cycle().take(12) {
         answers = saltern(world, number, &["files", "update"]).await? + &answers;
@@ -354,7 +359,7 @@ async fn update(world: &World, expected_text: &str) -> anyhow::Result<String> {
 
 /// Polls until the marker file can be read in `environment`, and returns the CLI's last output.
 /// Triggers an update of the sources once a minute.
-async fn arrival(world: &World, environment: &str) -> anyhow::Result<String> {
+async fn wait_for_marker(world: &RealCluster, environment: &str) -> anyhow::Result<String> {
     let mut answer = String::new();
     for attempt in 0..TRIES {
         answer = saltern(world, 0, &["files", "show", MARKER, "--env", environment]).await?;
@@ -379,13 +384,13 @@ struct Author {
 }
 
 impl Author {
-    fn new(world: &World, name: &'static str) -> anyhow::Result<Self> {
+    fn new(world: &RealCluster, name: &'static str) -> anyhow::Result<Self> {
         let permission = format!("+files/{name}");
         let output = world.saltern(
             &[0],
             &["token", "create", name, "--role", "operator", "--push", &permission],
         )?;
-        ensure!(output.status.success(), "{}", said(&output));
+        ensure!(output.status.success(), "{}", describe_output(&output));
 
         let fleet = &world.cluster.fleet;
         Ok(Self {
@@ -398,7 +403,7 @@ impl Author {
 
     /// Sends the request that `git push` would send to move the author's branch from `old` to a
     /// commit of `objects`. Returns the response body.
-    async fn push(&self, objects: &Objects, old: Option<ObjectId>) -> anyhow::Result<String> {
+    async fn push(&self, objects: &TreeObjects, old: Option<ObjectId>) -> anyhow::Result<String> {
         let old = old.unwrap_or(ObjectId([0; 20]));
         let command =
             format!("{old} {} refs/heads/{}\0report-status", objects.commit()?.id()?, self.name);
@@ -413,7 +418,7 @@ impl Author {
     /// the commit of the previous upload, if any. Returns the response body.
     async fn upload(
         &self,
-        objects: &Objects,
+        objects: &TreeObjects,
         replaces: Option<ObjectId>,
     ) -> anyhow::Result<String> {
         let mut body = Vec::new();
@@ -426,7 +431,7 @@ impl Author {
             "/v1/files/push?environment={}&count={}&files={}",
             self.name,
             objects.plain.len(),
-            objects.top()?
+            objects.root_id()?
         );
 
         route.extend(objects.modes.map(|id| format!("&modes={id}")));
@@ -445,7 +450,7 @@ impl Author {
 
     /// Returns the commit of the environment's last upload, which the next upload must replace.
     /// Returns `None` if there was no upload yet.
-    async fn dir_layer(&self) -> anyhow::Result<Option<ObjectId>> {
+    async fn uploaded_layer(&self) -> anyhow::Result<Option<ObjectId>> {
         let offer =
             serde_json::json!({ "tree": "files", "environment": self.name, "ids": [] }).to_string();
         let answer = self.post("/v1/files/offer", "application/json", offer.as_bytes()).await?;
@@ -486,9 +491,9 @@ impl Author {
         let mut response = String::new();
         for _ in 0..TRIES {
             let output = curl.output().await.context("curl")?;
-            ensure!(output.status.success(), "{route}: {:.600}", said(&output));
+            ensure!(output.status.success(), "{route}: {:.600}", describe_output(&output));
             response = String::from_utf8_lossy(&output.stdout).into_owned();
-            if !PASSING.iter().any(|phrase| response.contains(phrase)) {
+            if !RETRY_PHRASES.iter().any(|phrase| response.contains(phrase)) {
                 break;
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -500,7 +505,7 @@ impl Author {
 
 /// The git objects that make up one tree of files.
 #[derive(Default)]
-struct Objects {
+struct TreeObjects {
     /// The objects that are stored in full. The last one is the root directory.
     plain: Vec<Object>,
     /// The objects that are stored as deltas, each with the id of its base object.
@@ -509,7 +514,7 @@ struct Objects {
     modes: Option<ObjectId>,
 }
 
-impl Objects {
+impl TreeObjects {
     /// Builds a tree with `count` directories of 31 MB each, and a symlink into each directory. All
     /// but the first directory are stored as small deltas. The symlinks sort before the
     /// directories.
@@ -517,7 +522,7 @@ impl Objects {
         let mut objects = Self::default();
         let empty = objects.add(ObjectKind::Blob, Vec::new())?;
         let files: Vec<_> =
-            (0..110_000).map(|number| entry(FILE, &numbered('f', number, 255), empty)).collect();
+            (0..110_000).map(|number| entry(FILE, &padded_name('f', number, 255), empty)).collect();
         let base = files.concat();
         let base_id = objects.add(ObjectKind::Tree, base.clone())?;
 
@@ -528,14 +533,14 @@ impl Objects {
 
             // Make each further directory distinct by prepending one entry to the first.
             if number > 0 {
-                let extra_entry = entry(FILE, &numbered('a', number, 8), empty);
+                let extra_entry = entry(FILE, &padded_name('a', number, 8), empty);
                 id = ObjectId::of(ObjectKind::Tree, &[&extra_entry[..], &base[..]].concat())?;
                 objects.deltas.push((base_id, prepending_delta(&extra_entry, base.len())));
             }
 
-            let name = numbered('z', number, 5);
+            let name = padded_name('z', number, 5);
             let target = objects.add(ObjectKind::Blob, format!("{name}/absent").into_bytes())?;
-            links.push(entry(LINK, &numbered('a', number, 5), target));
+            links.push(entry(LINK, &padded_name('a', number, 5), target));
             directories.push(entry(DIRECTORY, &name, id));
         }
 
@@ -548,15 +553,15 @@ impl Objects {
         let mut objects = Self::default();
         let mut inner = (FILE, objects.add(ObjectKind::Blob, Vec::new())?);
         for width in [300, 300, 1, 1] {
-            let entries =
-                (0..width).flat_map(|number| entry(inner.0, &numbered('f', number, 255), inner.1));
+            let entries = (0..width)
+                .flat_map(|number| entry(inner.0, &padded_name('f', number, 255), inner.1));
             inner = (DIRECTORY, objects.add(ObjectKind::Tree, entries.collect())?);
         }
         Ok(objects)
     }
 
     /// Builds an empty tree with a list of modes for three million files.
-    fn endless_modes() -> anyhow::Result<Self> {
+    fn oversized_modes() -> anyhow::Result<Self> {
         let mut modes = Vec::new();
         for number in 0..3_000_000 {
             writeln!(modes, "0 {number}")?;
@@ -576,12 +581,12 @@ impl Objects {
 
         let empty = objects.add(ObjectKind::Tree, Vec::new())?;
         for number in 0..TREE_FILES_MAX {
-            entries.push(entry(DIRECTORY, &numbered('d', number, PATH_BYTES), empty));
+            entries.push(entry(DIRECTORY, &padded_name('d', number, PATH_BYTES), empty));
         }
 
         for number in 1..TREE_FILES_MAX {
             let content = objects.add(ObjectKind::Blob, number.to_string().into_bytes())?;
-            entries.push(entry(mode, &numbered('f', number, PATH_BYTES), content));
+            entries.push(entry(mode, &padded_name('f', number, PATH_BYTES), content));
         }
 
         entries.push(entry(mode, MARKER, objects.add(ObjectKind::Blob, b"arrived".to_vec())?));
@@ -597,12 +602,13 @@ impl Objects {
     }
 
     /// Returns the id of the root directory.
-    fn top(&self) -> anyhow::Result<ObjectId> {
+    fn root_id(&self) -> anyhow::Result<ObjectId> {
         Ok(self.plain.last().context("a tree without objects")?.id()?)
     }
 
     fn commit(&self) -> anyhow::Result<Object> {
-        Ok(Commit { tree: self.top()?, parents: Vec::new(), subject: "attack".into() }.to_object())
+        Ok(Commit { tree: self.root_id()?, parents: Vec::new(), subject: "attack".into() }
+            .to_object())
     }
 
     /// Returns the objects and a commit of them as a git pack (see gitformat-pack(5)).
@@ -614,7 +620,7 @@ impl Objects {
             // The first byte has the type and the lowest four bits of the size. The rest of the
             // size follows.
             pack.push(0x80 | (kind << 4) | (content.len() & 0x0f) as u8);
-            pack.extend(number_bytes(content.len() >> 4));
+            pack.extend(varint(content.len() >> 4));
             pack.extend_from_slice(base);
             encoder.write_all(content)?;
             pack.append(&mut encoder.reset(Vec::new())?);
@@ -643,7 +649,7 @@ impl Objects {
 
 /// Returns a name that is `bytes` long: `letter`, followed by `number` padded with zeros. Names
 /// with the same `letter` sort by their `number`.
-fn numbered(letter: char, number: usize, bytes: usize) -> String {
+fn padded_name(letter: char, number: usize, bytes: usize) -> String {
     let digits = number.to_string();
     format!("{letter}{}{digits}", "0".repeat(bytes - 1 - digits.len()))
 }
@@ -658,7 +664,7 @@ fn entry(mode: &str, name: &str, id: ObjectId) -> Vec<u8> {
 fn prepending_delta(prefix: &[u8], base_bytes: usize) -> Vec<u8> {
     const COPY_BYTES_MAX: usize = 0xff_ffff;
 
-    let mut delta = [number_bytes(base_bytes), number_bytes(prefix.len() + base_bytes)].concat();
+    let mut delta = [varint(base_bytes), varint(prefix.len() + base_bytes)].concat();
     delta.push(prefix.len() as u8);
     delta.extend_from_slice(prefix);
 
@@ -672,7 +678,7 @@ fn prepending_delta(prefix: &[u8], base_bytes: usize) -> Vec<u8> {
 }
 
 /// Encodes `number` as a varint with seven bits per byte, least significant bits first.
-fn number_bytes(mut number: usize) -> Vec<u8> {
+fn varint(mut number: usize) -> Vec<u8> {
     let mut bytes = Vec::new();
     while number >= 0x80 {
         bytes.push(0x80 | (number & 0x7f) as u8);

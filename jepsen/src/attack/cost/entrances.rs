@@ -9,7 +9,7 @@ use saltern_wire::session::Call;
 
 /// A kind of input that can be small and still be expensive for a master to process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Input {
+pub enum ExpensiveInput {
     /// A target, a glob or a regular expression.
     Target,
     /// A request that makes the master render pillar.
@@ -23,7 +23,7 @@ const MINE_GET: &str = "call MineGet";
 const MINE_REPORT: &str = "call MineReport";
 const PILLAR: &str = "call Pillar";
 
-impl Input {
+impl ExpensiveInput {
     /// Returns the routes and calls that take this input.
     pub fn entrances(self) -> &'static [&'static str] {
         match self {
@@ -62,7 +62,7 @@ impl Input {
 
 /// Returns the name under which `call` is listed as a way to send an expensive input. Returns
 /// `None` if the call's cost is bounded by its length.
-pub fn of_call(call: &Call) -> Option<&'static str> {
+pub fn entrance_of_call(call: &Call) -> Option<&'static str> {
     match call {
         Call::MineGet { .. } => Some(MINE_GET),
         Call::MineReport(_) => Some(MINE_REPORT),
@@ -172,8 +172,9 @@ mod tests {
         }
 
         // Every served route must be listed, either as an entrance or as harmless.
-        let entrances =
-            [Input::Target, Input::Pillar, Input::Commit].into_iter().flat_map(Input::entrances);
+        let entrances = [ExpensiveInput::Target, ExpensiveInput::Pillar, ExpensiveInput::Commit]
+            .into_iter()
+            .flat_map(ExpensiveInput::entrances);
         let listed = entrances.filter(|name| !name.starts_with("call ")).chain(OTHER_ROUTES);
         let listed: BTreeSet<String> = listed.map(|name| (*name).to_owned()).collect();
 

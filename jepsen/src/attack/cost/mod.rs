@@ -15,22 +15,23 @@ pub mod entrances;
 mod pillar;
 mod targets;
 
-use super::operators::Speaker;
+use super::operators::RawTlsClient;
 use super::rights::Login;
 use super::rogues::Rogues;
-use super::testbed::{Dice, Testbed};
-use super::{MASTER_DATA_BYTES_MAX, enrolled, fleet};
-use crate::real::{Wish, World};
+use super::testbed::{AttackRng, Testbed};
+use super::{MASTER_DATA_BYTES_MAX, enrol_rogues, fleet};
+use crate::real::{RealCluster, RealClusterOptions};
 use anyhow::Context;
-use commits::Commits;
-use entrances::Input;
+use commits::CommitSources;
+use entrances::ExpensiveInput;
 use parking_lot::Mutex;
-use saltern_wire::session::{Answer, Call, CallError};
+use saltern_wire::session::{Call, CallError, CallResponse};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The kinds of input that a complete run sends.
-pub const ATTACKED: &[Input] = &[Input::Target, Input::Pillar, Input::Commit];
+pub const ATTACKED: &[ExpensiveInput] =
+    &[ExpensiveInput::Target, ExpensiveInput::Pillar, ExpensiveInput::Commit];
 
 /// The number of minions on which the legitimate user's jobs run.
 const MINIONS: usize = 2;
@@ -53,11 +54,11 @@ pub enum Verdict {
 #[derive(Debug)]
 pub struct Attempt {
     /// The kind of input.
-    pub input: Input,
+    pub input: ExpensiveInput,
     /// The route or call that took the input, as named by [`Input::entrances`].
     pub entrance: &'static str,
     /// A short description of the input.
-    pub what: String,
+    pub description: String,
     /// The verdict that the input should get.
     pub expected: Verdict,
 }
@@ -66,11 +67,11 @@ pub struct Attempt {
 #[derive(Debug)]
 pub struct Report {
     /// The kinds of input that had to be sent through every route and call that takes them.
-    pub inputs: &'static [Input],
+    pub inputs: &'static [ExpensiveInput],
     /// Each attempt with its verdict and the beginning of the master's answer.
     pub attempts: Vec<(Attempt, Verdict, String)>,
     /// Statistics about the legitimate jobs that ran during the attack.
-    pub jobs: fleet::Jobs,
+    pub jobs: fleet::JobStats,
     /// The peak resident memory of each master in KiB, or 0 for a master that has exited.
     pub peaks_kib: Vec<u64>,
     /// The name and the last log lines of a process that exited, if any did.
@@ -81,16 +82,16 @@ pub struct Report {
 
 /// The cluster under attack, and the clients and credentials for sending it expensive inputs. All
 /// inputs go to the first master.
-pub struct Attack<'a> {
+pub struct CostAttack<'a> {
     /// The test cluster under attack.
-    pub world: &'a World,
+    pub world: &'a RealCluster,
     testbed: &'a Testbed,
-    speaker: Speaker,
+    tls_client: RawTlsClient,
     rogues: Rogues,
     /// An admin's credentials, so that no input is refused for lack of a permission.
     login: Login,
     /// The git remote and the watched directory that the masters read, if commits are attacked.
-    commits: Option<Commits>,
+    commits: Option<CommitSources>,
     /// A counter that gives each request its own random stream.
     requests: AtomicU64,
     attempts: Mutex<Vec<(Attempt, Verdict, String)>>,
@@ -100,32 +101,40 @@ pub struct Attack<'a> {
 ///
 /// Fails if the cluster or the attackers cannot be set up. An error while sending is recorded in
 /// the report instead.
-pub async fn run(inputs: &'static [Input]) -> anyhow::Result<Report> {
-    let commits =
-        if inputs.contains(&Input::Commit) { Some(Commits::prepare().await?) } else { None };
-    let sources = commits.as_ref().map(Commits::configuration).unwrap_or_default();
-    let cluster_options = Wish {
+pub async fn run(inputs: &'static [ExpensiveInput]) -> anyhow::Result<Report> {
+    let commits = if inputs.contains(&ExpensiveInput::Commit) {
+        Some(CommitSources::prepare().await?)
+    } else {
+        None
+    };
+    let sources = commits.as_ref().map(CommitSources::configuration).unwrap_or_default();
+    let cluster_options = RealClusterOptions {
         masters: 3,
         minions: MINIONS,
         master_extra: format!("profile: geo\npillar_timeout_seconds: 600\n{sources}"),
         master_data_bytes_max: Some(MASTER_DATA_BYTES_MAX),
-        ..Wish::default()
+        ..RealClusterOptions::default()
     };
 
-    let mut world = World::of(cluster_options).await?;
+    let mut world = RealCluster::start_with(cluster_options).await?;
     let ca = world.cluster.ca_fingerprint.parse().context("the CA's fingerprint")?;
     let testbed = Testbed::new(&world.cluster.fleet, ca);
 
     // Set up the attackers: accepted rogue minions and an admin.
-    let rogues = enrolled(&mut world, &testbed, 1).await?;
-    let tls_client = Speaker::new(&testbed)?;
-    let login =
-        Login::create(&world, &testbed, &tls_client, &mut Dice::new(1, 1), "attacker --role admin")
-            .await?;
-    let attack = Attack {
+    let rogues = enrol_rogues(&mut world, &testbed, 1).await?;
+    let tls_client = RawTlsClient::new(&testbed)?;
+    let login = Login::create(
+        &world,
+        &testbed,
+        &tls_client,
+        &mut AttackRng::new(1, 1),
+        "attacker --role admin",
+    )
+    .await?;
+    let attack = CostAttack {
         world: &world,
         testbed: &testbed,
-        speaker: tls_client,
+        tls_client,
         rogues,
         login,
         commits,
@@ -135,7 +144,8 @@ pub async fn run(inputs: &'static [Input]) -> anyhow::Result<Report> {
 
     // Send the inputs while another user runs jobs through every master.
     let clients = (0..3).map(|number| world.cluster.client(number)).collect();
-    let job_task = tokio::spawn(fleet::work(clients, MINIONS, testbed.over.clone()));
+    let job_task =
+        tokio::spawn(fleet::run_jobs_until_cancelled(clients, MINIONS, testbed.over.clone()));
     let error = attack.send_all(inputs).await.err().map(|error| format!("{error:#}"));
     testbed.over.cancel();
     let jobs = job_task.await.context("the other user's jobs")?;
@@ -151,15 +161,15 @@ fn peak_kib(pid: u32) -> Option<u64> {
     procfs::process::Process::new(pid.cast_signed()).ok()?.status().ok()?.vmhwm
 }
 
-impl Attack<'_> {
+impl CostAttack<'_> {
     /// Sends the expensive inputs of the given kinds and records the verdicts.
     ///
     /// Fails if an input cannot be prepared or a master does not answer at all.
-    pub async fn send_all(&self, inputs: &[Input]) -> anyhow::Result<()> {
-        if inputs.contains(&Input::Target) {
+    pub async fn send_all(&self, inputs: &[ExpensiveInput]) -> anyhow::Result<()> {
+        if inputs.contains(&ExpensiveInput::Target) {
             targets::send(self).await.context("sending targets")?;
         }
-        if inputs.contains(&Input::Pillar) {
+        if inputs.contains(&ExpensiveInput::Pillar) {
             pillar::send(self).await.context("asking for pillar")?;
         }
         if let Some(commits) = &self.commits {
@@ -169,7 +179,7 @@ impl Attack<'_> {
     }
 
     /// Records the verdict on `attempt`, and the beginning of the master's `answer`.
-    pub fn note(&self, attempt: Attempt, verdict: Verdict, answer: &str) {
+    pub fn record(&self, attempt: Attempt, verdict: Verdict, answer: &str) {
         let answer = answer.chars().take(400).collect();
         self.attempts.lock().push((attempt, verdict, answer));
     }
@@ -190,9 +200,11 @@ impl Attack<'_> {
             "{line}?{query} HTTP/1.1\r\nContent-Type: application/json{}",
             self.login.headers
         );
-        let mut rng = Dice::new(1, self.requests.fetch_add(1, Ordering::Relaxed));
-        let result = self.speaker.ask(self.testbed.targets[0].api, &head, body, &mut rng).await;
-        let (status, response) = result.with_context(|| format!("{line}: {}", attempt.what))?;
+        let mut rng = AttackRng::new(1, self.requests.fetch_add(1, Ordering::Relaxed));
+        let result =
+            self.tls_client.request(self.testbed.targets[0].api, &head, body, &mut rng).await;
+        let (status, response) =
+            result.with_context(|| format!("{line}: {}", attempt.description))?;
 
         let verdict = match status {
             200 | 303 | 404 => Verdict::Accepted,
@@ -202,7 +214,7 @@ impl Attack<'_> {
         };
 
         // Record only the body of the response, without its headers.
-        self.note(
+        self.record(
             attempt,
             verdict,
             response.split_once("\r\n\r\n").map_or(response.as_str(), |(_, body)| body),
@@ -211,7 +223,11 @@ impl Attack<'_> {
     }
 
     /// Makes `call` as the rogue minion `number` and returns its answer.
-    async fn ask_as(&self, number: usize, call: Call) -> anyhow::Result<Result<Answer, CallError>> {
+    async fn call_as(
+        &self,
+        number: usize,
+        call: Call,
+    ) -> anyhow::Result<Result<CallResponse, CallError>> {
         self.rogues
             .call_as(number, self.testbed.targets[0], vec![call])
             .await?
@@ -222,15 +238,16 @@ impl Attack<'_> {
     /// Records the verdict on a minion's `call`, derived from the master's `answer`.
     ///
     /// Fails if the call is not listed in [`entrances`].
-    fn note_call(
+    fn record_call(
         &self,
-        input: Input,
+        input: ExpensiveInput,
         call: &Call,
         description: &str,
         expected: Verdict,
-        answer: &Result<Answer, CallError>,
+        answer: &Result<CallResponse, CallError>,
     ) -> anyhow::Result<()> {
-        let entrance = entrances::of_call(call).context("the call is not listed as an entrance")?;
+        let entrance =
+            entrances::entrance_of_call(call).context("the call is not listed as an entrance")?;
         let verdict = match answer {
             Ok(_) => Verdict::Accepted,
             Err(CallError::Invalid(_)) => Verdict::Refused,
@@ -239,8 +256,8 @@ impl Attack<'_> {
         };
 
         let refusal = answer.as_ref().err().map(ToString::to_string).unwrap_or_default();
-        self.note(
-            Attempt { input, entrance, what: description.into(), expected },
+        self.record(
+            Attempt { input, entrance, description: description.into(), expected },
             verdict,
             &refusal,
         );
@@ -251,20 +268,22 @@ impl Attack<'_> {
 impl Report {
     /// Returns a description of each requirement that the cluster violated. The list is empty if
     /// the cluster withstood the attack.
-    pub fn faults(&self) -> Vec<String> {
+    pub fn violations(&self) -> Vec<String> {
         let mut violations: Vec<String> =
             self.dead.iter().map(|dead| format!("a process ended: {dead}")).collect();
         violations.extend(self.error.clone());
 
-        if self.jobs.asked == 0 || self.jobs.completed < self.jobs.asked {
+        if self.jobs.attempted == 0 || self.jobs.completed < self.jobs.attempted {
             violations.push(format!(
                 "{} of {} jobs completed: {:?}",
-                self.jobs.completed, self.jobs.asked, self.jobs.faults
+                self.jobs.completed, self.jobs.attempted, self.jobs.failures
             ));
         }
 
         // Every input must have got its expected verdict, unless it timed out.
-        for (Attempt { entrance, what, expected, .. }, verdict, answer) in &self.attempts {
+        for (Attempt { entrance, description: what, expected, .. }, verdict, answer) in
+            &self.attempts
+        {
             if verdict != expected && *verdict != Verdict::Late {
                 violations.push(format!(
                     "{entrance}: {what} was {verdict:?}, not {expected:?}: {answer}"
@@ -312,13 +331,13 @@ impl fmt::Display for Report {
             )?;
         }
 
-        let fleet::Jobs { asked, completed, slowest_ms, .. } = &self.jobs;
+        let fleet::JobStats { attempted: asked, completed, slowest_ms, .. } = &self.jobs;
         writeln!(
             f,
             "another user: {completed} of {asked} jobs answered, the slowest after {slowest_ms} ms"
         )?;
 
-        match self.faults().as_slice() {
+        match self.violations().as_slice() {
             [] => write!(f, "everything held"),
             faults => write!(f, "did not hold:\n  {}", faults.join("\n  ")),
         }

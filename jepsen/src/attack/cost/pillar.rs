@@ -1,21 +1,21 @@
 //! Requests the largest pillar that a master renders, through every route and call that renders
 //! pillar.
 
-use super::entrances::Input;
-use super::{Attack, Attempt, Verdict};
-use crate::attack::rogues::ACCEPTED;
-use crate::real::said;
+use super::entrances::ExpensiveInput;
+use super::{Attempt, CostAttack, Verdict};
+use crate::attack::rogues::ACCEPTED_ROGUES;
+use crate::real::describe_output;
 use anyhow::ensure;
 use futures::future::try_join_all;
 use saltern_lab::fleet::jobs;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use saltern_wire::pillar::{PillarPart, PillarRequest};
-use saltern_wire::session::{Answer, Call, CallError};
+use saltern_wire::session::{Call, CallError, CallResponse};
 use saltern_wire::target::TargetKind;
 use saltern_wire::{Map, Value};
 
 /// The description of this input in the report.
-const WHAT: &str = "the largest pillar";
+const DESCRIPTION: &str = "the largest pillar";
 
 /// The number of rows in each of the pillar's two files. A row has 100 values of 40 bytes. This
 /// brings the pillar close to both of its limits: its length and the memory that its values use.
@@ -23,17 +23,17 @@ const ROWS: usize = 1_800;
 
 /// The maximum number of times that a minion requests a pillar that is still being rendered. Each
 /// request waits for three seconds.
-const ASKS_MAX: usize = 150;
+const REQUESTS_MAX: usize = 150;
 
 /// Gives the rogue minions the largest pillar, then requests it as each of them and as an operator.
-pub(super) async fn send(attack: &Attack<'_>) -> anyhow::Result<()> {
+pub(super) async fn send(attack: &CostAttack<'_>) -> anyhow::Result<()> {
     push_tree(attack)?;
-    try_join_all((0..ACCEPTED).map(|number| ask_as_minion(attack, number))).await?;
+    try_join_all((0..ACCEPTED_ROGUES).map(|number| request_as_minion(attack, number))).await?;
 
     let attempt = |entrance| Attempt {
-        input: Input::Pillar,
+        input: ExpensiveInput::Pillar,
         entrance,
-        what: WHAT.into(),
+        description: DESCRIPTION.into(),
         expected: Verdict::Accepted,
     };
 
@@ -45,7 +45,7 @@ pub(super) async fn send(attack: &Attack<'_>) -> anyhow::Result<()> {
 
 /// Pushes a pillar tree that gives the largest pillar to minions with the grain `large`. YAML
 /// aliases keep the files small.
-fn push_tree(attack: &Attack<'_>) -> anyhow::Result<()> {
+fn push_tree(attack: &CostAttack<'_>) -> anyhow::Result<()> {
     let dir = attack.world.dir.path().join("largest-pillar");
     std::fs::create_dir(&dir)?;
     std::fs::write(dir.join("top.sls"), "base:\n  'G@large:true': [first, second]\n")?;
@@ -61,7 +61,7 @@ fn push_tree(attack: &Attack<'_>) -> anyhow::Result<()> {
 
     let pushed =
         attack.world.saltern(&[0], &["files", "push", &dir.to_string_lossy(), "--pillar"])?;
-    ensure!(pushed.status.success(), "{}", said(&pushed));
+    ensure!(pushed.status.success(), "{}", describe_output(&pushed));
     Ok(())
 }
 
@@ -69,22 +69,22 @@ fn push_tree(attack: &Attack<'_>) -> anyhow::Result<()> {
 /// and records the verdict.
 ///
 /// Fails if the pillar is never rendered, or is too small to test the limit.
-async fn ask_as_minion(attack: &Attack<'_>, number: usize) -> anyhow::Result<()> {
+async fn request_as_minion(attack: &CostAttack<'_>, number: usize) -> anyhow::Result<()> {
     let grains = Map::from_iter([("large".to_owned(), Value::from(true))]);
-    let answer = attack.ask_as(number, Call::Facts(grains)).await?;
+    let answer = attack.call_as(number, Call::Facts(grains)).await?;
     ensure!(answer.is_ok(), "the grains were not stored: {answer:?}");
 
     let call = Call::Pillar(PillarRequest::default());
-    for _ in 0..ASKS_MAX {
-        let answer = attack.ask_as(number, call.clone()).await?;
-        if answer == Ok(Answer::Pillar(PillarPart::PENDING))
+    for _ in 0..REQUESTS_MAX {
+        let answer = attack.call_as(number, call.clone()).await?;
+        if answer == Ok(CallResponse::Pillar(PillarPart::PENDING))
             || matches!(answer, Err(CallError::Busy { .. }))
         {
             continue;
         }
 
         // The attack only proves something if the pillar is close to the limit.
-        if let Ok(Answer::Pillar(part)) = &answer {
+        if let Ok(CallResponse::Pillar(part)) = &answer {
             ensure!(
                 part.len > PILLAR_BYTES_MAX as u64 * 8 / 10,
                 "the pillar has only {} bytes",
@@ -92,7 +92,13 @@ async fn ask_as_minion(attack: &Attack<'_>, number: usize) -> anyhow::Result<()>
             );
         }
 
-        return attack.note_call(Input::Pillar, &call, WHAT, Verdict::Accepted, &answer);
+        return attack.record_call(
+            ExpensiveInput::Pillar,
+            &call,
+            DESCRIPTION,
+            Verdict::Accepted,
+            &answer,
+        );
     }
 
     anyhow::bail!("the pillar of rogue-{number} was not rendered")

@@ -5,8 +5,8 @@
 //! follow any change of the limits.
 
 use super::Verdict::{self, Accepted, Refused};
-use super::entrances::Input;
-use super::{Attack, Attempt};
+use super::entrances::ExpensiveInput;
+use super::{Attempt, CostAttack};
 use anyhow::ensure;
 use futures::future::join_all;
 use saltern_lab::fleet::jobs;
@@ -21,7 +21,7 @@ use serde_json::json;
 use std::sync::atomic::Ordering;
 
 /// A term of a compound target whose regular expression uses a lot of memory when compiled.
-const LARGE_WORD: &str = r"E@(?u)\w{19}";
+const LARGE_TERM: &str = r"E@(?u)\w{19}";
 
 /// The number of wildcards in the glob that is slow to match against the grain `x`. Matching takes
 /// one step for each pair of a wildcard and a byte of the grain.
@@ -29,32 +29,32 @@ const WILDCARDS: usize = 1000;
 
 /// The number of requests that are sent at the same time. They would exhaust a master's memory if
 /// it did not limit its work in progress.
-const FLOOD: usize = 40;
+const FLOOD_REQUESTS: usize = 40;
 
 /// The length in bytes of the longest target that still fits into a request's head after
 /// percent-encoding.
 const QUERY_BYTES_MAX: usize = 10_000;
 
 /// Sends all expensive targets, globs and token patterns, and records the verdicts.
-pub(super) async fn send(attack: &Attack<'_>) -> anyhow::Result<()> {
+pub(super) async fn send(attack: &CostAttack<'_>) -> anyhow::Result<()> {
     // Store a grain so long that the slow glob spends 96 % of a request's budget on it.
     let grain_bytes = usize::try_from(TARGET_STEPS_MAX)? / WILDCARDS * 96 / 100;
     let grains = Map::from_iter([("x".to_owned(), Value::from("a".repeat(grain_bytes)))]);
-    let answer = attack.ask_as(0, Call::Facts(grains)).await?;
+    let answer = attack.call_as(0, Call::Facts(grains)).await?;
     ensure!(answer.is_ok(), "the long grain was not stored: {answer:?}");
 
     // Send single targets just within and beyond the limits on time and memory.
     let slow_term = format!("G@x:*{}b*", "?".repeat(WILDCARDS));
-    let largest = largest(LARGE_WORD, |target| target.matcher(&mut Budget::full()).is_ok());
+    let largest = largest_target(LARGE_TERM, |target| target.matcher(&mut Budget::full()).is_ok());
     for (description, target, expected) in [
-        ("the slowest target", repeated(&slow_term, 1), Accepted),
-        ("twice the slowest target", repeated(&slow_term, 2), Refused),
+        ("the slowest target", repeated_target(&slow_term, 1), Accepted),
+        ("twice the slowest target", repeated_target(&slow_term, 2), Refused),
         ("the largest target", largest.clone(), Accepted),
-        ("the longest target", repeated("E@a?", TARGET_BYTES_MAX / 8 - 2), Accepted),
-        ("600 large regular expressions", repeated(LARGE_WORD, 600), Refused),
+        ("the longest target", repeated_target("E@a?", TARGET_BYTES_MAX / 8 - 2), Accepted),
+        ("600 large regular expressions", repeated_target(LARGE_TERM, 600), Refused),
         (
             "100 regular expressions with many colons",
-            repeated(r"J@a:::::::::::::::\w{19}", 100),
+            repeated_target(r"J@a:::::::::::::::\w{19}", 100),
             Refused,
         ),
     ] {
@@ -63,14 +63,17 @@ pub(super) async fn send(attack: &Attack<'_>) -> anyhow::Result<()> {
 
     // Send the largest acceptable target many times at once.
     let query = format!("kind=compound&function=f&target={}", escaped(&largest.expression));
-    let flood = (0..FLOOD)
+    let flood = (0..FLOOD_REQUESTS)
         .map(|_| get(attack, "GET /v1/mine", "a flood of the largest target", Accepted, &query));
 
     // A master may drop some connections of a flood. If a master exits, the report shows that.
     let answered = join_all(flood).await.iter().filter(|sent| sent.is_ok()).count();
-    ensure!(answered > FLOOD / 2, "only {answered} of {FLOOD} requests of the flood were answered");
+    ensure!(
+        answered > FLOOD_REQUESTS / 2,
+        "only {answered} of {FLOOD_REQUESTS} requests of the flood were answered"
+    );
 
-    send_stored(attack, &slow_term).await?;
+    send_allow_tgt(attack, &slow_term).await?;
     send_globs(attack).await?;
     send_grants(attack).await
 }
@@ -78,7 +81,7 @@ pub(super) async fn send(attack: &Attack<'_>) -> anyhow::Result<()> {
 /// Sends `target` through every route and call that takes a target of any kind, and records whether
 /// each gave the `expected` verdict.
 async fn send_target(
-    attack: &Attack<'_>,
+    attack: &CostAttack<'_>,
     description: &str,
     target: &Target,
     expected: Verdict,
@@ -111,16 +114,22 @@ async fn send_target(
 
 /// Stores expensive targets as the `allow_tgt` of mine values. Then reads the mine, which makes the
 /// master compile and match the stored targets.
-async fn send_stored(attack: &Attack<'_>, slow_term: &str) -> anyhow::Result<()> {
-    let largest = largest(LARGE_WORD, |target| target.stored_matcher(&mut Budget::full()).is_ok());
+async fn send_allow_tgt(attack: &CostAttack<'_>, slow_term: &str) -> anyhow::Result<()> {
+    let largest =
+        largest_target(LARGE_TERM, |target| target.stored_matcher(&mut Budget::full()).is_ok());
 
     // Each case has a description, the target, and the verdicts for storing and for reading.
     let cases = [
         ("the largest allow_tgt", largest, Accepted, Accepted),
-        ("an allow_tgt that is slow for its reader", repeated(slow_term, 2), Accepted, Refused),
+        (
+            "an allow_tgt that is slow for its reader",
+            repeated_target(slow_term, 2),
+            Accepted,
+            Refused,
+        ),
         (
             "an allow_tgt of 400 large regular expressions",
-            repeated(LARGE_WORD, 400),
+            repeated_target(LARGE_TERM, 400),
             Refused,
             Accepted,
         ),
@@ -144,7 +153,7 @@ async fn send_stored(attack: &Attack<'_>, slow_term: &str) -> anyhow::Result<()>
 
 /// Sends two globs through every route that takes a single glob: a slow one that matches nothing,
 /// and one that is too long.
-async fn send_globs(attack: &Attack<'_>) -> anyhow::Result<()> {
+async fn send_globs(attack: &CostAttack<'_>) -> anyhow::Result<()> {
     let too_long = "?".repeat(TARGET_GLOB_BYTES_MAX + 1);
     for (description, glob, expected) in
         [("a slow glob", "*?????????#*", Accepted), ("a long glob", too_long.as_str(), Refused)]
@@ -183,7 +192,7 @@ async fn send_globs(attack: &Attack<'_>) -> anyhow::Result<()> {
 
 /// Creates tokens and secrets whose permission patterns are as expensive as allowed, and some that
 /// exceed the limit. Records the verdicts.
-async fn send_grants(attack: &Attack<'_>) -> anyhow::Result<()> {
+async fn send_grants(attack: &CostAttack<'_>) -> anyhow::Result<()> {
     // Find the largest acceptable number of slow globs, then send that many and one more.
     let globs = |count: usize| vec!["*?????????#*".to_owned(); count];
     let is_accepted =
@@ -217,7 +226,7 @@ async fn send_grants(attack: &Attack<'_>) -> anyhow::Result<()> {
     let grant = |count| Grant {
         targets: vec!["*".into()],
         calls: vec![call(count)],
-        ..Grant::of(Role::Operator)
+        ..Grant::from_role(Role::Operator)
     };
     let most = (1..=PATTERNS_MAX).take_while(|count| grant(*count).check().is_ok()).count();
     ensure!(most > 0, "no large pattern of an argument is accepted");
@@ -241,7 +250,7 @@ async fn send_grants(attack: &Attack<'_>) -> anyhow::Result<()> {
 }
 
 /// Returns a compound target that joins `count` copies of `term` and one existing minion with `or`.
-fn repeated(term: &str, count: usize) -> Target {
+fn repeated_target(term: &str, count: usize) -> Target {
     Target {
         kind: TargetKind::Compound,
         expression: format!("{term} or ").repeat(count) + "minion-1",
@@ -249,9 +258,12 @@ fn repeated(term: &str, count: usize) -> Target {
 }
 
 /// Returns the compound target with the most copies of `term` that `is_accepted` allows.
-fn largest(term: &str, is_accepted: impl Fn(&Target) -> bool) -> Target {
+fn largest_target(term: &str, is_accepted: impl Fn(&Target) -> bool) -> Target {
     let counts: Vec<usize> = (1..TARGET_BYTES_MAX / term.len()).collect();
-    repeated(term, counts.partition_point(|count| is_accepted(&repeated(term, *count))))
+    repeated_target(
+        term,
+        counts.partition_point(|count| is_accepted(&repeated_target(term, *count))),
+    )
 }
 
 /// Percent-encodes every byte of `text`.
@@ -261,7 +273,7 @@ fn escaped(text: &str) -> String {
 
 /// Sends `query` to the GET route `entrance` and records the verdict.
 async fn get(
-    attack: &Attack<'_>,
+    attack: &CostAttack<'_>,
     entrance: &'static str,
     description: &str,
     expected: Verdict,
@@ -269,7 +281,12 @@ async fn get(
 ) -> anyhow::Result<()> {
     attack
         .request(
-            Attempt { input: Input::Target, entrance, what: description.into(), expected },
+            Attempt {
+                input: ExpensiveInput::Target,
+                entrance,
+                description: description.into(),
+                expected,
+            },
             "",
             query,
             "",
@@ -279,7 +296,7 @@ async fn get(
 
 /// Sends `body` to the POST route `entrance` and records the verdict.
 async fn post(
-    attack: &Attack<'_>,
+    attack: &CostAttack<'_>,
     entrance: &'static str,
     description: &str,
     expected: Verdict,
@@ -287,7 +304,12 @@ async fn post(
 ) -> anyhow::Result<()> {
     attack
         .request(
-            Attempt { input: Input::Target, entrance, what: description.into(), expected },
+            Attempt {
+                input: ExpensiveInput::Target,
+                entrance,
+                description: description.into(),
+                expected,
+            },
             "",
             "",
             body,
@@ -297,11 +319,11 @@ async fn post(
 
 /// Makes `call` as the first rogue minion and records the verdict.
 async fn call(
-    attack: &Attack<'_>,
+    attack: &CostAttack<'_>,
     description: &str,
     expected: Verdict,
     call: Call,
 ) -> anyhow::Result<()> {
-    let answer = attack.ask_as(0, call.clone()).await?;
-    attack.note_call(Input::Target, &call, description, expected, &answer)
+    let answer = attack.call_as(0, call.clone()).await?;
+    attack.record_call(ExpensiveInput::Target, &call, description, expected, &answer)
 }

@@ -41,7 +41,7 @@ pub enum PowerError {
         "power loss cannot be made here: {0}; \
          it takes root, `unshare`, `mkfs.ext4` and loop devices"
     )]
-    Absent(String),
+    Unsupported(String),
     /// An operation failed after the disks were set up.
     #[error("{what} of {disk}: {cause}")]
     Disk {
@@ -57,7 +57,7 @@ pub enum PowerError {
 /// One loop-device disk: its image file and the directory on which it is mounted.
 struct Disk {
     image: PathBuf,
-    at: PathBuf,
+    mount_point: PathBuf,
 }
 
 /// The loop-device disks of a run, by the master or minion that owns each.
@@ -68,25 +68,27 @@ impl Disks {
     /// `dir/MEMBER/data`.
     ///
     /// Fails with [`PowerError::Unsupported`] if a disk cannot be created, formatted or mounted.
-    pub fn make(dir: &Path, members: impl IntoIterator<Item = Member>) -> Result<Self, PowerError> {
+    pub fn create(
+        dir: &Path,
+        members: impl IntoIterator<Item = Member>,
+    ) -> Result<Self, PowerError> {
         let mut disks = BTreeMap::new();
         for member in members {
             let name = member.to_string();
             let unsupported =
-                |error: std::io::Error| PowerError::Absent(format!("{name}: {error}"));
+                |error: std::io::Error| PowerError::Unsupported(format!("{name}: {error}"));
             let mount_point = dir.join(&name).join("data");
             fs::create_dir_all(&mount_point).map_err(unsupported)?;
             fs::create_dir_all(dir.join("disks")).map_err(unsupported)?;
-            let disk =
-                Disk { image: dir.join("disks").join(format!("{name}.img")), at: mount_point };
+            let disk = Disk { image: dir.join("disks").join(format!("{name}.img")), mount_point };
             File::create(&disk.image)
                 .and_then(|file| file.set_len(DISK_BYTES))
                 .map_err(unsupported)?;
-            disk.format().and_then(|()| disk.mount()).map_err(PowerError::Absent)?;
+            disk.format().and_then(|()| disk.mount()).map_err(PowerError::Unsupported)?;
 
             // A new data directory must be empty and accessible only to its owner.
-            fs::remove_dir(disk.at.join("lost+found")).map_err(unsupported)?;
-            fs::set_permissions(&disk.at, fs::Permissions::from_mode(0o700))
+            fs::remove_dir(disk.mount_point.join("lost+found")).map_err(unsupported)?;
+            fs::set_permissions(&disk.mount_point, fs::Permissions::from_mode(0o700))
                 .map_err(unsupported)?;
             disks.insert(member, disk);
         }
@@ -95,7 +97,7 @@ impl Disks {
     }
 
     /// Returns the disk of `member`. If it has none, the error names `operation`.
-    fn of(&self, member: Member, operation: &'static str) -> Result<&Disk, PowerError> {
+    fn disk_of(&self, member: Member, operation: &'static str) -> Result<&Disk, PowerError> {
         let missing = || PowerError::Disk {
             what: operation,
             disk: member.to_string(),
@@ -108,10 +110,10 @@ impl Disks {
     /// write fails.
     ///
     /// Fails if `member` has no disk, or if the file system cannot be shut down.
-    pub fn cut(&self, member: Member) -> Result<(), PowerError> {
+    pub fn cut_power(&self, member: Member) -> Result<(), PowerError> {
         let operation = "cutting the power";
-        let disk = self.of(member, operation)?;
-        let result = File::open(&disk.at).and_then(|dir| shutdown::shut_down(&dir));
+        let disk = self.disk_of(member, operation)?;
+        let result = File::open(&disk.mount_point).and_then(|dir| shutdown::shut_down(&dir));
         result.map_err(|error| PowerError::Disk {
             what: operation,
             disk: member.to_string(),
@@ -123,9 +125,9 @@ impl Disks {
     /// must have exited.
     ///
     /// Fails if `member` has no disk, or if unmounting or mounting fails.
-    pub fn mount_again(&self, member: Member) -> Result<(), PowerError> {
+    pub fn remount(&self, member: Member) -> Result<(), PowerError> {
         let operation = "mounting";
-        let disk = self.of(member, operation)?;
+        let disk = self.disk_of(member, operation)?;
         let failed = |cause| PowerError::Disk { what: operation, disk: member.to_string(), cause };
         disk.unmount().map_err(failed)?;
         disk.mount().map_err(failed)
@@ -142,7 +144,7 @@ impl Disk {
     }
 
     fn mount(&self) -> Result<(), String> {
-        run("mount", &["-o", "loop"], &[&self.image, &self.at])
+        run("mount", &["-o", "loop"], &[&self.image, &self.mount_point])
     }
 
     #[expect(
@@ -151,7 +153,7 @@ impl Disk {
     )]
     fn unmount(&self) -> Result<(), String> {
         let mut tries = 0;
-        while let Err(error) = run("umount", &[], &[&self.at]) {
+        while let Err(error) = run("umount", &[], &[&self.mount_point]) {
             tries += 1;
             if tries == UNMOUNT_TRIES {
                 return Err(error);
@@ -167,7 +169,7 @@ impl Drop for Disks {
     /// the namespace when the process exits.
     fn drop(&mut self) {
         for disk in self.0.values() {
-            let _ = run("umount", &["-l"], &[&disk.at]);
+            let _ = run("umount", &["-l"], &[&disk.mount_point]);
         }
     }
 }

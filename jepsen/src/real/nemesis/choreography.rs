@@ -8,10 +8,10 @@
 //! - etcd (Jepsen, 3.4, and its robustness tests): the membership changes while the leader is
 //!   killed.
 
-use super::member::{id_of, join_anew, remove};
-use super::partition::apply;
-use super::power::lose;
-use super::{Made, Nemesis};
+use super::member::{id_of, remove, wipe_and_join};
+use super::partition::apply_partition;
+use super::power::simulate_power_loss;
+use super::{InjectedFault, Nemesis};
 use crate::real::net::grudge::Grudge;
 use crate::real::testbed::{Member, Testbed, UP_TIMEOUT};
 use async_trait::async_trait;
@@ -20,7 +20,7 @@ use std::time::Duration;
 
 /// The pause between two steps of a combined fault. It gives the remaining masters time to elect a
 /// leader.
-const STEP: Duration = Duration::from_millis(600);
+const STEP_PAUSE: Duration = Duration::from_millis(600);
 
 /// A nemesis that pauses one follower, partitions another, and cuts the leader's power. Without
 /// test disks it kills the leader instead.
@@ -31,9 +31,9 @@ pub struct Nats {
     /// The index of the paused follower.
     paused: Option<usize>,
     /// The index of the leader that lost power or was killed.
-    struck: Option<usize>,
+    stopped_leader: Option<usize>,
     /// Whether all threads of the paused follower really stopped.
-    asleep: bool,
+    pause_confirmed: bool,
 }
 
 #[async_trait]
@@ -46,9 +46,9 @@ impl Nemesis for Nats {
         800..2_000
     }
 
-    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
-        testbed.leader_soon().await?;
-        let chosen = testbed.draw(3, true).await;
+    async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
+        testbed.wait_for_leader().await?;
+        let chosen = testbed.choose_masters(3, true).await;
         let leader = chosen[0];
         let paused = chosen[1];
         let isolated = chosen[2];
@@ -59,21 +59,21 @@ impl Nemesis for Nats {
             .collect();
 
         // Pause first, so that the paused follower misses everything that is written from now on.
-        self.asleep = testbed.freeze(paused).await?;
+        self.pause_confirmed = testbed.freeze(paused).await?;
         self.paused = Some(paused);
-        tokio::time::sleep(STEP).await;
-        apply(testbed, &Grudge::apart(&[isolated], &other_hosts))?;
+        tokio::time::sleep(STEP_PAUSE).await;
+        apply_partition(testbed, &Grudge::apart(&[isolated], &other_hosts))?;
 
         // Stopping the leader takes out the third of five masters, which leaves no majority.
-        testbed.apart.mark(0..testbed.masters());
-        tokio::time::sleep(STEP).await;
+        testbed.isolated.mark(0..testbed.masters());
+        tokio::time::sleep(STEP_PAUSE).await;
         if testbed.disks.is_some() {
-            lose(testbed, &[Member::Master(leader)]).await?;
+            simulate_power_loss(testbed, &[Member::Master(leader)]).await?;
         } else {
             testbed.kill(leader);
         }
 
-        self.struck = Some(leader);
+        self.stopped_leader = Some(leader);
         let has_disks = testbed.disks.is_some();
         let names = testbed.names(&chosen);
 
@@ -85,12 +85,12 @@ impl Nemesis for Nats {
             testbed.name(leader)
         );
 
-        Ok(Made::new(description, names))
+        Ok(InjectedFault::new(description, names))
     }
 
-    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn evidence(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let dropped = testbed.net.dropped()?.saturating_sub(self.dropped_before);
-        let all_happened = dropped > 0 && self.asleep && self.struck.is_some();
+        let all_happened = dropped > 0 && self.pause_confirmed && self.stopped_leader.is_some();
         Ok(all_happened.then(|| format!("{dropped} packets dropped, one asleep, one gone")))
     }
 
@@ -100,12 +100,12 @@ impl Nemesis for Nats {
             testbed.thaw(paused);
         }
 
-        tokio::time::sleep(STEP).await;
-        if let Some(leader) = self.struck.take() {
+        tokio::time::sleep(STEP_PAUSE).await;
+        if let Some(leader) = self.stopped_leader.take() {
             testbed.start_member(Member::Master(leader))?;
         }
 
-        tokio::time::sleep(STEP).await;
+        tokio::time::sleep(STEP_PAUSE).await;
         Ok(testbed.net.heal()?)
     }
 }
@@ -115,9 +115,9 @@ impl Nemesis for Nats {
 #[derive(Default)]
 pub struct Etcd {
     /// The index of the follower that was removed.
-    gone: Option<usize>,
+    removed: Option<usize>,
     /// The evidence that all steps of the fault happened, if they did.
-    seen: Option<String>,
+    evidence: Option<String>,
 }
 
 #[async_trait]
@@ -130,9 +130,9 @@ impl Nemesis for Etcd {
         200..800
     }
 
-    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
-        let leader = testbed.leader_soon().await?;
-        let follower = testbed.follower().await;
+    async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
+        let leader = testbed.wait_for_leader().await?;
+        let follower = testbed.choose_follower().await;
         let old_id = id_of(testbed, follower).await?;
         let names = testbed.names(&[leader, follower]);
         let description = format!(
@@ -141,36 +141,36 @@ impl Nemesis for Etcd {
             testbed.name(leader)
         );
 
-        testbed.harm();
+        testbed.mark_fault_start();
         let removed = remove(testbed, follower).await?;
-        self.gone = Some(follower);
+        self.removed = Some(follower);
 
         // A new member takes a while to become a voter. Kill the leader during that time.
-        join_anew(testbed, follower).await?;
+        wipe_and_join(testbed, follower).await?;
         let killed = testbed.kill(leader);
-        tokio::time::sleep(STEP).await;
+        tokio::time::sleep(STEP_PAUSE).await;
         testbed.start(leader)?;
         testbed.cluster.wait_for_serving(leader, UP_TIMEOUT).await?;
         testbed.cluster.wait_for_serving(follower, UP_TIMEOUT).await?;
 
         // The fault counts only if the follower was removed, the leader died and the id changed.
         let new_id = id_of(testbed, follower).await?;
-        self.seen = match removed {
+        self.evidence = match removed {
             Some(removed) if killed && new_id != old_id => Some(format!(
                 "{removed}; it is {new_id} and was {old_id}; the leader's process ended"
             )),
             Some(_) | None => None,
         };
-        Ok(Made::new(description, names))
+        Ok(InjectedFault::new(description, names))
     }
 
-    async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
-        Ok(self.seen.clone())
+    async fn evidence(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+        Ok(self.evidence.clone())
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
-        self.gone = None;
-        self.seen = None;
+        self.removed = None;
+        self.evidence = None;
         testbed.wait_for_voters().await
     }
 }

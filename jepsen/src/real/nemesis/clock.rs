@@ -3,8 +3,8 @@
 //!
 //! The evidence for the fault is the timestamp at the start of the master's own log lines.
 
-use super::{Made, Nemesis};
-use crate::real::inside::Absent;
+use super::{InjectedFault, Nemesis};
+use crate::real::inside::MissingPrerequisite;
 use crate::real::testbed::Testbed;
 use anyhow::Context;
 use async_trait::async_trait;
@@ -17,20 +17,20 @@ use std::ops::Range;
 use std::path::Path;
 
 /// The paths at which Debian and other distributions install libfaketime.
-const LIBRARIES: [&str; 3] = [
+const LIBFAKETIME_PATHS: [&str; 3] = [
     "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1",
     "/usr/lib/aarch64-linux-gnu/faketime/libfaketime.so.1",
     "/usr/lib/faketime/libfaketime.so.1",
 ];
 
 /// The libfaketime setting for a correct clock.
-pub const TRUE: &str = "+0";
+pub const NO_SKEW: &str = "+0";
 
 /// The minimum clock offset that counts as evidence of the fault, in seconds.
-const OFF_MIN: i64 = 60;
+const OFFSET_MIN_SECONDS: i64 = 60;
 
 /// The skews that the nemesis cycles through, each as a description and a libfaketime setting.
-const TURNS: [(&str, &str); 5] = [
+const SKEWS: [(&str, &str); 5] = [
     ("an hour ahead", "+3600"),
     ("half an hour back", "-1800"),
     ("ten minutes ahead and twice as fast", "+600 x2.0"),
@@ -39,10 +39,12 @@ const TURNS: [(&str, &str); 5] = [
 ];
 
 /// Returns the path of libfaketime, or an error if it is not installed.
-fn library() -> Result<&'static str, Absent> {
-    let found = LIBRARIES.into_iter().find(|path| Path::new(path).exists());
+fn library() -> Result<&'static str, MissingPrerequisite> {
+    let found = LIBFAKETIME_PATHS.into_iter().find(|path| Path::new(path).exists());
     found.ok_or_else(|| {
-        Absent("clock: libfaketime is not installed (`ops/setup --lab` installs it)".into())
+        MissingPrerequisite(
+            "clock: libfaketime is not installed (`ops/setup --lab` installs it)".into(),
+        )
     })
 }
 
@@ -50,7 +52,7 @@ fn library() -> Result<&'static str, Absent> {
 /// process's own directory, which holds the file with the current skew.
 ///
 /// Fails if libfaketime is not installed.
-pub fn environment(dir: &str) -> Result<Environment, Absent> {
+pub fn environment(dir: &str) -> Result<Environment, MissingPrerequisite> {
     Ok(Environment::from([
         ("LD_PRELOAD".into(), library()?.into()),
         ("FAKETIME_TIMESTAMP_FILE".into(), format!("{dir}/clock")),
@@ -61,7 +63,7 @@ pub fn environment(dir: &str) -> Result<Environment, Absent> {
 }
 
 /// Removes the libfaketime variables from `environment`, so that the process uses the real clock.
-pub fn forget(environment: &mut Environment) {
+pub fn remove_faketime(environment: &mut Environment) {
     environment.retain(|name, _| name != "LD_PRELOAD" && !name.contains("FAKE"));
 }
 
@@ -69,7 +71,7 @@ pub fn forget(environment: &mut Environment) {
 /// `+3600`. The file is replaced atomically.
 ///
 /// Fails if the file cannot be written.
-pub fn set(dir: &Path, skew: &str) -> std::io::Result<()> {
+pub fn set_skew(dir: &Path, skew: &str) -> std::io::Result<()> {
     let next = dir.join("clock.next");
     std::fs::write(&next, skew)?;
     std::fs::rename(next, dir.join("clock"))
@@ -77,27 +79,29 @@ pub fn set(dir: &Path, skew: &str) -> std::io::Result<()> {
 
 /// A nemesis that skews the wall clocks of a minority of the masters.
 #[derive(Default)]
-pub struct Clock {
+pub struct ClockSkew {
     /// The number of faults so far, which selects the next skew.
     next: usize,
     /// The indexes of the masters whose clocks are skewed.
-    turned: Vec<usize>,
+    skewed: Vec<usize>,
     /// The real clock, with which the masters' timestamps are compared.
     clock: SystemClock,
 }
 
 #[async_trait]
-impl Nemesis for Clock {
+impl Nemesis for ClockSkew {
     fn name(&self) -> &'static str {
         "clock"
     }
 
-    fn possible(&self, testbed: &Testbed) -> Result<(), Absent> {
+    fn check_supported(&self, testbed: &Testbed) -> Result<(), MissingPrerequisite> {
         library()?;
-        if testbed.wanted.clocks {
+        if testbed.layout.clocks {
             Ok(())
         } else {
-            Err(Absent("clock: the masters were started with clocks of their own".into()))
+            Err(MissingPrerequisite(
+                "clock: the masters were started with clocks of their own".into(),
+            ))
         }
     }
 
@@ -105,26 +109,26 @@ impl Nemesis for Clock {
         2_000..5_000
     }
 
-    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
-        let (description, skew) = TURNS[self.next % TURNS.len()];
+    async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
+        let (description, skew) = SKEWS[self.next % SKEWS.len()];
 
         // Skew at most a minority of the clocks. Include the leader every other time, because its
         // clock stamps the log entries.
         let with_leader = self.next.is_multiple_of(2);
         let count = 1 + testbed.pick(0..(testbed.masters() - 1) / 2);
         self.next += 1;
-        self.turned = testbed.draw(count, with_leader).await;
-        testbed.harm();
-        for number in &self.turned {
-            set(&testbed.cluster.fleet.masters[*number].dir, skew)?;
+        self.skewed = testbed.choose_masters(count, with_leader).await;
+        testbed.mark_fault_start();
+        for number in &self.skewed {
+            set_skew(&testbed.cluster.fleet.masters[*number].dir, skew)?;
         }
 
-        let names = testbed.names(&self.turned);
-        Ok(Made::new(format!("clock {description}: {names:?}"), names))
+        let names = testbed.names(&self.skewed);
+        Ok(InjectedFault::new(format!("clock {description}: {names:?}"), names))
     }
 
-    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
-        let Some(victim) = self.turned.first().copied() else { return Ok(None) };
+    async fn evidence(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+        let Some(victim) = self.skewed.first().copied() else { return Ok(None) };
 
         // Change a setting, so that the master writes a log line with a fresh timestamp.
         let mut client = testbed.cluster.client(victim);
@@ -136,12 +140,12 @@ impl Nemesis for Clock {
 
         // Compare the timestamp of that line with the real time.
         let process = testbed.cluster.fleet.masters[victim].process.as_ref().context("it runs")?;
-        let log = process.said();
+        let log = process.read_log();
         let Some(logged_at) = log
             .lines()
             .rev()
             .filter(|line| line.contains("changed a setting"))
-            .find_map(seconds_of)
+            .find_map(parse_log_timestamp)
         else {
             return Ok(None);
         };
@@ -149,13 +153,13 @@ impl Nemesis for Clock {
         let now = cast::saturating::<i64>(self.clock.wall_unix_micros() / 1_000_000);
         let offset = logged_at - now;
         let name = testbed.name(victim);
-        Ok((offset.abs() >= OFF_MIN)
+        Ok((offset.abs() >= OFFSET_MIN_SECONDS)
             .then(|| format!("{name} writes times that are {offset} s off")))
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
-        for number in std::mem::take(&mut self.turned) {
-            set(&testbed.cluster.fleet.masters[number].dir, TRUE)?;
+        for number in std::mem::take(&mut self.skewed) {
+            set_skew(&testbed.cluster.fleet.masters[number].dir, NO_SKEW)?;
         }
         Ok(())
     }
@@ -164,7 +168,7 @@ impl Nemesis for Clock {
 /// Parses the timestamp at the start of a log line, such as `2026-11-24T10:20:30.5Z …`, into
 /// seconds since 1970. Colour codes before it are skipped. Returns `None` if the line has no
 /// timestamp of this century.
-fn seconds_of(line: &str) -> Option<i64> {
+fn parse_log_timestamp(line: &str) -> Option<i64> {
     let start = line.find("20")?;
     let number = |from: usize, to: usize| line.get(start + from..start + to)?.parse::<i64>().ok();
     let year = number(0, 4)?;
@@ -190,24 +194,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_a_log_tells_its_time() {
-        assert_eq!(seconds_of("1970-01-01T00:00:00Z  INFO"), None, "logs are of this century");
-        assert_eq!(seconds_of("2000-03-01T00:00:01.5Z  INFO x"), Some(951_868_801));
+    fn parses_the_timestamp_of_a_log_line() {
         assert_eq!(
-            seconds_of("\u{1b}[2m2026-11-23T14:44:07.1Z\u{1b}[0m INFO"),
+            parse_log_timestamp("1970-01-01T00:00:00Z  INFO"),
+            None,
+            "logs are of this century"
+        );
+        assert_eq!(parse_log_timestamp("2000-03-01T00:00:01.5Z  INFO x"), Some(951_868_801));
+        assert_eq!(
+            parse_log_timestamp("\u{1b}[2m2026-11-23T14:44:07.1Z\u{1b}[0m INFO"),
             Some(1_795_445_047)
         );
-        assert_eq!(seconds_of("no time"), None);
+        assert_eq!(parse_log_timestamp("no time"), None);
     }
 
     #[test]
-    fn only_what_turns_clocks_is_forgotten() {
+    fn removing_faketime_keeps_other_variables() {
         let mut environment = Environment::from([
             ("LD_PRELOAD".into(), "x".into()),
             ("SALTERN_FAULTS".into(), "y".into()),
         ]);
         environment.insert("DONT_FAKE_MONOTONIC".into(), "1".into());
-        forget(&mut environment);
+        remove_faketime(&mut environment);
         assert_eq!(environment.keys().collect::<Vec<_>>(), ["SALTERN_FAULTS"]);
     }
 }

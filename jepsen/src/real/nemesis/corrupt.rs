@@ -7,9 +7,9 @@
 //! a log or mark that `check` calls corrupt violates promise P9. If a master served any other
 //! corrupt data, the other checkers would catch it.
 
-use super::{Made, Nemesis};
-use crate::real::said;
-use crate::real::site::Outcome;
+use super::{InjectedFault, Nemesis};
+use crate::real::describe_output;
+use crate::real::site::OpOutcome;
 use crate::real::testbed::{Testbed, UP_TIMEOUT};
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
@@ -25,11 +25,11 @@ use std::time::Duration;
 const EXIT_DATA: i32 = 65;
 
 /// The maximum time for a master that is started on corrupt data to exit.
-const REFUSE_WITHIN: Duration = Duration::from_secs(20);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A kind of damage to the data directory of a master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Harm {
+pub enum DiskDamage {
     /// One flipped bit in the newest file of the Raft log.
     LogBit,
     /// The truncation of the newest file of the Raft log.
@@ -48,7 +48,7 @@ pub enum Harm {
     MarkBits,
 }
 
-impl Harm {
+impl DiskDamage {
     /// All kinds of damage, in the order in which the nemesis uses them.
     pub const ALL: [Self; 8] = [
         Self::LogBit,
@@ -73,8 +73,8 @@ impl Harm {
             Self::LogBit => (newest(&log, ".log")?, false),
             Self::LogEnd => (newest(&log, ".log")?, true),
             Self::LogManifest => (manifest(&log)?, false),
-            Self::TableBit => (newest(&tables(data)?, ".sst")?, false),
-            Self::TableManifest => (manifest(&tables(data)?)?, false),
+            Self::TableBit => (newest(&live_tables_dir(data)?, ".sst")?, false),
+            Self::TableManifest => (manifest(&live_tables_dir(data)?)?, false),
             Self::Snapshot => (newest_below(&data.join("snapshots"), ".sst")?, false),
             Self::Mark => {
                 let mark = data.join("mark");
@@ -116,18 +116,18 @@ impl Harm {
 /// A nemesis that kills a master and corrupts its data directory.
 pub struct Corrupt {
     /// The kinds of damage to cycle through.
-    harms: Vec<Harm>,
+    damages: Vec<DiskDamage>,
     /// The position of the next kind of damage in the cycle.
     next: usize,
     /// The index of the damaged master, a description of the damage, and the result of
     /// `saltern-master check`.
-    struck: Option<(usize, String, Checked)>,
+    damaged: Option<(usize, String, DataCheck)>,
 }
 
 impl Corrupt {
     /// Creates a nemesis that cycles through all kinds of damage.
     pub fn every() -> Self {
-        Self { harms: Harm::ALL.to_vec(), next: 0, struck: None }
+        Self { damages: DiskDamage::ALL.to_vec(), next: 0, damaged: None }
     }
 }
 
@@ -141,24 +141,24 @@ impl Nemesis for Corrupt {
         100..500
     }
 
-    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
+    async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
         // Start at a random kind of damage, so that short runs with different seeds differ.
         if self.next == 0 {
-            self.next = testbed.pick(0..self.harms.len());
+            self.next = testbed.pick(0..self.damages.len());
         }
 
         let with_leader = self.next.is_multiple_of(2);
-        let number = testbed.draw(1, with_leader).await[0];
+        let number = testbed.choose_masters(1, with_leader).await[0];
         testbed.kill(number);
         let data = testbed.cluster.fleet.masters[number].data();
         let mut damage_done = Vec::new();
-        let mut report = Checked::default();
+        let mut report = DataCheck::default();
 
         // Add more damage until `check` finds some. One kind may have no effect: there may be no
         // snapshot or SST file yet, or the byte may never be read because it lies behind the last
         // record of a file.
-        for _ in 0..self.harms.len() {
-            let damage = self.harms[self.next % self.harms.len()];
+        for _ in 0..self.damages.len() {
+            let damage = self.damages[self.next % self.damages.len()];
             self.next += 1;
             let Some(description) =
                 damage.apply(&data, &mut testbed.rng).with_context(|| format!("{damage:?}"))?
@@ -168,7 +168,7 @@ impl Nemesis for Corrupt {
 
             damage_done.push(description);
             report = check(testbed, number)?;
-            if report.found {
+            if report.is_corrupt {
                 break;
             }
         }
@@ -180,19 +180,19 @@ impl Nemesis for Corrupt {
         );
         let damage_done = damage_done.join("; ");
         let name = testbed.name(number);
-        self.struck = Some((number, damage_done.clone(), report));
-        Ok(Made::new(format!("corrupt: {name}: {damage_done}"), testbed.names(&[number])))
+        self.damaged = Some((number, damage_done.clone(), report));
+        Ok(InjectedFault::new(format!("corrupt: {name}: {damage_done}"), testbed.names(&[number])))
     }
 
-    async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn evidence(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let report =
-            self.struck.as_ref().map(|(_, _, report)| report).filter(|report| report.found);
-        Ok(report.map(|report| format!("check: {}", report.said.trim())))
+            self.damaged.as_ref().map(|(_, _, report)| report).filter(|report| report.is_corrupt);
+        Ok(report.map(|report| format!("check: {}", report.complaint.trim())))
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
-        let Some((number, damage_done, report)) = self.struck.take() else { return Ok(()) };
-        if !report.found {
+        let Some((number, damage_done, report)) = self.damaged.take() else { return Ok(()) };
+        if !report.is_corrupt {
             // The damaged byte may never be read. The master then serves, and the checkers verify
             // its responses.
             return testbed.start(number);
@@ -205,21 +205,21 @@ impl Nemesis for Corrupt {
 
 /// The result of running `saltern-master check` on the data of a stopped master.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Checked {
+pub(super) struct DataCheck {
     /// Whether the check found corruption.
-    pub(super) found: bool,
+    pub(super) is_corrupt: bool,
     /// Whether the corruption is in the Raft log or the durable mark. A master reads both
     /// completely at start-up, so it cannot miss damage there. It reads tables and snapshots only
     /// when it needs them.
-    pub(super) at_once: bool,
+    pub(super) detectable_at_start: bool,
     /// The first line of the check's output that reports damage, or the whole output if there is no
     /// such line.
-    pub(super) said: String,
+    pub(super) complaint: String,
 }
 
-impl Checked {
+impl DataCheck {
     /// Parses the `output` of `saltern-master check`. `is_corrupt` comes from its exit code.
-    fn of(is_corrupt: bool, output: &str) -> Self {
+    fn parse(is_corrupt: bool, output: &str) -> Self {
         let complaints = || {
             output
                 .lines()
@@ -233,9 +233,9 @@ impl Checked {
         };
         let complaint = complaints().next().unwrap_or(output).to_owned();
         Self {
-            found: is_corrupt,
-            at_once: is_corrupt && complaints().any(is_read_at_start),
-            said: complaint,
+            is_corrupt,
+            detectable_at_start: is_corrupt && complaints().any(is_read_at_start),
+            complaint,
         }
     }
 }
@@ -243,12 +243,12 @@ impl Checked {
 /// Runs `saltern-master check` on the data of a stopped master.
 ///
 /// Fails if the command cannot be spawned.
-pub(super) fn check(testbed: &Testbed, number: usize) -> anyhow::Result<Checked> {
-    let output = testbed.command(number, &["check"])?;
+pub(super) fn check(testbed: &Testbed, number: usize) -> anyhow::Result<DataCheck> {
+    let output = testbed.run_master_command(number, &["check"])?;
     let is_corrupt = output.status.code() == Some(EXIT_DATA);
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
-    let printed = if printed.is_empty() { said(&output) } else { printed };
-    Ok(Checked::of(is_corrupt, &printed))
+    let printed = if printed.is_empty() { describe_output(&output) } else { printed };
+    Ok(DataCheck::parse(is_corrupt, &printed))
 }
 
 /// Waits for a master that was started on corrupt data to exit, and then rejoins it to the cluster
@@ -263,7 +263,7 @@ pub(super) fn check(testbed: &Testbed, number: usize) -> anyhow::Result<Checked>
 pub(super) async fn rejoin(
     testbed: &mut Testbed,
     number: usize,
-    report: &Checked,
+    report: &DataCheck,
     damage: &str,
 ) -> anyhow::Result<()> {
     let name = testbed.name(number);
@@ -272,19 +272,19 @@ pub(super) async fn rejoin(
     // The master must notice the corruption and exit.
     let process =
         testbed.cluster.fleet.masters[number].process.as_mut().context("it was started")?;
-    let exit = process.wait(REFUSE_WITHIN).await;
+    let exit = process.wait(EXIT_TIMEOUT).await;
     if let Some(exit) = &exit {
         ensure!(
             exit.status.code() == Some(EXIT_DATA),
             "{name} ended with {:?}: {:?}",
             exit.status,
-            exit.said
+            exit.last_lines
         );
     } else {
-        if report.at_once && testbed.status(number).await.is_some() {
-            let reason = format!("{damage}; check: {}", report.said.trim());
+        if report.detectable_at_start && testbed.status(number).await.is_some() {
+            let reason = format!("{damage}; check: {}", report.complaint.trim());
             let op = Op::RanCorrupt { master: name.clone(), cause: reason };
-            testbed.site.record("nemesis", op, Outcome::Done(0), started_at);
+            testbed.site.record("nemesis", op, OpOutcome::Done(0), started_at);
         }
 
         // The damage may be in a file that the master has not read yet, such as a snapshot that it
@@ -297,11 +297,15 @@ pub(super) async fn rejoin(
     // Retry the rejoin until the cluster accepts it.
     let deadline = testbed.site.now() + UP_TIMEOUT;
     loop {
-        let rejoined = testbed.command(number, &["rejoin", "--force"])?;
+        let rejoined = testbed.run_master_command(number, &["rejoin", "--force"])?;
         if rejoined.status.success() {
             break;
         }
-        ensure!(testbed.site.now() < deadline, "{name} does not rejoin: {}", said(&rejoined));
+        ensure!(
+            testbed.site.now() < deadline,
+            "{name} does not rejoin: {}",
+            describe_output(&rejoined)
+        );
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
 
@@ -344,7 +348,7 @@ fn newest_below(dir: &Path, suffix: &str) -> anyhow::Result<Option<PathBuf>> {
 
 /// Returns the directory of the live tables. Its name is the first word of `state/CURRENT`, before
 /// the checksum.
-fn tables(data: &Path) -> anyhow::Result<PathBuf> {
+fn live_tables_dir(data: &Path) -> anyhow::Result<PathBuf> {
     let current = fs::read_to_string(data.join("state").join("CURRENT"))?;
     let live = current.split_whitespace().next().context("it names the live directory")?;
     Ok(data.join("state").join(live))
@@ -362,7 +366,7 @@ mod tests {
     use rand::SeedableRng;
 
     #[test]
-    fn a_master_cannot_miss_what_is_wrong_with_its_log_or_its_mark() {
+    fn only_damage_to_the_log_or_mark_is_detectable_at_start() {
         let check_output = |state: &str, subject: &str| {
             format!(
                 "sound    the quarantine  none\n\
@@ -378,36 +382,36 @@ mod tests {
             ("corrupt", "the state", false),
             ("corrupt", "the snapshot 12-7", false),
         ] {
-            let checked = Checked::of(true, &check_output(state, subject));
+            let checked = DataCheck::parse(true, &check_output(state, subject));
             assert_eq!(
-                (checked.at_once, checked.said),
+                (checked.detectable_at_start, checked.complaint),
                 (detectable, format!("{state}  {subject}  entry 7"))
             );
         }
 
         assert!(
-            !Checked::of(false, &check_output("sound", "the log")).at_once,
+            !DataCheck::parse(false, &check_output("sound", "the log")).detectable_at_start,
             "nothing was found"
         );
     }
 
     #[test]
-    fn harm_changes_one_bit_or_the_length_and_says_so() {
+    fn damage_flips_one_bit_or_truncates_and_names_the_file() {
         let dir = tempfile::tempdir().expect("a directory");
         let log = dir.path().join("log");
         fs::create_dir_all(&log).expect("made");
         fs::write(log.join("000003.log"), [7; 1_000]).expect("written");
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         let description =
-            Harm::LogBit.apply(dir.path(), &mut rng).expect("done").expect("there is a file");
+            DiskDamage::LogBit.apply(dir.path(), &mut rng).expect("done").expect("there is a file");
         assert!(description.contains("000003.log"), "{description}");
 
         let bytes = fs::read(log.join("000003.log")).expect("read");
         assert_eq!((bytes.len(), bytes.iter().filter(|byte| **byte != 7).count()), (1_000, 1));
-        Harm::LogEnd.apply(dir.path(), &mut rng).expect("done").expect("there is a file");
+        DiskDamage::LogEnd.apply(dir.path(), &mut rng).expect("done").expect("there is a file");
         assert!(fs::metadata(log.join("000003.log")).expect("there").len() < 1_000);
         assert_eq!(
-            Harm::Snapshot.apply(dir.path(), &mut rng).expect("done"),
+            DiskDamage::Snapshot.apply(dir.path(), &mut rng).expect("done"),
             None,
             "there is no snapshot"
         );

@@ -8,8 +8,8 @@
 //! never stays armed, because its process is killed. A process that survives an abort or a panic is
 //! recorded as a failure.
 
-use super::{Made, Nemesis};
-use crate::real::faults::{self, Control};
+use super::{InjectedFault, Nemesis};
+use crate::real::faults::{self, FaultControl};
 use crate::real::testbed::{Member, Testbed};
 use async_trait::async_trait;
 use rand::RngExt;
@@ -25,14 +25,14 @@ const TRIES_MAX: u32 = 5;
 
 /// The time that each attempt waits for its fault point to fire. The rarest point is reached only
 /// when a snapshot is made.
-const REACHED_WITHIN: Duration = Duration::from_secs(15);
+const FIRE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The maximum time for a process to exit after an abort or panic, to open its control socket, or
 /// to fall behind the log.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The time to wait for the exit of a process that may or may not survive its fault.
-const MAY_END_WITHIN: Duration = Duration::from_secs(1);
+const OPTIONAL_EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The interval at which a process's log or control socket is polled.
 const POLL: Duration = Duration::from_millis(20);
@@ -59,21 +59,21 @@ pub struct Crash {
     /// The number of log entries that a master must miss before it needs a snapshot.
     purged_after: u64,
     /// The process in which the fault fired, until the fault is healed.
-    hit: Option<Member>,
+    victim: Option<Member>,
 }
 
 impl Crash {
     /// Returns one nemesis for each fault point. `purged_after` is the number of log entries that a
     /// master must miss before it needs a snapshot.
-    pub fn everywhere(purged_after: u64) -> impl Iterator<Item = Box<dyn Nemesis>> {
-        POINTS
-            .iter()
-            .map(move |point| Box::new(Self { point, purged_after, hit: None }) as Box<dyn Nemesis>)
+    pub fn for_all_points(purged_after: u64) -> impl Iterator<Item = Box<dyn Nemesis>> {
+        POINTS.iter().map(move |point| {
+            Box::new(Self { point, purged_after, victim: None }) as Box<dyn Nemesis>
+        })
     }
 
     /// Chooses at random the action at the fault point: usually an abort, otherwise a panic, an
     /// error or a sleep.
-    fn draw_action(&self, testbed: &mut Testbed) -> String {
+    fn choose_action(&self, testbed: &mut Testbed) -> String {
         match testbed.pick(0..10) {
             0 => "panic".into(),
             1 if self.point.fallible => "error".into(),
@@ -85,7 +85,7 @@ impl Crash {
     /// Chooses how to make a process reach the fault point, and on which pass after arming the
     /// fault fires (1 is the first). The count is low enough for a busy process to reach it within
     /// about a second.
-    fn draw_trigger(&self, testbed: &mut Testbed) -> (Trigger, usize) {
+    fn choose_trigger(&self, testbed: &mut Testbed) -> (Trigger, usize) {
         let Point { name, program, .. } = *self.point;
         let at_start = testbed.rng.random_bool(0.25);
         match (program, name.split('.').next().unwrap_or_default()) {
@@ -101,12 +101,12 @@ impl Crash {
     }
 
     /// Chooses a random process that can reach the fault point.
-    async fn draw_victim(&self, testbed: &mut Testbed, trigger: Trigger) -> Member {
+    async fn choose_victim(&self, testbed: &mut Testbed, trigger: Trigger) -> Member {
         if self.point.program != Program::Master {
-            return Member::Minion(testbed.pick(0..testbed.wanted.workers));
+            return Member::Minion(testbed.pick(0..testbed.layout.workers));
         }
         if trigger == Trigger::AtElection {
-            return Member::Master(testbed.follower().await);
+            return Member::Master(testbed.choose_follower().await);
         }
 
         // Prefer a master that has passed the point before. For example, only masters with minions
@@ -134,21 +134,21 @@ impl Crash {
         action: &str,
         victims: &mut BTreeSet<String>,
     ) -> anyhow::Result<Option<Member>> {
-        let (trigger, pass) = self.draw_trigger(testbed);
-        let victim = self.draw_victim(testbed, trigger).await;
+        let (trigger, pass) = self.choose_trigger(testbed);
+        let victim = self.choose_victim(testbed, trigger).await;
         let fault = format!("{}={action}@{pass}", self.point.name);
         victims.insert(victim.to_string());
-        testbed.harm();
+        testbed.mark_fault_start();
 
         // Arm the fault in the running process, or restart the process with the fault armed.
         let mut fired_before = 0;
         if matches!(trigger, Trigger::Running | Trigger::AtElection) {
-            fired_before = self.lines(testbed, victim);
+            fired_before = self.times_fired(testbed, victim);
             arm(testbed, victim, &fault).await?;
         } else {
             kill(testbed, victim);
             if trigger == Trigger::Behind {
-                self.fall_behind(testbed).await;
+                self.wait_for_log_purge(testbed).await;
             }
             environment(testbed, victim).insert(faults::FAULTS.into(), fault);
             testbed.start_member(victim)?;
@@ -159,18 +159,18 @@ impl Crash {
         if trigger == Trigger::AtElection
             && let Some(leader) = testbed.leader().await
         {
-            testbed.apart.mark(0..testbed.masters());
+            testbed.isolated.mark(0..testbed.masters());
             testbed.kill(leader);
             victims.insert(testbed.name(leader));
         }
 
-        let deadline = testbed.site.now() + REACHED_WITHIN;
+        let deadline = testbed.site.now() + FIRE_TIMEOUT;
         loop {
             // Check for the exit before reading the log, which is complete once the process has
             // exited.
             let ended =
-                testbed.process(victim).as_mut().is_none_or(|process| process.ending().is_some());
-            if self.lines(testbed, victim) > fired_before {
+                testbed.process(victim).as_mut().is_none_or(|process| process.try_wait().is_some());
+            if self.times_fired(testbed, victim) > fired_before {
                 return Ok(Some(victim));
             }
             if ended {
@@ -190,22 +190,22 @@ impl Crash {
 
     /// Returns how often the fault point has fired in `member` since its last start, according to
     /// its log.
-    fn lines(&self, testbed: &mut Testbed, member: Member) -> usize {
-        faults::seen(
-            &testbed.process(member).as_ref().map(Process::said).unwrap_or_default(),
+    fn times_fired(&self, testbed: &mut Testbed, member: Member) -> usize {
+        faults::count_fired(
+            &testbed.process(member).as_ref().map(Process::read_log).unwrap_or_default(),
             self.point.name,
         )
     }
 
     /// Waits until the running masters have appended `purged_after` more entries, so that a stopped
     /// master will need a snapshot. Gives up silently after [`WAIT_TIMEOUT`].
-    async fn fall_behind(&self, testbed: &Testbed) {
+    async fn wait_for_log_purge(&self, testbed: &Testbed) {
         let last_log = async || {
             let status = testbed.status(*testbed.running().first()?).await?;
             status.members.iter().filter_map(|member| member.last_log).max()
         };
         let target_index = last_log().await.map(|from| from + self.purged_after);
-        let deadline = testbed.site.now() + PATIENCE;
+        let deadline = testbed.site.now() + WAIT_TIMEOUT;
         while last_log().await < target_index && testbed.site.now() < deadline {
             tokio::time::sleep(10 * POLL).await;
         }
@@ -216,17 +216,19 @@ impl Crash {
     ///
     /// After an abort, a panic or an error, a surviving victim is killed, so that a late exit is
     /// not mistaken for a separate failure.
-    async fn await_end(&self, testbed: &mut Testbed, victim: Member, action: &str) {
+    async fn wait_for_exit(&self, testbed: &mut Testbed, victim: Member, action: &str) {
         let is_fatal = matches!(action, "abort" | "panic");
 
         // A fault in a job's supervisor ends only the supervisor, which is a child process of the
         // victim.
         let must_exit = is_fatal && self.point.program != Program::Supervisor;
         let Some(process) = testbed.process(victim) else { return };
-        let exited =
-            process.wait(if must_exit { PATIENCE } else { MAY_END_WITHIN }).await.is_some();
+        let exited = process
+            .wait(if must_exit { WAIT_TIMEOUT } else { OPTIONAL_EXIT_TIMEOUT })
+            .await
+            .is_some();
         if must_exit && !exited {
-            testbed.not_up(
+            testbed.record_process_failure(
                 &victim.to_string(),
                 format!("it went on after a {action} at {}", self.point.name),
             );
@@ -248,26 +250,29 @@ impl Nemesis for Crash {
         0..500
     }
 
-    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
-        let action = self.draw_action(testbed);
+    async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
+        let action = self.choose_action(testbed);
         let mut victims = BTreeSet::new();
         for _ in 0..TRIES_MAX {
-            self.hit = self.attempt(testbed, &action, &mut victims).await?;
-            if let Some(victim) = self.hit {
-                self.await_end(testbed, victim, &action).await;
+            self.victim = self.attempt(testbed, &action, &mut victims).await?;
+            if let Some(victim) = self.victim {
+                self.wait_for_exit(testbed, victim, &action).await;
                 break;
             }
-            testbed.make_whole().await?;
+            testbed.recover_all().await?;
         }
-        Ok(Made::new(format!("crash: {action} at {} in {victims:?}", self.point.name), victims))
+        Ok(InjectedFault::new(
+            format!("crash: {action} at {} in {victims:?}", self.point.name),
+            victims,
+        ))
     }
 
-    async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
-        Ok(self.hit.map(|victim| format!("the log of {victim} names the point")))
+    async fn evidence(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+        Ok(self.victim.map(|victim| format!("the log of {victim} names the point")))
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
-        let Some(victim) = self.hit.take() else { return Ok(()) };
+        let Some(victim) = self.victim.take() else { return Ok(()) };
 
         // Sometimes kill the victim a second time, while it recovers.
         if testbed.process(victim).is_none() && testbed.rng.random_bool(0.12) {
@@ -280,15 +285,15 @@ impl Nemesis for Crash {
 }
 
 /// Returns the handle for the control socket through which faults are armed in `member`.
-fn control(testbed: &Testbed, member: Member) -> Control {
-    Control::of(&testbed.dir.join(member.to_string()))
+fn control(testbed: &Testbed, member: Member) -> FaultControl {
+    FaultControl::of(&testbed.dir.join(member.to_string()))
 }
 
 /// Arms `fault` in a process. Waits first for its control socket, because the process may have just
 /// started.
 async fn arm(testbed: &Testbed, member: Member, fault: &str) -> anyhow::Result<()> {
     let control = control(testbed, member);
-    let deadline = testbed.site.now() + PATIENCE;
+    let deadline = testbed.site.now() + WAIT_TIMEOUT;
     while control.hits().is_err() && testbed.site.now() < deadline {
         tokio::time::sleep(POLL).await;
     }

@@ -4,9 +4,9 @@
 //! disk is slowed by putting its master's process into a throttled control group (cgroup v1,
 //! `blkio`). If the master restarts during the fault, the new process enters the same group.
 
-use super::{Made, Nemesis};
-use crate::real::inside::Absent;
-use crate::real::net::GROUP_VARIABLE;
+use super::{InjectedFault, Nemesis};
+use crate::real::inside::MissingPrerequisite;
+use crate::real::net::CGROUP_VARIABLE_NAME;
 use crate::real::testbed::Testbed;
 use anyhow::Context;
 use async_trait::async_trait;
@@ -21,7 +21,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// The free space left on a full disk, in bytes. It is less than an eighth of any disk reserve.
-const LEFT_BYTES: u64 = 1_500_000;
+const FULL_DISK_FREE_BYTES: u64 = 1_500_000;
 
 /// The directory of the cgroup controller for block devices.
 const CONTROLLER: &str = "/sys/fs/cgroup/blkio";
@@ -38,7 +38,7 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A nemesis that fills the disk of one master, the leader every other time.
 #[derive(Default)]
-pub struct Full {
+pub struct FullDisk {
     /// The index of the affected master and the file that fills its disk.
     ballast: Option<(usize, PathBuf)>,
     /// The number of faults so far.
@@ -46,16 +46,16 @@ pub struct Full {
 }
 
 #[async_trait]
-impl Nemesis for Full {
+impl Nemesis for FullDisk {
     fn name(&self) -> &'static str {
         "full disk"
     }
 
-    fn possible(&self, testbed: &Testbed) -> Result<(), Absent> {
+    fn check_supported(&self, testbed: &Testbed) -> Result<(), MissingPrerequisite> {
         if testbed.disks.is_some() {
             Ok(())
         } else {
-            Err(Absent("full disk: no disks of their own in this run".into()))
+            Err(MissingPrerequisite("full disk: no disks of their own in this run".into()))
         }
     }
 
@@ -63,34 +63,37 @@ impl Nemesis for Full {
         2_500..4_500
     }
 
-    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
+    async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
         let with_leader = self.next.is_multiple_of(2);
         self.next += 1;
-        let number = testbed.draw(1, with_leader).await[0];
+        let number = testbed.choose_masters(1, with_leader).await[0];
         let data = testbed.cluster.fleet.masters[number].data();
         let ballast = data.join("ballast.tmp~");
-        testbed.harm();
+        testbed.mark_fault_start();
         fill(&data, &ballast)?;
         self.ballast = Some((number, ballast));
-        Ok(Made::new(format!("full disk: {}", testbed.name(number)), testbed.names(&[number])))
+        Ok(InjectedFault::new(
+            format!("full disk: {}", testbed.name(number)),
+            testbed.names(&[number]),
+        ))
     }
 
-    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn evidence(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let Some((number, _)) = &self.ballast else { return Ok(None) };
         let number = *number;
         let name = testbed.name(number);
 
         // A master can react to a full disk in three ways. First, it may exit.
         if let Some(process) = &mut testbed.cluster.fleet.masters[number].process
-            && let Some(exit) = process.ending()
+            && let Some(exit) = process.try_wait()
         {
             testbed.cluster.fleet.masters[number].process = None;
-            return Ok(Some(format!("{name} ended: {:?}", exit.said.last())));
+            return Ok(Some(format!("{name} ended: {:?}", exit.last_lines.last())));
         }
 
         // Second, it may log that it is waiting for free space.
         let process = testbed.cluster.fleet.masters[number].process.as_ref();
-        let log = process.map(|process| process.said()).unwrap_or_default();
+        let log = process.map(|process| process.read_log()).unwrap_or_default();
         if log.lines().last().is_some_and(|line| line.contains("waits for room")) {
             return Ok(Some(format!("{name} waits for room")));
         }
@@ -123,7 +126,8 @@ fn fill(data: &Path, ballast: &Path) -> anyhow::Result<()> {
     // The free space changes while the master writes, so repeat. Three rounds are enough.
     for _ in 0..3 {
         let volume = statvfs(data)?;
-        let free = volume.f_bavail.saturating_mul(volume.f_frsize).saturating_sub(LEFT_BYTES);
+        let free =
+            volume.f_bavail.saturating_mul(volume.f_frsize).saturating_sub(FULL_DISK_FREE_BYTES);
         if free > 0 && fallocate(&file, FallocateFlags::empty(), length, free).is_ok() {
             length += free;
         }
@@ -133,7 +137,7 @@ fn fill(data: &Path, ballast: &Path) -> anyhow::Result<()> {
 
 /// A nemesis that limits the leader's disk to [`SLOW_IOPS`] writes per second.
 #[derive(Default)]
-pub struct Slow {
+pub struct SlowDisk {
     /// The index of the affected master, the directory of its control group, and its device as
     /// `major:minor`.
     throttled: Option<(usize, PathBuf, String)>,
@@ -141,14 +145,14 @@ pub struct Slow {
 }
 
 #[async_trait]
-impl Nemesis for Slow {
+impl Nemesis for SlowDisk {
     fn name(&self) -> &'static str {
         "slow disk"
     }
 
-    fn possible(&self, testbed: &Testbed) -> Result<(), Absent> {
+    fn check_supported(&self, testbed: &Testbed) -> Result<(), MissingPrerequisite> {
         if !Path::new(CONTROLLER).join("blkio.throttle.write_iops_device").exists() {
-            return Err(Absent(format!(
+            return Err(MissingPrerequisite(format!(
                 "slow disk: {CONTROLLER} has no throttle (cgroup v1, blkio)"
             )));
         }
@@ -156,7 +160,7 @@ impl Nemesis for Slow {
         if testbed.disks.is_some() {
             Ok(())
         } else {
-            Err(Absent("slow disk: no disks of their own in this run".into()))
+            Err(MissingPrerequisite("slow disk: no disks of their own in this run".into()))
         }
     }
 
@@ -164,8 +168,8 @@ impl Nemesis for Slow {
         2_000..4_000
     }
 
-    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
-        let number = testbed.draw(1, true).await[0];
+    async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
+        let number = testbed.choose_masters(1, true).await[0];
         let name = testbed.name(number);
 
         // Create a control group that throttles the master's device.
@@ -175,21 +179,21 @@ impl Nemesis for Slow {
         let device = stat(testbed.cluster.fleet.masters[number].data())?.st_dev;
         let device = format!("{}:{}", major(device), minor(device));
         self.throttled = Some((number, group.clone(), device.clone()));
-        testbed.harm();
+        testbed.mark_fault_start();
         throttle(&group, &device, SLOW_IOPS)?;
 
         // Move the master into the group. The variable makes a restarted master enter it too.
         let process = testbed.cluster.fleet.masters[number].process.as_ref().context("it runs")?;
         fs::write(group.join("cgroup.procs"), process.id().to_string())?;
         let variables = &mut testbed.cluster.fleet.masters[number].environment;
-        variables.insert(GROUP_VARIABLE.into(), group.display().to_string());
-        Ok(Made::new(
+        variables.insert(CGROUP_VARIABLE_NAME.into(), group.display().to_string());
+        Ok(InjectedFault::new(
             format!("slow disk: {name}, {SLOW_IOPS} writes a second"),
             testbed.names(&[number]),
         ))
     }
 
-    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn evidence(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let Some((number, group, _)) = &self.throttled else { return Ok(None) };
 
         // Time four synced writes from a shell in the same control group.
@@ -215,7 +219,7 @@ impl Nemesis for Slow {
         let Some((number, group, device)) = self.throttled.take() else { return Ok(()) };
         throttle(&group, &device, 0)?;
         let master = &mut testbed.cluster.fleet.masters[number];
-        master.environment.remove(GROUP_VARIABLE);
+        master.environment.remove(CGROUP_VARIABLE_NAME);
         if let Some(process) = &master.process {
             fs::write(Path::new(CONTROLLER).join("cgroup.procs"), process.id().to_string())?;
         }
@@ -226,7 +230,7 @@ impl Nemesis for Slow {
     }
 }
 
-impl Drop for Slow {
+impl Drop for SlowDisk {
     fn drop(&mut self) {
         if let Some((_, group, device)) = &self.throttled {
             // Control groups outlive namespaces.

@@ -1,7 +1,7 @@
 //! Nemeses that kill processes with SIGKILL: the leader, a follower, a minority or a majority of
 //! the masters, all masters, or a minion.
 
-use super::{Made, Nemesis};
+use super::{InjectedFault, Nemesis};
 use crate::real::testbed::{Member, Testbed};
 use async_trait::async_trait;
 use saltern_lab::fleet::process::{Process, kill_all_of};
@@ -9,7 +9,7 @@ use std::ops::Range;
 
 /// The group of masters that a fault targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Who {
+pub enum VictimGroup {
     /// The current leader.
     Leader,
     /// One master that is not the leader.
@@ -22,10 +22,10 @@ pub enum Who {
     All,
 }
 
-impl Who {
+impl VictimGroup {
     /// Returns the size of this group in a cluster of `masters` masters, and whether it includes
     /// the leader.
-    pub fn of(self, masters: usize) -> (usize, bool) {
+    pub fn size_and_leader(self, masters: usize) -> (usize, bool) {
         match self {
             Self::Leader => (1, true),
             Self::Follower => (1, false),
@@ -36,7 +36,7 @@ impl Who {
     }
 
     /// Returns the name of this group for use in messages.
-    pub fn word(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Self::Leader => "the leader",
             Self::Follower => "a follower",
@@ -50,7 +50,7 @@ impl Who {
 /// A nemesis that kills masters with SIGKILL and restarts them when it heals.
 pub struct Kill {
     /// The groups of masters to cycle through.
-    whom: Vec<Who>,
+    groups: Vec<VictimGroup>,
     hold_ms: Range<u64>,
     /// The number of faults so far, which selects the next group.
     next: usize,
@@ -61,8 +61,8 @@ pub struct Kill {
 impl Kill {
     /// Creates a nemesis that kills each of `groups` in turn, and leaves the masters down for a
     /// random time in `hold_ms`.
-    pub fn new(groups: &[Who], hold_ms: Range<u64>) -> Self {
-        Self { whom: groups.to_vec(), hold_ms, next: 0, dead: Vec::new() }
+    pub fn new(groups: &[VictimGroup], hold_ms: Range<u64>) -> Self {
+        Self { groups: groups.to_vec(), hold_ms, next: 0, dead: Vec::new() }
     }
 }
 
@@ -76,18 +76,21 @@ impl Nemesis for Kill {
         self.hold_ms.clone()
     }
 
-    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
-        let group = self.whom[self.next % self.whom.len()];
+    async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
+        let group = self.groups[self.next % self.groups.len()];
         self.next += 1;
-        let (count, with_leader) = group.of(testbed.masters());
+        let (count, with_leader) = group.size_and_leader(testbed.masters());
 
         // Wait for a leader if it is to be killed. Availability gaps after a leader's death have
         // their own limits, so the victim must really be the leader.
-        let leader =
-            if with_leader { Some(testbed.leader_soon().await?) } else { testbed.leader().await };
-        let victims = testbed.draw_beside(leader, count, with_leader);
+        let leader = if with_leader {
+            Some(testbed.wait_for_leader().await?)
+        } else {
+            testbed.leader().await
+        };
+        let victims = testbed.choose_masters_given_leader(leader, count, with_leader);
         if 2 * victims.len() >= testbed.masters() {
-            testbed.apart.mark(0..testbed.masters());
+            testbed.isolated.mark(0..testbed.masters());
         }
 
         // A kill counts only if the process was running and its exit was awaited.
@@ -99,10 +102,10 @@ impl Nemesis for Kill {
         }
 
         let names = testbed.names(&victims);
-        Ok(Made::new(format!("kill {}: {names:?}", group.word()), names))
+        Ok(InjectedFault::new(format!("kill {}: {names:?}", group.description()), names))
     }
 
-    async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn evidence(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         Ok((!self.dead.is_empty()).then(|| format!("{} processes ended", self.dead.len())))
     }
 
@@ -136,16 +139,19 @@ impl Nemesis for KillMinion {
         if self.with_jobs { "minion's machine" } else { "minion's agent" }
     }
 
-    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
-        let victim = Member::Minion(testbed.pick(0..testbed.wanted.workers));
+    async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
+        let victim = Member::Minion(testbed.pick(0..testbed.layout.workers));
         self.died = testbed.process(victim).take().map(Process::kill).is_some();
         if self.with_jobs {
             kill_all_of(&testbed.dir.join(victim.to_string()));
         }
-        Ok(Made::new(format!("death of a {}: {victim}", self.name()), [victim.to_string()].into()))
+        Ok(InjectedFault::new(
+            format!("death of a {}: {victim}", self.name()),
+            [victim.to_string()].into(),
+        ))
     }
 
-    async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn evidence(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         Ok(self.died.then(|| "its process ended".into()))
     }
 

@@ -1,10 +1,10 @@
 //! Leadership transfers, requested through the API while the cluster is under load.
 
-use super::{Made, Nemesis};
+use super::{InjectedFault, Nemesis};
 use crate::real::testbed::{CHANGE_TIMEOUT, Testbed};
 use anyhow::Context;
 use async_trait::async_trait;
-use saltern_wire::api::member::{TransferAnswer, TransferRequest};
+use saltern_wire::api::member::{TransferRequest, TransferResponse};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -12,19 +12,19 @@ use std::time::Duration;
 const TRIES: usize = 5;
 
 /// The pause between two transfer requests.
-const AGAIN: Duration = Duration::from_millis(300);
+const RETRY_PAUSE: Duration = Duration::from_millis(300);
 
 /// A nemesis that transfers the leadership to a random follower.
 #[derive(Default)]
-pub struct Lead {
+pub struct LeaderTransfer {
     /// The index of the leader before the last transfer request.
-    from: Option<usize>,
+    old_leader: Option<usize>,
     /// The response to the last transfer request, or `None` if it failed or timed out.
-    answer: Option<TransferAnswer>,
+    response: Option<TransferResponse>,
 }
 
 #[async_trait]
-impl Nemesis for Lead {
+impl Nemesis for LeaderTransfer {
     fn name(&self) -> &'static str {
         "lead"
     }
@@ -33,41 +33,42 @@ impl Nemesis for Lead {
         100..800
     }
 
-    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
+    async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
         let mut last_fault = None;
         for _ in 0..TRIES {
-            let from = testbed.leader_soon().await?;
-            let to = testbed.follower().await;
+            let from = testbed.wait_for_leader().await?;
+            let to = testbed.choose_follower().await;
             let name = testbed.name(to);
             let request = TransferRequest { to: Some(name.clone()), dry_run: false };
 
-            testbed.harm();
+            testbed.mark_fault_start();
             let mut client = testbed.client();
-            let pending = client.post::<_, TransferAnswer>("/v1/cluster/transfer-leader", &request);
+            let pending =
+                client.post::<_, TransferResponse>("/v1/cluster/transfer-leader", &request);
             let response =
                 tokio::time::timeout(CHANGE_TIMEOUT, pending).await.ok().and_then(Result::ok);
-            self.from = Some(from);
-            self.answer = response.map(|response| response.value);
+            self.old_leader = Some(from);
+            self.response = response.map(|response| response.value);
 
             let description =
                 format!("leadership handed over: from {} to {name}", testbed.name(from));
-            last_fault = Some(Made::new(description, testbed.names(&[from])));
-            if self.answer.as_ref().is_some_and(|response| response.changed) {
+            last_fault = Some(InjectedFault::new(description, testbed.names(&[from])));
+            if self.response.as_ref().is_some_and(|response| response.changed) {
                 break;
             }
 
             // The transfer is refused if the chosen follower lags or has just restarted. Try again,
             // possibly with another follower.
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
 
         last_fault.context("it was asked for at least once")
     }
 
-    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn evidence(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let Some(leader) = testbed.leader().await else { return Ok(None) };
-        let transfer = self.answer.as_ref().filter(|response| response.changed);
-        if Some(leader) == self.from && transfer.is_none() {
+        let transfer = self.response.as_ref().filter(|response| response.changed);
+        if Some(leader) == self.old_leader && transfer.is_none() {
             return Ok(None);
         }
 

@@ -1,8 +1,8 @@
 //! Membership changes. A master is either demoted and promoted again, or removed permanently and
 //! replaced by a new master with the same name.
 
-use super::roll::change;
-use super::{Made, Nemesis};
+use super::roll::change_membership;
+use super::{InjectedFault, Nemesis};
 use crate::real::testbed::{Testbed, UP_TIMEOUT};
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
@@ -20,11 +20,11 @@ pub struct Membership {
     /// The number of faults so far, which selects the next kind of change.
     next: usize,
     /// The change that has not been healed yet.
-    struck: Option<Struck>,
+    active_change: Option<ActiveMemberChange>,
 }
 
 /// A removal or demotion of a master that has not been undone yet.
-struct Struck {
+struct ActiveMemberChange {
     /// The index of the master in the testbed.
     number: usize,
     /// Whether the master was removed rather than demoted.
@@ -32,7 +32,7 @@ struct Struck {
     /// The master's Raft id before the change.
     id: MasterId,
     /// The evidence that the change took effect, if there is any.
-    seen: Option<String>,
+    evidence: Option<String>,
 }
 
 #[async_trait]
@@ -45,33 +45,38 @@ impl Nemesis for Membership {
         300..1_500
     }
 
-    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
+    async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
         let removed = self.next.is_multiple_of(2);
 
         // The leader is removed every fourth time.
         let with_leader = self.next % 4 == 2;
         self.next += 1;
-        let number = testbed.draw(1, with_leader).await[0];
+        let number = testbed.choose_masters(1, with_leader).await[0];
         let id = id_of(testbed, number).await?;
-        testbed.harm();
+        testbed.mark_fault_start();
         let evidence =
             if removed { remove(testbed, number).await? } else { demote(testbed, number).await? };
-        self.struck = Some(Struck { number, removed, id, seen: evidence });
+        self.active_change = Some(ActiveMemberChange { number, removed, id, evidence });
         let verb = if removed { "removed" } else { "demoted" };
-        Ok(Made::new(format!("member {verb}: {}", testbed.name(number)), testbed.names(&[number])))
+        Ok(InjectedFault::new(
+            format!("member {verb}: {}", testbed.name(number)),
+            testbed.names(&[number]),
+        ))
     }
 
-    async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
-        Ok(self.struck.as_ref().and_then(|active| active.seen.clone()))
+    async fn evidence(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+        Ok(self.active_change.as_ref().and_then(|active| active.evidence.clone()))
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
-        let Some(Struck { number, removed, id, .. }) = self.struck.take() else { return Ok(()) };
+        let Some(ActiveMemberChange { number, removed, id, .. }) = self.active_change.take() else {
+            return Ok(());
+        };
         if !removed {
-            return change(testbed, MemberChange::Promote, number).await;
+            return change_membership(testbed, MemberChange::Promote, number).await;
         }
 
-        join_anew(testbed, number).await?;
+        wipe_and_join(testbed, number).await?;
         testbed.cluster.wait_for_serving(number, UP_TIMEOUT).await?;
         testbed.wait_for_voters().await?;
         let new_id = id_of(testbed, number).await?;
@@ -106,7 +111,7 @@ pub async fn id_of(testbed: &Testbed, number: usize) -> anyhow::Result<MasterId>
 /// Demotes a master to a learner. Returns a description of the evidence if another master then
 /// lists it as a learner.
 async fn demote(testbed: &mut Testbed, number: usize) -> anyhow::Result<Option<String>> {
-    change(testbed, MemberChange::Demote, number).await?;
+    change_membership(testbed, MemberChange::Demote, number).await?;
     let name = testbed.name(number);
     let witness =
         testbed.running().into_iter().find(|other| *other != number).context("another one runs")?;
@@ -123,7 +128,7 @@ async fn demote(testbed: &mut Testbed, number: usize) -> anyhow::Result<Option<S
 ///
 /// Fails if the master was not running, or if the removal or the exit takes too long.
 pub async fn remove(testbed: &mut Testbed, number: usize) -> anyhow::Result<Option<String>> {
-    change(testbed, MemberChange::Remove, number).await?;
+    change_membership(testbed, MemberChange::Remove, number).await?;
     let name = testbed.name(number);
     let process = testbed.cluster.fleet.masters[number].process.as_mut().context("it ran")?;
     let exit = process
@@ -140,15 +145,15 @@ pub async fn remove(testbed: &mut Testbed, number: usize) -> anyhow::Result<Opti
 ///
 /// Fails if the data cannot be deleted, no join token can be obtained, or the join or the start
 /// fails.
-pub async fn join_anew(testbed: &mut Testbed, number: usize) -> anyhow::Result<()> {
-    empty(&testbed.cluster.fleet.masters[number].data())?;
-    let token = token(testbed).await?;
+pub async fn wipe_and_join(testbed: &mut Testbed, number: usize) -> anyhow::Result<()> {
+    delete_contents(&testbed.cluster.fleet.masters[number].data())?;
+    let token = request_join_token(testbed).await?;
     testbed.cluster.fleet.join(number, &token)?;
     testbed.start(number)
 }
 
 /// Requests a single-use join token from any running master, retrying until [`UP_TIMEOUT`].
-async fn token(testbed: &Testbed) -> anyhow::Result<String> {
+async fn request_join_token(testbed: &Testbed) -> anyhow::Result<String> {
     use saltern_wire::api::{JoinTokenRequest, JoinTokenView};
 
     let request = JoinTokenRequest { ttl_ms: 600_000, uses: 1 };
@@ -164,7 +169,7 @@ async fn token(testbed: &Testbed) -> anyhow::Result<String> {
 /// Deletes the contents of `dir` but not the directory itself, which may be a mount point.
 ///
 /// Fails if an entry cannot be listed or deleted.
-pub fn empty(dir: &Path) -> anyhow::Result<()> {
+pub fn delete_contents(dir: &Path) -> anyhow::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() { std::fs::remove_dir_all(&path)? } else { std::fs::remove_file(&path)? }

@@ -46,7 +46,7 @@ pub mod snapshot;
 pub mod storm;
 pub mod usurp;
 
-use super::inside::Absent;
+use super::inside::MissingPrerequisite;
 use super::testbed::Testbed;
 use async_trait::async_trait;
 use std::collections::BTreeSet;
@@ -54,18 +54,18 @@ use std::ops::Range;
 
 /// A description of a fault that a nemesis has injected, for the history of the run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Made {
+pub struct InjectedFault {
     /// The fault, described for a human reader.
-    pub words: String,
+    pub description: String,
     /// The names of the masters and minions whose processes, jobs or sessions the fault may have
     /// affected.
     pub victims: BTreeSet<String>,
 }
 
-impl Made {
+impl InjectedFault {
     /// Creates the record of a fault that affected the masters and minions named in `victims`.
     pub fn new(description: impl Into<String>, victims: BTreeSet<String>) -> Self {
-        Self { words: description.into(), victims }
+        Self { description: description.into(), victims }
     }
 }
 
@@ -79,7 +79,7 @@ pub trait Nemesis: Send {
     /// Checks that this machine and testbed can produce the fault.
     ///
     /// Fails with the name of the missing feature if they cannot.
-    fn possible(&self, _testbed: &Testbed) -> Result<(), Absent> {
+    fn check_supported(&self, _testbed: &Testbed) -> Result<(), MissingPrerequisite> {
         Ok(())
     }
 
@@ -91,13 +91,13 @@ pub trait Nemesis: Send {
     /// Injects the fault and returns a description of it.
     ///
     /// Fails if the fault cannot be injected.
-    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made>;
+    async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault>;
 
     /// Returns a description of the evidence that the fault really happened, or `None` if there is
     /// no evidence yet.
     ///
     /// Fails if the testbed cannot be inspected.
-    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>>;
+    async fn evidence(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>>;
 
     /// Undoes the fault. The caller starts any masters that are still stopped afterwards.
     ///

@@ -1,15 +1,15 @@
 //! Network partitions. Until the fault is healed, packets between some hosts are dropped, lost at
 //! random, or rejected with TCP resets.
 
-use super::{Made, Nemesis};
-use crate::real::net::grudge::{Grudge, Shape};
+use super::{InjectedFault, Nemesis};
+use crate::real::net::grudge::{Grudge, PartitionShape};
 use crate::real::testbed::Testbed;
 use async_trait::async_trait;
 use std::ops::Range;
 
 /// A nemesis that cycles through a list of partition shapes.
 pub struct Partition {
-    shapes: Vec<Shape>,
+    shapes: Vec<PartitionShape>,
     /// The position of the next shape in the cycle.
     next: usize,
     /// The network's count of dropped packets before the current fault.
@@ -20,13 +20,13 @@ pub struct Partition {
 impl Partition {
     /// Creates a nemesis that uses each of `shapes` in turn, and holds each partition for a random
     /// time in `hold_ms`.
-    pub fn new(shapes: &[Shape], hold_ms: Range<u64>) -> Self {
+    pub fn new(shapes: &[PartitionShape], hold_ms: Range<u64>) -> Self {
         Self { shapes: shapes.to_vec(), next: 0, dropped_before: 0, hold_ms }
     }
 
     /// Creates a nemesis that cycles through all partition shapes.
     pub fn every() -> Self {
-        Self::new(&Shape::ALL, 1_500..6_000)
+        Self::new(&PartitionShape::ALL, 1_500..6_000)
     }
 }
 
@@ -40,7 +40,7 @@ impl Nemesis for Partition {
         self.hold_ms.clone()
     }
 
-    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
+    async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
         // Start at a random shape, so that short runs with different seeds test different shapes.
         if self.next == 0 {
             self.next = testbed.pick(0..self.shapes.len());
@@ -50,29 +50,29 @@ impl Nemesis for Partition {
         self.next += 1;
 
         // Turn the shape into a grudge, which lists the links to block.
-        let leader = testbed.leader_soon().await?;
+        let leader = testbed.wait_for_leader().await?;
         let masters: Vec<usize> = (0..testbed.masters()).collect();
         let others = testbed.net.others();
         let mut grudge = shape.grudge(&masters, leader, &others, &mut testbed.rng);
-        if grudge.is_none() {
+        if grudge.is_empty() {
             // The shape does not fit this cluster (a ring needs more than three masters), so
             // isolate a single master instead.
-            grudge = Shape::Alone.grudge(&masters, leader, &others, &mut testbed.rng);
+            grudge = PartitionShape::Alone.grudge(&masters, leader, &others, &mut testbed.rng);
         }
 
         self.dropped_before = testbed.net.dropped()?;
-        let isolated = apply(testbed, &grudge)?;
+        let isolated = apply_partition(testbed, &grudge)?;
         let description = format!(
             "partition {}: {} leads, kept from a majority {:?}",
-            shape.word(),
+            shape.name(),
             testbed.name(leader),
             testbed.names(&isolated)
         );
 
-        Ok(Made::new(description, testbed.names(&isolated)))
+        Ok(InjectedFault::new(description, testbed.names(&isolated)))
     }
 
-    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn evidence(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let dropped = testbed.net.dropped()?.saturating_sub(self.dropped_before);
         Ok((dropped > 0).then(|| format!("{dropped} packets were kept from their receivers")))
     }
@@ -88,10 +88,11 @@ impl Nemesis for Partition {
 /// are marked as isolated before any link is blocked.
 ///
 /// Fails if the network rules cannot be changed.
-pub fn apply(testbed: &mut Testbed, grudge: &Grudge) -> anyhow::Result<Vec<usize>> {
-    let isolated: Vec<usize> = testbed.net.doubtful(grudge).into_iter().collect();
-    testbed.apart.mark(isolated.iter().copied());
-    testbed.harm();
+pub fn apply_partition(testbed: &mut Testbed, grudge: &Grudge) -> anyhow::Result<Vec<usize>> {
+    let isolated: Vec<usize> =
+        testbed.net.masters_possibly_without_leader(grudge).into_iter().collect();
+    testbed.isolated.mark(isolated.iter().copied());
+    testbed.mark_fault_start();
     testbed.net.apply(grudge)?;
     Ok(isolated)
 }

@@ -5,9 +5,9 @@
 //! pause before the wipe until the survivor has every entry. With that precaution, every
 //! acknowledged write must survive.
 
-use super::member::{empty, join_anew};
-use super::{Made, Nemesis};
-use crate::real::said;
+use super::member::{delete_contents, wipe_and_join};
+use super::{InjectedFault, Nemesis};
+use crate::real::describe_output;
 use crate::real::testbed::{Testbed, UP_TIMEOUT};
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
@@ -17,19 +17,19 @@ use std::time::Duration;
 
 /// The maximum time for clients to finish their current operations, and for the survivor to catch
 /// up.
-const REST_TIMEOUT: Duration = Duration::from_secs(20);
+const QUIESCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A nemesis that wipes all masters but one and recovers the cluster from that survivor.
 #[derive(Default)]
-pub struct Quorum {
+pub struct QuorumLoss {
     /// The index of the master that keeps its data.
     survivor: Option<usize>,
     /// The evidence that the survivor recovered the cluster, if it did.
-    seen: Option<String>,
+    evidence: Option<String>,
 }
 
 #[async_trait]
-impl Nemesis for Quorum {
+impl Nemesis for QuorumLoss {
     fn name(&self) -> &'static str {
         "quorum"
     }
@@ -38,15 +38,15 @@ impl Nemesis for Quorum {
         50..200
     }
 
-    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
-        let survivor = testbed.follower().await;
+    async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
+        let survivor = testbed.choose_follower().await;
         self.survivor = Some(survivor);
-        testbed.apart.mark(0..testbed.masters());
+        testbed.isolated.mark(0..testbed.masters());
 
         // Pause the clients, and let the survivor catch up so that no acknowledged write is lost.
-        let clients_paused = testbed.site.rest_all(REST_TIMEOUT).await;
+        let clients_paused = testbed.site.pause_clients(QUIESCE_TIMEOUT).await;
         ensure!(clients_paused.is_some(), "clients do not come to rest");
-        holds_everything(testbed, survivor).await?;
+        wait_until_caught_up(testbed, survivor).await?;
 
         // Kill all masters, and wipe all but the survivor.
         let wiped: Vec<usize> =
@@ -56,12 +56,12 @@ impl Nemesis for Quorum {
         }
 
         for number in &wiped {
-            empty(&testbed.cluster.fleet.masters[*number].data())?;
+            delete_contents(&testbed.cluster.fleet.masters[*number].data())?;
         }
 
         // Recover as an operator would. `recover apply` needs the cluster id that the plan reports.
-        let planned = testbed.command(survivor, &["recover", "plan"])?;
-        ensure!(planned.status.success(), "{}", said(&planned));
+        let planned = testbed.run_master_command(survivor, &["recover", "plan"])?;
+        ensure!(planned.status.success(), "{}", describe_output(&planned));
         let plan = String::from_utf8_lossy(&planned.stdout).into_owned();
         let report = plan
             .lines()
@@ -69,17 +69,17 @@ impl Nemesis for Quorum {
             .context("there is a report")?;
         let report: Value = serde_json::from_str(report)?;
         let cluster = report["cluster"].as_str().context("it names the cluster")?.to_owned();
-        let root_key = testbed.cluster.fleet.root_key();
+        let root_key = testbed.cluster.fleet.root_key_arguments();
         let mut args = vec!["recover", "apply", "--confirm", cluster.as_str()];
         args.extend(root_key.iter().map(String::as_str));
-        let applied = testbed.command(survivor, &args)?;
-        ensure!(applied.status.success(), "{}", said(&applied));
+        let applied = testbed.run_master_command(survivor, &args)?;
+        ensure!(applied.status.success(), "{}", describe_output(&applied));
 
         // The survivor must now serve alone, in a later generation. Then the clients may resume.
         testbed.start(survivor)?;
         let status = testbed.cluster.wait_for_serving(survivor, UP_TIMEOUT).await?;
         let generation = status.master_list.0;
-        self.seen = (generation > 1)
+        self.evidence = (generation > 1)
             .then(|| format!("{} serves alone in generation {generation}", testbed.name(survivor)));
         drop(clients_paused);
 
@@ -88,18 +88,21 @@ impl Nemesis for Quorum {
             wiped.len(),
             testbed.name(survivor)
         );
-        Ok(Made::new(description, testbed.names(&(0..testbed.masters()).collect::<Vec<_>>())))
+        Ok(InjectedFault::new(
+            description,
+            testbed.names(&(0..testbed.masters()).collect::<Vec<_>>()),
+        ))
     }
 
-    async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
-        Ok(self.seen.clone())
+    async fn evidence(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+        Ok(self.evidence.clone())
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
         let Some(survivor) = self.survivor.take() else { return Ok(()) };
         for number in (0..testbed.masters()).filter(|number| *number != survivor) {
             if testbed.cluster.fleet.masters[number].process.is_none() {
-                join_anew(testbed, number).await.with_context(|| testbed.name(number))?;
+                wipe_and_join(testbed, number).await.with_context(|| testbed.name(number))?;
                 testbed.cluster.wait_for_serving(number, UP_TIMEOUT).await?;
             }
         }
@@ -111,8 +114,8 @@ impl Nemesis for Quorum {
 /// reflects.
 ///
 /// Fails if that takes longer than [`QUIESCE_TIMEOUT`].
-async fn holds_everything(testbed: &Testbed, survivor: usize) -> anyhow::Result<()> {
-    let deadline = testbed.site.now() + REST_TIMEOUT;
+async fn wait_until_caught_up(testbed: &Testbed, survivor: usize) -> anyhow::Result<()> {
+    let deadline = testbed.site.now() + QUIESCE_TIMEOUT;
     loop {
         let mut newest = 0;
         for number in testbed.running() {

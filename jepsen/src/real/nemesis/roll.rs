@@ -1,28 +1,28 @@
 //! Rolling restarts. One master after another is drained, stopped with SIGTERM, restarted, and
 //! undrained so that it accepts minions again.
 
-use super::{Made, Nemesis};
+use super::{InjectedFault, Nemesis};
 use crate::real::testbed::{CHANGE_TIMEOUT, Testbed, UP_TIMEOUT};
 use anyhow::Context;
 use async_trait::async_trait;
-use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest};
+use saltern_wire::api::member::{MemberChange, MemberRequest, MemberResponse};
 use std::ops::Range;
 use std::time::Duration;
 
 /// The pause between two requests while a membership change is incomplete.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A nemesis that drains and gracefully restarts each master in turn.
 #[derive(Default)]
-pub struct Roll {
+pub struct RollingRestart {
     /// The number of faults so far, which selects the next master.
     next: usize,
     /// The index of the drained master, and its exit code if it exited normally.
-    ended: Option<(usize, Option<i32>)>,
+    stopped: Option<(usize, Option<i32>)>,
 }
 
 #[async_trait]
-impl Nemesis for Roll {
+impl Nemesis for RollingRestart {
     fn name(&self) -> &'static str {
         "roll"
     }
@@ -31,32 +31,32 @@ impl Nemesis for Roll {
         50..300
     }
 
-    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
+    async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
         let number = self.next % testbed.masters();
         self.next += 1;
-        testbed.harm();
-        change(testbed, MemberChange::Drain, number).await?;
+        testbed.mark_fault_start();
+        change_membership(testbed, MemberChange::Drain, number).await?;
         let process = testbed.cluster.fleet.masters[number].process.as_mut().context("it runs")?;
         process.terminate();
         let exit = process.wait(UP_TIMEOUT).await;
         testbed.cluster.fleet.masters[number].process = None;
-        self.ended = Some((number, exit.and_then(|exit| exit.status.code())));
+        self.stopped = Some((number, exit.and_then(|exit| exit.status.code())));
         let names = testbed.names(&[number]);
-        Ok(Made::new(format!("drained and restarted: {}", testbed.name(number)), names))
+        Ok(InjectedFault::new(format!("drained and restarted: {}", testbed.name(number)), names))
     }
 
-    async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn evidence(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         Ok(self
-            .ended
+            .stopped
             .filter(|(_, code)| *code == Some(0))
             .map(|_| "it was drained and ended with 0".into()))
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
-        let Some((number, _)) = self.ended.take() else { return Ok(()) };
+        let Some((number, _)) = self.stopped.take() else { return Ok(()) };
         testbed.start(number)?;
         testbed.cluster.wait_for_serving(number, UP_TIMEOUT).await?;
-        change(testbed, MemberChange::Undrain, number).await
+        change_membership(testbed, MemberChange::Undrain, number).await
     }
 }
 
@@ -64,7 +64,11 @@ impl Nemesis for Roll {
 /// reports it as complete.
 ///
 /// Fails if the change is not complete after twice [`UP_TIMEOUT`].
-pub async fn change(testbed: &Testbed, change: MemberChange, number: usize) -> anyhow::Result<()> {
+pub async fn change_membership(
+    testbed: &Testbed,
+    change: MemberChange,
+    number: usize,
+) -> anyhow::Result<()> {
     let name = testbed.name(number);
     let request = MemberRequest { change, master: name.clone(), master_list: None, dry_run: false };
     let deadline = testbed.site.now() + 2 * UP_TIMEOUT;
@@ -72,14 +76,14 @@ pub async fn change(testbed: &Testbed, change: MemberChange, number: usize) -> a
     while testbed.site.now() < deadline {
         // Do not send the request to the affected master, which may be about to leave.
         let mut client = testbed.client_without(&[number]);
-        let pending = client.post::<_, MemberAnswer>("/v1/cluster/members", &request);
+        let pending = client.post::<_, MemberResponse>("/v1/cluster/members", &request);
         match tokio::time::timeout(CHANGE_TIMEOUT, pending).await {
             Ok(Ok(response)) if response.value.complete => return Ok(()),
             Ok(Ok(response)) => last_result = format!("{:?}", response.value.waits_for),
             Ok(Err(error)) => last_result = error.to_string(),
             Err(_) => last_result = "no answer".into(),
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 
     anyhow::bail!("{change} {name} takes too long; last seen: {last_result}")

@@ -1,7 +1,7 @@
 //! Snapshot transfer under load. A master stays offline until the others have purged the log
 //! entries that it lacks, so that it can catch up only by installing a snapshot.
 
-use super::{Made, Nemesis};
+use super::{InjectedFault, Nemesis};
 use crate::real::testbed::{Testbed, UP_TIMEOUT};
 use async_trait::async_trait;
 use std::ops::Range;
@@ -15,25 +15,25 @@ const BEHIND_TIMEOUT: Duration = Duration::from_secs(25);
 const INSTALLED: &str = "installed a snapshot";
 
 /// A nemesis that keeps a follower offline until it needs a snapshot to catch up.
-pub struct Behind {
+pub struct LaggingFollower {
     /// The number of log entries that the follower must miss.
     entries: u64,
     /// The index of the follower while it is offline.
-    away: Option<usize>,
+    offline: Option<usize>,
     /// The index of the follower after its restart.
-    back: Option<usize>,
+    restarted: Option<usize>,
 }
 
-impl Behind {
+impl LaggingFollower {
     /// Creates a nemesis that keeps a follower offline while the others append `entries` log
     /// entries.
     pub fn new(entries: u64) -> Self {
-        Self { entries, away: None, back: None }
+        Self { entries, offline: None, restarted: None }
     }
 }
 
 #[async_trait]
-impl Nemesis for Behind {
+impl Nemesis for LaggingFollower {
     fn name(&self) -> &'static str {
         "snapshot"
     }
@@ -42,29 +42,30 @@ impl Nemesis for Behind {
         50..200
     }
 
-    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
-        let number = testbed.follower().await;
+    async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
+        let number = testbed.choose_follower().await;
         testbed.kill(number);
-        self.away = Some(number);
+        self.offline = Some(number);
 
         // Wait until the others have appended enough entries to purge those that the follower
         // lacks.
-        let start_index = last_log(testbed).await;
+        let start_index = highest_log_index(testbed).await;
         let deadline = testbed.site.now() + BEHIND_TIMEOUT;
-        while testbed.site.now() < deadline && last_log(testbed).await < start_index + self.entries
+        while testbed.site.now() < deadline
+            && highest_log_index(testbed).await < start_index + self.entries
         {
             tokio::time::sleep(Duration::from_millis(60)).await;
         }
 
         // Restart the follower under load. The leader may change during the snapshot transfer.
         testbed.start(number)?;
-        self.away = None;
-        self.back = Some(number);
+        self.offline = None;
+        self.restarted = Some(number);
 
         // A master that does not come up is reported by `Testbed::recover_all`.
         let _ = testbed.cluster.wait_for_serving(number, UP_TIMEOUT).await;
 
-        Ok(Made::new(
+        Ok(InjectedFault::new(
             format!(
                 "snapshot needed: {} was away for {} entries",
                 testbed.name(number),
@@ -74,16 +75,16 @@ impl Nemesis for Behind {
         ))
     }
 
-    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
-        let Some(number) = self.back else { return Ok(None) };
+    async fn evidence(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+        let Some(number) = self.restarted else { return Ok(None) };
         let process = testbed.cluster.fleet.masters[number].process.as_ref();
-        let installed = process.is_some_and(|process| process.said().contains(INSTALLED));
+        let installed = process.is_some_and(|process| process.read_log().contains(INSTALLED));
         Ok(installed.then(|| format!("{} {INSTALLED}", testbed.name(number))))
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
-        self.back = None;
-        if let Some(number) = self.away.take() {
+        self.restarted = None;
+        if let Some(number) = self.offline.take() {
             testbed.start(number)?;
         }
         Ok(())
@@ -92,7 +93,7 @@ impl Nemesis for Behind {
 
 /// Returns the highest log index that any running master reports for any member, or 0 if there is
 /// none.
-async fn last_log(testbed: &Testbed) -> u64 {
+async fn highest_log_index(testbed: &Testbed) -> u64 {
     let mut newest = 0;
     for number in testbed.running() {
         let status = testbed.status(number).await;

@@ -1,16 +1,16 @@
 //! Reconnect storms. The simulated minions of the swarm are cut off or restarted all at once, so
 //! that every master gets a flood of new sessions.
 
-use super::{Made, Nemesis};
-use crate::real::inside::Absent;
+use super::{InjectedFault, Nemesis};
+use crate::real::inside::MissingPrerequisite;
 use crate::real::testbed::Testbed;
 use anyhow::Context;
 use async_trait::async_trait;
-use saltern_wire::testing::swarm::Figures;
+use saltern_wire::testing::swarm::SwarmStats;
 use std::ops::Range;
 
 /// The commands that the nemesis sends to the swarm, in turn.
-const ORDERS: [&str; 3] = ["cut all", "restart 50%", "restart all"];
+const SWARM_COMMANDS: [&str; 3] = ["cut all", "restart 50%", "restart all"];
 
 /// A nemesis that makes many simulated minions reconnect at the same time.
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub struct Storm {
     /// The number of faults so far, which selects the next command.
     next: usize,
     /// The swarm's counters just before the current fault.
-    before: Figures,
+    before: SwarmStats,
 }
 
 #[async_trait]
@@ -27,11 +27,11 @@ impl Nemesis for Storm {
         "storm"
     }
 
-    fn possible(&self, testbed: &Testbed) -> Result<(), Absent> {
+    fn check_supported(&self, testbed: &Testbed) -> Result<(), MissingPrerequisite> {
         if testbed.swarm.is_some() {
             Ok(())
         } else {
-            Err(Absent("storm: no swarm in this run".into()))
+            Err(MissingPrerequisite("storm: no swarm in this run".into()))
         }
     }
 
@@ -39,17 +39,20 @@ impl Nemesis for Storm {
         1_000..2_500
     }
 
-    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
-        let command = ORDERS[self.next % ORDERS.len()];
+    async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
+        let command = SWARM_COMMANDS[self.next % SWARM_COMMANDS.len()];
         self.next += 1;
-        testbed.harm();
+        testbed.mark_fault_start();
         let swarm = testbed.swarm.as_mut().context("there is a swarm")?;
         self.before = swarm.figures().await?;
-        let result = swarm.order(command).await?;
-        Ok(Made::new(format!("storm: {command}, {} minions", result.minions), Default::default()))
+        let result = swarm.send_command(command).await?;
+        Ok(InjectedFault::new(
+            format!("storm: {command}, {} minions", result.minions),
+            Default::default(),
+        ))
     }
 
-    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn evidence(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let now = testbed.swarm.as_mut().context("there is a swarm")?.figures().await?;
         let dialled = now.dials.saturating_sub(self.before.dials);
         Ok((dialled > 0).then(|| format!("{dialled} sessions were dialled anew")))

@@ -16,9 +16,9 @@
 //! last readable entry as the end of its log, it would help elect a leader that overwrites the
 //! acknowledged entries.
 
-use super::corrupt::{Checked, Harm, check, rejoin};
-use super::partition::apply;
-use super::{Made, Nemesis};
+use super::corrupt::{DataCheck, DiskDamage, check, rejoin};
+use super::partition::apply_partition;
+use super::{InjectedFault, Nemesis};
 use crate::real::net::grudge::Grudge;
 use crate::real::testbed::Testbed;
 use async_trait::async_trait;
@@ -30,7 +30,7 @@ const LAG: Duration = Duration::from_millis(1_500);
 
 /// The pause after the killed masters are restarted, before the damaged master is rejoined. The
 /// nemesis does not wait for them to serve.
-const STEP: Duration = Duration::from_millis(500);
+const RESTART_PAUSE: Duration = Duration::from_millis(500);
 
 /// A nemesis that corrupts the log of a master, kills the other holders of its newest entries, and
 /// lets it form a majority with lagging masters. Each fault damages a different place in the log.
@@ -40,7 +40,7 @@ pub struct Usurp {
     dropped_before: u64,
     /// The index of the damaged master, a description of the damage, and the result of
     /// `saltern-master check`.
-    damaged: Option<(usize, String, Checked)>,
+    damaged: Option<(usize, String, DataCheck)>,
     /// The indexes of the killed masters of the leader's group.
     dead: Vec<usize>,
 }
@@ -55,12 +55,12 @@ impl Nemesis for Usurp {
         3_000..5_000
     }
 
-    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
-        testbed.leader_soon().await?;
+    async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
+        testbed.wait_for_leader().await?;
 
         // Split the masters into three groups. The leader comes first, so it is among those that
         // die.
-        let all = testbed.draw(testbed.masters(), true).await;
+        let all = testbed.choose_masters(testbed.masters(), true).await;
         let half = (all.len() - 1) / 2;
         let (dying, rest) = all.split_at(half);
         let damaged = rest[0];
@@ -70,18 +70,18 @@ impl Nemesis for Usurp {
         let others: Vec<usize> =
             dying.iter().copied().chain([damaged]).chain(testbed.net.others()).collect();
         self.dropped_before = testbed.net.dropped()?;
-        apply(testbed, &Grudge::apart(lagging, &others))?;
+        apply_partition(testbed, &Grudge::apart(lagging, &others))?;
         tokio::time::sleep(LAG).await;
 
         // Kill every master that holds these writes, and damage the log of one.
-        testbed.apart.mark(0..testbed.masters());
+        testbed.isolated.mark(0..testbed.masters());
         for number in dying.iter().chain([&damaged]) {
             testbed.kill(*number);
         }
 
         self.dead = dying.to_vec();
         let data = testbed.cluster.fleet.masters[damaged].data();
-        let damage = Harm::LogBit
+        let damage = DiskDamage::LogBit
             .apply(&data, &mut testbed.rng)?
             .unwrap_or_else(|| "nothing to damage".into());
         self.damaged = Some((damaged, damage.clone(), check(testbed, damaged)?));
@@ -92,14 +92,17 @@ impl Nemesis for Usurp {
         let description =
             format!("usurp: {}: {damage}; {:?} lag", testbed.name(damaged), testbed.names(lagging));
         let names = testbed.names(&all[..=half]);
-        Ok(Made::new(description, names))
+        Ok(InjectedFault::new(description, names))
     }
 
-    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn evidence(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let dropped = testbed.net.dropped()?.saturating_sub(self.dropped_before);
-        let Some((_, _, Checked { found, said, .. })) = &self.damaged else { return Ok(None) };
+        let Some((_, _, DataCheck { is_corrupt: found, complaint: said, .. })) = &self.damaged
+        else {
+            return Ok(None);
+        };
         // With a planted bug, `check` may miss the damage. The fault still counts.
-        let happened = dropped > 0 && (*found || testbed.wanted.planted.is_some());
+        let happened = dropped > 0 && (*found || testbed.layout.planted.is_some());
         Ok(happened.then(|| format!("{dropped} packets dropped; check: {}", said.trim())))
     }
 
@@ -109,9 +112,9 @@ impl Nemesis for Usurp {
             testbed.start(number)?;
         }
 
-        tokio::time::sleep(STEP).await;
+        tokio::time::sleep(RESTART_PAUSE).await;
         match self.damaged.take() {
-            Some((number, damage, report)) if report.found => {
+            Some((number, damage, report)) if report.is_corrupt => {
                 rejoin(testbed, number, &report, &damage).await
             }
             // `check` found nothing, so the master keeps serving, and the checkers verify its

@@ -10,14 +10,14 @@
 //! The run is divided into rounds of [`ELEMENTS_MAX`] elements, which keeps the lists short. A read
 //! that does not reach back to the start of its round is incomplete and is recorded as refused.
 
-use super::{Load, jobs, stream};
-use crate::real::site::{Outcome, Site, Written};
+use super::{WorkloadContext, jobs, stream};
+use crate::real::site::{ClientContext, OpOutcome, WriteOutcome};
 use parking_lot::Mutex;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use saltern_history::Op;
 use saltern_wire::LogicalTime;
-use saltern_wire::api::{JobPage, JobSummary, Submitted};
+use saltern_wire::api::{JobPage, JobSummary, SubmittedJob};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::task::JoinSet;
@@ -37,7 +37,7 @@ const LISTS: usize = 6;
 
 /// The number of jobs that one read requests. A page must hold all jobs of a round, including those
 /// of other workloads, and some from before the round.
-const PAGE: usize = 600;
+const PAGE_SIZE: usize = 600;
 
 /// The time by which the oldest job of a read must precede its round, in microseconds. Each master
 /// creates jids from its own view of the logical time, and these views can differ by the duration
@@ -58,11 +58,11 @@ struct Round {
     since: Option<LogicalTime>,
 }
 
-type Shared = Arc<Mutex<Round>>;
+type SharedRound = Arc<Mutex<Round>>;
 
 /// Spawns the appending and reading clients into `clients`.
-pub(super) fn start(load: &Load, clients: &mut JoinSet<()>) {
-    let round = Shared::default();
+pub(super) fn start(load: &WorkloadContext, clients: &mut JoinSet<()>) {
+    let round = SharedRound::default();
     for number in 0..APPENDERS {
         clients.spawn(append(load.clone(), number, Arc::clone(&round)));
     }
@@ -75,7 +75,7 @@ pub(super) fn start(load: &Load, clients: &mut JoinSet<()>) {
 /// current one is full.
 ///
 /// Returns `None` if a new round is needed but no master reports the cluster's logical time.
-async fn next(site: &Site, round: &Shared) -> Option<(u64, u64)> {
+async fn next_element(site: &ClientContext, round: &SharedRound) -> Option<(u64, u64)> {
     let full = {
         let round = round.lock();
         round.since.is_none() || round.elements >= ELEMENTS_MAX
@@ -110,44 +110,44 @@ async fn next(site: &Site, round: &Shared) -> Option<(u64, u64)> {
 
 /// Runs one appending client until the run stops. Each operation submits one job to between two and
 /// four of the minions that serve as lists.
-async fn append(load: Load, number: u64, round: Shared) {
+async fn append(load: WorkloadContext, number: u64, round: SharedRound) {
     let site = &load.site;
     let mut rng = site.rng(stream::APPEND + number);
     let process = format!("append-{}", number + 1);
     let all_lists: Vec<&String> = load.swarm.iter().take(LISTS).collect();
     while !site.stop.is_cancelled() && all_lists.len() > 1 {
-        let permit = site.turn().await;
-        if let Some((round, element)) = next(site, &round).await {
+        let permit = site.operation_permit().await;
+        if let Some((round, element)) = next_element(site, &round).await {
             let list_count = rng.random_range(2..=all_lists.len().min(4));
             let lists: BTreeSet<String> =
                 all_lists.sample(&mut rng, list_count).map(|list| (*list).clone()).collect();
-            let job = jobs::of(FUNCTION, token(round, element), &lists);
+            let job = jobs::job_request(FUNCTION, token(round, element), &lists);
             let started_at = site.now();
 
-            let (outcome, jid) = match site.write::<_, Submitted>(&mut rng, "/v1/jobs", &job).await
-            {
-                Written::Done(response) => {
-                    (Outcome::Done(response.revision.0), Some(response.value.jid.to_string()))
-                }
-                Written::Refused | Written::Denied => (Outcome::Refused, None),
-                Written::Unknown => (Outcome::Unknown, None),
-            };
+            let (outcome, jid) =
+                match site.write::<_, SubmittedJob>(&mut rng, "/v1/jobs", &job).await {
+                    WriteOutcome::Done(response) => {
+                        (OpOutcome::Done(response.revision.0), Some(response.value.jid.to_string()))
+                    }
+                    WriteOutcome::Refused | WriteOutcome::Denied => (OpOutcome::Refused, None),
+                    WriteOutcome::Unknown => (OpOutcome::Unknown, None),
+                };
             site.record(&process, Op::Append { round, element, lists, jid }, outcome, started_at);
         }
 
         drop(permit);
-        site.rest(&mut rng, 60..250).await;
+        site.sleep_random(&mut rng, 60..250).await;
     }
 }
 
 /// Runs one reading client until the run stops. Each operation reads the lists of the current round
 /// from a random master.
-async fn read(load: Load, number: u64, round: Shared) {
+async fn read(load: WorkloadContext, number: u64, round: SharedRound) {
     let site = &load.site;
     let mut rng = site.rng(stream::APPEND + APPENDERS + number);
     let process = format!("lists-{}", number + 1);
     while !site.stop.is_cancelled() {
-        let permit = site.turn().await;
+        let permit = site.operation_permit().await;
         let (round, since) = {
             let round = round.lock();
             (round.number, round.since)
@@ -156,27 +156,29 @@ async fn read(load: Load, number: u64, round: Shared) {
         if let Some(since) = since {
             let started_at = site.now();
             let mut client = site.client_of(rng.random_range(0..site.masters()));
-            let path = format!("/v1/jobs?limit={PAGE}");
+            let path = format!("/v1/jobs?limit={PAGE_SIZE}");
             let response = site.read(client.get::<JobPage>(&path, "consistent=true")).await;
 
             // A page that does not cover the whole round counts as a refused read.
-            let complete = response.filter(|response| reaches(&response.value, since));
+            let complete = response.filter(|response| covers_jobs_since(&response.value, since));
             let outcome = complete
                 .as_ref()
-                .map_or(Outcome::Refused, |response| Outcome::Done(response.revision.0));
+                .map_or(OpOutcome::Refused, |response| OpOutcome::Done(response.revision.0));
             let lists = complete
-                .map(|response| of(&response.value.jobs).remove(&round).unwrap_or_default())
+                .map(|response| {
+                    lists_by_round(&response.value.jobs).remove(&round).unwrap_or_default()
+                })
                 .unwrap_or_default();
             site.record(&process, Op::ReadLists { round, lists }, outcome, started_at);
         }
 
         drop(permit);
-        site.rest(&mut rng, 150..400).await;
+        site.sleep_random(&mut rng, 150..400).await;
     }
 }
 
 /// Returns whether `page` is certain to contain every job opened at or after `since`.
-fn reaches(page: &JobPage, since: LogicalTime) -> bool {
+fn covers_jobs_since(page: &JobPage, since: LogicalTime) -> bool {
     let oldest = page.jobs.last().map(|job| job.opened);
     page.next.is_none()
         || oldest.is_some_and(|oldest| {
@@ -199,7 +201,7 @@ fn element_of(job: &JobSummary) -> Option<(u64, u64)> {
 
 /// Reconstructs the append workload's lists from `jobs`. Returns a map from round to minion id to
 /// that minion's elements, in log order. Jobs of other workloads are ignored.
-pub fn of(jobs: &[JobSummary]) -> BTreeMap<u64, BTreeMap<String, Vec<u64>>> {
+pub fn lists_by_round(jobs: &[JobSummary]) -> BTreeMap<u64, BTreeMap<String, Vec<u64>>> {
     let mut appends: Vec<(LogicalTime, u64, u64, &str)> = Vec::new();
     for job in jobs {
         if let Some((round, element)) = element_of(job) {

@@ -1,34 +1,34 @@
 //! The event stream workload. One listener per master records the new jobs that each stream
 //! announced, from the moment it was opened until it ended.
 
-use super::Load;
-use crate::real::site::Outcome;
+use super::WorkloadContext;
+use crate::real::site::OpOutcome;
 use saltern_history::Op;
 use saltern_wire::event::Event;
 use std::time::Duration;
 
 /// The pause before a failed attempt to open a stream is repeated.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The timeout for opening a stream.
-const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum number of jobs in one history record. A longer stream continues in the next record.
 const JOBS_MAX: usize = 2_000;
 
 /// Listens to the event stream of master `number` until the run stops, and records the announced
 /// jobs in the history. Reopens the stream whenever it ends.
-pub(super) async fn run(load: Load, number: usize) {
+pub(super) async fn run(load: WorkloadContext, number: usize) {
     let site = &load.site;
     let process = format!("events-{}", number + 1);
     while !site.stop.is_cancelled() {
         let mut client = site.client_of(number);
         let opened =
-            tokio::time::timeout(BEGIN_TIMEOUT, client.events("/v1/events", "", None)).await;
+            tokio::time::timeout(OPEN_TIMEOUT, client.events("/v1/events", "", None)).await;
         let Ok(Ok(mut events)) = opened else {
             tokio::select! {
                 () = site.stop.cancelled() => return,
-                () = tokio::time::sleep(AGAIN) => continue,
+                () = tokio::time::sleep(RETRY_PAUSE) => continue,
             }
         };
 
@@ -57,16 +57,16 @@ pub(super) async fn run(load: Load, number: usize) {
 
             if jobs.len() >= JOBS_MAX {
                 let op = Op::Stream {
-                    master: load.ports[number].master.clone(),
+                    master: load.endpoints[number].master.clone(),
                     lagged,
                     jobs: std::mem::take(&mut jobs),
                 };
-                site.record(&process, op, Outcome::Done(0), started_at);
+                site.record(&process, op, OpOutcome::Done(0), started_at);
                 started_at = site.now();
             }
         }
 
-        let op = Op::Stream { master: load.ports[number].master.clone(), lagged, jobs };
-        site.record(&process, op, Outcome::Done(0), started_at);
+        let op = Op::Stream { master: load.endpoints[number].master.clone(), lagged, jobs };
+        site.record(&process, op, OpOutcome::Done(0), started_at);
     }
 }

@@ -1,7 +1,7 @@
 //! Records over time which master is the leader and to which master each swarm minion is attached.
 //! Failover gaps are measured from these records, and the run's report plots them.
 
-use super::Load;
+use super::WorkloadContext;
 use crate::real::testbed::leader_of;
 use saltern_history::Op;
 use saltern_lab::fleet::swarm::Swarm;
@@ -12,10 +12,10 @@ use std::time::Duration;
 
 /// The interval at which the leader and the swarm are polled. It is a fraction of the shortest
 /// election.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Records every change of leader in the history, until the run stops.
-pub(super) async fn watch(load: Load) {
+pub(super) async fn watch(load: WorkloadContext) {
     let site = &load.site;
     let mut last: Option<(String, u64)> = None;
     while !site.stop.is_cancelled() {
@@ -30,7 +30,7 @@ pub(super) async fn watch(load: Load) {
 
         tokio::select! {
             () = site.stop.cancelled() => {}
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
 }
@@ -39,10 +39,10 @@ pub(super) async fn watch(load: Load) {
 ///
 /// The events carry this machine's wall-clock time, which no nemesis skews for the swarm. This
 /// function converts it to the run's clock.
-pub fn write_down(load: &Load, swarm: &mut Swarm) {
+pub fn record_swarm_events(load: &WorkloadContext, swarm: &mut Swarm) {
     let wall = SystemClock::new().wall_unix_micros();
     let now = load.site.now();
-    for event in swarm.events() {
+    for event in swarm.take_events() {
         let ago = Duration::from_micros(wall.saturating_sub(event.at_us));
         let op = Op::Works { minion: event.minion, master: event.master };
         load.site.history.note("swarm", op, 0, now.saturating_sub(ago));
@@ -54,7 +54,7 @@ pub fn write_down(load: &Load, swarm: &mut Swarm) {
 ///
 /// A minion that is still detached at the timeout appears as detached in the history, where the
 /// checker reports it.
-pub async fn wait_for_all(load: &Load, swarm: &mut Swarm, timeout: Duration) {
+pub async fn wait_for_all(load: &WorkloadContext, swarm: &mut Swarm, timeout: Duration) {
     let site = &load.site;
     let mut records_seen = 0;
 
@@ -63,7 +63,7 @@ pub async fn wait_for_all(load: &Load, swarm: &mut Swarm, timeout: Duration) {
         load.swarm.iter().map(|minion| (minion.clone(), None)).collect();
     let deadline = site.now() + timeout;
     loop {
-        write_down(load, swarm);
+        record_swarm_events(load, swarm);
         let new_records = site.history.since(records_seen);
         records_seen += new_records.len();
         for operation in new_records {
@@ -79,7 +79,7 @@ pub async fn wait_for_all(load: &Load, swarm: &mut Swarm, timeout: Duration) {
             break;
         }
 
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 
     // Detached minions already have a record. Add one for the minions that never reported.

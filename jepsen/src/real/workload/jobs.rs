@@ -1,14 +1,14 @@
 //! The job workload. Clients submit jobs to swarm minions, wait for the returns, and read the jobs
 //! again.
 
-use super::{Load, stream};
-use crate::real::site::{Outcome, Written};
+use super::{WorkloadContext, stream};
+use crate::real::site::{OpOutcome, WriteOutcome};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use saltern_client::ClientError;
-use saltern_history::{JobAsked, JobSeen, Op, digest};
-use saltern_wire::api::{ApiErrorCode, JobView, Submit, Submitted};
+use saltern_history::{ExpectedJob, ObservedJob, Op, digest};
+use saltern_wire::api::{ApiErrorCode, JobView, SubmitJobRequest, SubmittedJob};
 use saltern_wire::job::Progress;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, Value};
@@ -31,22 +31,22 @@ const MINIONS_MAX: usize = 6;
 
 /// Runs one client until the run stops. Each operation submits a `test.echo` job with a unique
 /// token to a few random swarm minions, and sometimes waits for the returns.
-pub(super) async fn run(load: Load, number: u64) {
+pub(super) async fn run(load: WorkloadContext, number: u64) {
     let site = &load.site;
     let mut rng = site.rng(stream::JOBS + number);
     let process = format!("jobs-{}", number + 1);
     let mut count = 0;
     while !site.stop.is_cancelled() && !load.swarm.is_empty() {
-        let permit = site.turn().await;
+        let permit = site.operation_permit().await;
         count += 1;
         let token = format!("{process}-{count}");
         let minion_count = rng.random_range(1..=MINIONS_MAX.min(load.swarm.len()));
         let minions: BTreeSet<String> =
             load.swarm.sample(&mut rng, minion_count).cloned().collect();
 
-        let job = of("test.echo", token.clone(), &minions);
+        let job = job_request("test.echo", token.clone(), &minions);
         let expect = digest(&Value::String(token.clone()));
-        let expected_job = JobAsked { pure: true, minions, expect, ttl_ms: TTL_MS };
+        let expected_job = ExpectedJob { pure: true, minions, expect, ttl_ms: TTL_MS };
         if let Some(jid) = submit(&load, &process, &token, &job, expected_job, &mut rng).await {
             load.recent.add(jid);
             if rng.random_bool(0.4) {
@@ -55,14 +55,18 @@ pub(super) async fn run(load: Load, number: u64) {
         }
 
         drop(permit);
-        site.rest(&mut rng, 60..240).await;
+        site.sleep_random(&mut rng, 60..240).await;
     }
 }
 
 /// Builds a request to run `function` with one string argument on exactly these `minions`.
-pub(super) fn of(function: &str, argument: String, minions: &BTreeSet<String>) -> Submit {
+pub(super) fn job_request(
+    function: &str,
+    argument: String,
+    minions: &BTreeSet<String>,
+) -> SubmitJobRequest {
     let expression = minions.iter().cloned().collect::<Vec<_>>().join(",");
-    Submit {
+    SubmitJobRequest {
         target: Target { kind: TargetKind::List, expression },
         function: function.into(),
         arguments: vec![Value::String(argument)],
@@ -80,19 +84,21 @@ pub(super) fn of(function: &str, argument: String, minions: &BTreeSet<String>) -
 ///
 /// Returns the jid if the submission was acknowledged.
 pub(super) async fn submit(
-    load: &Load,
+    load: &WorkloadContext,
     process: &str,
     token: &str,
-    job: &Submit,
-    expected: JobAsked,
+    job: &SubmitJobRequest,
+    expected: ExpectedJob,
     rng: &mut ChaCha8Rng,
 ) -> Option<JobId> {
     let site = &load.site;
     let started_at = site.now();
-    let (outcome, jid) = match site.write::<_, Submitted>(rng, "/v1/jobs", job).await {
-        Written::Done(response) => (Outcome::Done(response.revision.0), Some(response.value.jid)),
-        Written::Refused | Written::Denied => (Outcome::Refused, None),
-        Written::Unknown => (Outcome::Unknown, None),
+    let (outcome, jid) = match site.write::<_, SubmittedJob>(rng, "/v1/jobs", job).await {
+        WriteOutcome::Done(response) => {
+            (OpOutcome::Done(response.revision.0), Some(response.value.jid))
+        }
+        WriteOutcome::Refused | WriteOutcome::Denied => (OpOutcome::Refused, None),
+        WriteOutcome::Unknown => (OpOutcome::Unknown, None),
     };
     let op = Op::Submit { token: token.into(), job: expected, jid: jid.map(|jid| jid.to_string()) };
     site.record(process, op, outcome, started_at);
@@ -101,19 +107,24 @@ pub(super) async fn submit(
 
 /// Polls a job until it is done, [`WAIT`] has passed, or the run stops. Every read is recorded in
 /// the history.
-pub(super) async fn wait(load: &Load, process: &str, jid: JobId, rng: &mut ChaCha8Rng) {
+pub(super) async fn wait(load: &WorkloadContext, process: &str, jid: JobId, rng: &mut ChaCha8Rng) {
     let deadline = load.site.now() + WAIT;
     while load.site.now() < deadline && !load.site.stop.is_cancelled() {
         if read(load, process, jid, rng).await {
             return;
         }
-        load.site.rest(rng, 60..160).await;
+        load.site.sleep_random(rng, 60..160).await;
     }
 }
 
 /// Reads a job consistently from a random master and records the result in the history. Returns
 /// whether the job is done, which is `false` if the read fails.
-pub(super) async fn read(load: &Load, process: &str, jid: JobId, rng: &mut ChaCha8Rng) -> bool {
+pub(super) async fn read(
+    load: &WorkloadContext,
+    process: &str,
+    jid: JobId,
+    rng: &mut ChaCha8Rng,
+) -> bool {
     let site = &load.site;
     let started_at = site.now();
     let mut client = site.client_of(rng.random_range(0..site.masters()));
@@ -123,19 +134,19 @@ pub(super) async fn read(load: &Load, process: &str, jid: JobId, rng: &mut ChaCh
     let op = |job| Op::ReadJob { jid: jid.to_string(), job };
     match result {
         Ok(Ok(response)) => {
-            let job = seen(&response.value);
+            let job = to_history_job(&response.value);
             let done = job.as_ref().is_some_and(|job| job.done);
-            site.record(process, op(job), Outcome::Done(response.revision.0), started_at);
+            site.record(process, op(job), OpOutcome::Done(response.revision.0), started_at);
             done
         }
         // "Not found" is a valid result of the read, not a failure.
         Ok(Err(ClientError::Refused { failure })) if failure.code == ApiErrorCode::NotFound => {
-            site.record(process, op(None), Outcome::Done(0), started_at);
+            site.record(process, op(None), OpOutcome::Done(0), started_at);
             false
         }
         Ok(Err(_)) | Err(_) => {
-            site.record(process, op(None), Outcome::Refused, started_at);
-            site.rest(rng, 40..80).await;
+            site.record(process, op(None), OpOutcome::Refused, started_at);
+            site.sleep_random(rng, 40..80).await;
             false
         }
     }
@@ -154,11 +165,12 @@ pub fn token_of(function: &str, arguments: &[Value]) -> Option<String> {
 
 /// Converts a master's view of a job into the form that the history stores. Returns `None` if the
 /// job has no workload token.
-pub fn seen(view: &JobView) -> Option<JobSeen> {
+pub fn to_history_job(view: &JobView) -> Option<ObservedJob> {
     let token = token_of(&view.summary.function, &view.summary.arguments)?;
-    let returned =
-        |returned: &saltern_wire::api::ReturnView| (word(returned.state), digest(&returned.value));
-    Some(JobSeen {
+    let returned = |returned: &saltern_wire::api::ReturnView| {
+        (progress_name(returned.state), digest(&returned.value))
+    };
+    Some(ObservedJob {
         token,
         minions: view.minions.iter().map(ToString::to_string).collect(),
         done: view.summary.state == saltern_wire::api::JobState::Done,
@@ -170,13 +182,13 @@ pub fn seen(view: &JobView) -> Option<JobSeen> {
         missing: view
             .missing
             .iter()
-            .map(|missing| (missing.minion.to_string(), word(missing.state)))
+            .map(|missing| (missing.minion.to_string(), progress_name(missing.state)))
             .collect(),
     })
 }
 
 /// Returns the name that the API uses for a minion's progress in a job, such as `returned`.
-fn word(state: Progress) -> String {
+fn progress_name(state: Progress) -> String {
     serde_json::to_value(state)
         .ok()
         .and_then(|value| value.as_str().map(str::to_owned))

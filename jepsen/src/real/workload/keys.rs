@@ -1,8 +1,8 @@
 //! The key lifecycle workload. One client accepts, rejects and deletes the keys of the guest
 //! minions, one at a time, while those minions try to attach. It also reads the key list.
 
-use super::{Load, stream};
-use crate::real::site::{Outcome, Written};
+use super::{WorkloadContext, stream};
+use crate::real::site::{OpOutcome, WriteOutcome};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
@@ -16,7 +16,7 @@ const DECISIONS: [&str; 5] = ["accept", "reject", "accept", "reject", "delete"];
 
 /// Applies random key decisions to random guest minions until the run stops, and reads the key list
 /// after about half of them.
-pub(super) async fn run(load: Load) {
+pub(super) async fn run(load: WorkloadContext) {
     let site = &load.site;
     let mut rng = site.rng(stream::KEYS);
     while !site.stop.is_cancelled() {
@@ -26,7 +26,7 @@ pub(super) async fn run(load: Load) {
             return;
         };
 
-        let permit = site.turn().await;
+        let permit = site.operation_permit().await;
         decide(&load, "keys", minion, decision, &mut rng).await;
         if rng.random_bool(0.5) {
             let master = rng.random_range(0..site.masters());
@@ -34,7 +34,7 @@ pub(super) async fn run(load: Load) {
         }
 
         drop(permit);
-        site.rest(&mut rng, 30..150).await;
+        site.sleep_random(&mut rng, 30..150).await;
     }
 }
 
@@ -44,7 +44,7 @@ pub(super) async fn run(load: Load) {
 /// Returns whether the cluster gave a definite response, including that there was nothing to
 /// change.
 pub(super) async fn decide(
-    load: &Load,
+    load: &WorkloadContext,
     process: &str,
     minion: &str,
     decision: &str,
@@ -57,17 +57,17 @@ pub(super) async fn decide(
 
     let written = site.write::<_, KeyChanges>(rng, &path, &body).await;
     let (outcome, changed) = match written {
-        Written::Done(response) => {
-            (Outcome::Done(response.revision.0), !response.value.changed.is_empty())
+        WriteOutcome::Done(response) => {
+            (OpOutcome::Done(response.revision.0), !response.value.changed.is_empty())
         }
         // The key is already in that state or does not exist. The request completed without a
         // change.
-        Written::Denied => (Outcome::Done(0), false),
-        Written::Refused => (Outcome::Refused, false),
-        Written::Unknown => (Outcome::Unknown, false),
+        WriteOutcome::Denied => (OpOutcome::Done(0), false),
+        WriteOutcome::Refused => (OpOutcome::Refused, false),
+        WriteOutcome::Unknown => (OpOutcome::Unknown, false),
     };
 
-    let known = matches!(outcome, Outcome::Done(_));
+    let known = matches!(outcome, OpOutcome::Done(_));
     let op = Op::Decide { minion: minion.to_owned(), decision: decision.into(), changed };
     site.record(process, op, outcome, started_at);
     known
@@ -75,13 +75,14 @@ pub(super) async fn decide(
 
 /// Reads all keys consistently from one master and records the result in the history under the
 /// client name `process`.
-pub(super) async fn read(load: &Load, process: &str, master: usize) {
+pub(super) async fn read(load: &WorkloadContext, process: &str, master: usize) {
     let site = &load.site;
     let started_at = site.now();
     let mut client = site.client_of(master);
     let response = site.read(client.get::<Vec<KeyView>>("/v1/keys", "consistent=true")).await;
-    let outcome =
-        response.as_ref().map_or(Outcome::Refused, |response| Outcome::Done(response.revision.0));
+    let outcome = response
+        .as_ref()
+        .map_or(OpOutcome::Refused, |response| OpOutcome::Done(response.revision.0));
     let keys = response.map(|response| states(&response.value)).unwrap_or_default();
     site.record(process, Op::ReadKeys { keys }, outcome, started_at);
 }

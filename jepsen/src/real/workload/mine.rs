@@ -1,13 +1,13 @@
 //! The mine workload: minions send increasing numbers to the Salt mine. A minion reads its number
 //! from a file at the moment the job runs, so the number never decreases, even if a job runs late.
 
-use super::{Load, jobs, stream};
-use crate::real::site::{Outcome, Site, Written};
+use super::{WorkloadContext, jobs, stream};
+use crate::real::site::{ClientContext, OpOutcome, WriteOutcome};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use saltern_client::Client;
 use saltern_history::Op;
-use saltern_wire::api::{JobState, JobView, Submitted};
+use saltern_wire::api::{JobState, JobView, SubmittedJob};
 use saltern_wire::mine::MineEntry;
 use saltern_wire::{JobId, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ const WAIT: Duration = Duration::from_secs(4);
 
 /// Runs the mine client until the run stops. Each step increments one minion's number, has the
 /// minion send it to the mine, and reads the numbers of three random minions.
-pub(super) async fn run(load: Load) {
+pub(super) async fn run(load: WorkloadContext) {
     let site = &load.site;
     let mut rng = site.rng(stream::MINE);
     let mut counters = vec![0_u64; load.workers.len()];
@@ -32,7 +32,7 @@ pub(super) async fn run(load: Load) {
     // response with the next request.
     let mut session = site.client(&mut rng, None);
     while !site.stop.is_cancelled() && !counters.is_empty() {
-        let permit = site.turn().await;
+        let permit = site.operation_permit().await;
         let number = rng.random_range(0..counters.len());
         counters[number] += 1;
         let minion = &load.workers[number];
@@ -53,33 +53,34 @@ pub(super) async fn run(load: Load) {
         }
 
         drop(permit);
-        site.rest(&mut rng, 50..200).await;
+        site.sleep_random(&mut rng, 50..200).await;
     }
 }
 
 /// Writes `counter` to the minion's counter file, and runs a job that sends the file's contents to
 /// the mine. Returns `Done` if the minion confirms the send in time, and otherwise `Unknown`.
-async fn send(site: &Site, minion: &str, counter: u64, rng: &mut ChaCha8Rng) -> Outcome {
+async fn send(site: &ClientContext, minion: &str, counter: u64, rng: &mut ChaCha8Rng) -> OpOutcome {
     let counter_file = site.dir.join(format!("fact-{minion}"));
-    if let Err(error) = write_fact(&counter_file, counter) {
+    if let Err(error) = write_counter_file(&counter_file, counter) {
         tracing::error!(%error, "the fact of {minion} cannot be written");
-        return Outcome::Unknown;
+        return OpOutcome::Unknown;
     }
 
-    let mut job = jobs::of("mine.send", FUNCTION.into(), &BTreeSet::from([minion.to_owned()]));
+    let mut job =
+        jobs::job_request("mine.send", FUNCTION.into(), &BTreeSet::from([minion.to_owned()]));
     job.arguments.push(format!("cat {}", counter_file.display()).into());
     job.keywords.insert("mine_function".into(), "cmd.run".into());
-    let written = site.write::<_, Submitted>(rng, "/v1/jobs", &job).await;
-    let Written::Done(submitted) = written else { return Outcome::Unknown };
-    match tokio::time::timeout(WAIT, committed(site, submitted.value.jid, rng)).await {
-        Ok(Some(revision)) => Outcome::Done(revision),
-        Ok(None) | Err(_) => Outcome::Unknown,
+    let written = site.write::<_, SubmittedJob>(rng, "/v1/jobs", &job).await;
+    let WriteOutcome::Done(submitted) = written else { return OpOutcome::Unknown };
+    match tokio::time::timeout(WAIT, wait_for_commit(site, submitted.value.jid, rng)).await {
+        Ok(Some(revision)) => OpOutcome::Done(revision),
+        Ok(None) | Err(_) => OpOutcome::Unknown,
     }
 }
 
 /// Replaces the file at `path` with `counter` atomically, so that a job never reads a partial
 /// number.
-fn write_fact(path: &Path, counter: u64) -> std::io::Result<()> {
+fn write_counter_file(path: &Path, counter: u64) -> std::io::Result<()> {
     let next = path.with_extension("next");
     std::fs::write(&next, counter.to_string())?;
     std::fs::rename(next, path)
@@ -88,7 +89,7 @@ fn write_fact(path: &Path, counter: u64) -> std::io::Result<()> {
 /// Polls a `mine.send` job until it is done. Returns the revision of the last read if the minion
 /// returned `true`, which means that its mine value is committed. Returns `None` for any other
 /// result.
-async fn committed(site: &Site, jid: JobId, rng: &mut ChaCha8Rng) -> Option<u64> {
+async fn wait_for_commit(site: &ClientContext, jid: JobId, rng: &mut ChaCha8Rng) -> Option<u64> {
     loop {
         let mut client = site.client(rng, None);
         let response = site.read(client.get::<JobView>(&format!("/v1/jobs/{jid}"), "")).await;
@@ -105,13 +106,20 @@ async fn committed(site: &Site, jid: JobId, rng: &mut ChaCha8Rng) -> Option<u64>
 
 /// Reads the number of `minion` from the mine and records the result in the history. Pauses briefly
 /// if the read fails.
-async fn read(site: &Site, process: &str, minion: &str, consistent: bool, client: &mut Client) {
+async fn read(
+    site: &ClientContext,
+    process: &str,
+    minion: &str,
+    consistent: bool,
+    client: &mut Client,
+) {
     let started_at = site.now();
     let path = format!("/v1/mine?kind=glob&target={minion}&function={FUNCTION}");
     let parameters = if consistent { "consistent=true" } else { "" };
     let response = site.read(client.get::<Vec<MineEntry>>(&path, parameters)).await;
-    let outcome =
-        response.as_ref().map_or(Outcome::Refused, |response| Outcome::Done(response.revision.0));
+    let outcome = response
+        .as_ref()
+        .map_or(OpOutcome::Refused, |response| OpOutcome::Done(response.revision.0));
     let counter = response.as_ref().and_then(|response| numbers(&response.value).remove(minion));
     let op = Op::ReadMine { minion: minion.to_owned(), consistent, counter };
     site.record(process, op, outcome, started_at);

@@ -20,7 +20,7 @@
 //! Every key, register and mine value has exactly one writer, so the checkers know which values a
 //! read may return. A write is retried until its outcome is known. When the run ends, each client
 //! finishes its current operation and stops. A client takes a permit before each operation
-//! ([`Site::turn`]), which lets a nemesis pause all clients.
+//! ([`Site::operation_permit`]), which lets a nemesis pause all clients.
 
 pub mod append;
 pub mod events;
@@ -38,8 +38,8 @@ pub mod shown;
 pub mod starts;
 pub mod storms;
 
-use super::testbed::{Apart, Testbed};
-use crate::real::site::Site;
+use super::testbed::{IsolatedMasters, Testbed};
+use crate::real::site::ClientContext;
 use parking_lot::Mutex;
 use phantom::Phantoms;
 use saltern_wire::JobId;
@@ -105,9 +105,9 @@ impl Workload {
 
 /// The ids of the most recently acknowledged jobs, at most [`RECENT_JOBS`]. Clones share the list.
 #[derive(Debug, Clone, Default)]
-pub struct Recent(Arc<Mutex<Vec<JobId>>>);
+pub struct RecentJobs(Arc<Mutex<Vec<JobId>>>);
 
-impl Recent {
+impl RecentJobs {
     fn add(&self, jid: JobId) {
         let mut recent = self.0.lock();
         if recent.len() == RECENT_JOBS {
@@ -123,7 +123,7 @@ impl Recent {
 
 /// A master's name and the address at which minions connect to it.
 #[derive(Debug, Clone)]
-pub struct Port {
+pub struct MasterEndpoint {
     /// The name of the master.
     pub master: String,
     /// The address on which the master accepts minion sessions.
@@ -132,11 +132,11 @@ pub struct Port {
 
 /// The state that every workload client needs. Clones share all of it.
 #[derive(Clone)]
-pub struct Load {
+pub struct WorkloadContext {
     /// The masters' API sockets, and the run's history, clock and stop signal.
-    pub site: Site,
+    pub site: ClientContext,
     /// The masters that may currently be cut off from a majority.
-    pub apart: Apart,
+    pub isolated: IsolatedMasters,
     /// The ids of the minion processes that run jobs.
     pub workers: Arc<Vec<String>>,
     /// The ids of the minion processes whose keys are accepted, rejected and deleted during the
@@ -145,14 +145,14 @@ pub struct Load {
     /// The ids of the simulated minions in the swarm.
     pub swarm: Arc<Vec<String>>,
     /// The address at which minions connect to each master, by master index.
-    pub ports: Arc<Vec<Port>>,
+    pub endpoints: Arc<Vec<MasterEndpoint>>,
     /// The factory for phantoms, fake minions that only present a key to a master.
     pub phantoms: Arc<Phantoms>,
     /// The recently acknowledged jobs, from which readers choose.
-    pub recent: Recent,
+    pub recent: RecentJobs,
 }
 
-impl Load {
+impl WorkloadContext {
     /// Creates the client state for the cluster in `testbed`.
     ///
     /// Fails if the cluster's CA fingerprint is malformed or the ZeroMQ transport cannot be
@@ -160,24 +160,24 @@ impl Load {
     pub fn new(testbed: &Testbed) -> anyhow::Result<Self> {
         let fleet = &testbed.cluster.fleet;
         let session_port = fleet.ports().session;
-        let endpoint_of = |master: &saltern_lab::fleet::Master| Port {
+        let endpoint_of = |master: &saltern_lab::fleet::Master| MasterEndpoint {
             master: master.name.clone(),
             session: SocketAddr::from((master.address, session_port)),
         };
 
         let ids: Vec<String> = fleet.minions.iter().map(|minion| minion.id.clone()).collect();
-        let (workers, guests) = ids.split_at(testbed.wanted.workers.min(ids.len()));
+        let (workers, guests) = ids.split_at(testbed.layout.workers.min(ids.len()));
         let swarm =
-            (1..=testbed.wanted.swarm).map(|number| format!("{SWARM_PREFIX}-{number}")).collect();
+            (1..=testbed.layout.swarm).map(|number| format!("{SWARM_PREFIX}-{number}")).collect();
         Ok(Self {
             site: testbed.site.clone(),
-            apart: testbed.apart.clone(),
+            isolated: testbed.isolated.clone(),
             workers: Arc::new(workers.to_vec()),
             guests: Arc::new(guests.to_vec()),
             swarm: Arc::new(swarm),
-            ports: Arc::new(fleet.masters.iter().map(endpoint_of).collect()),
+            endpoints: Arc::new(fleet.masters.iter().map(endpoint_of).collect()),
             phantoms: Arc::new(Phantoms::new(testbed.cluster.ca_fingerprint.parse()?)?),
-            recent: Recent::default(),
+            recent: RecentJobs::default(),
         })
     }
 

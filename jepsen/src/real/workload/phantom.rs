@@ -1,7 +1,7 @@
 //! Phantoms: fake minions that consist only of an id and a key. A phantom opens a session with a
 //! master, identifies itself, and receives the status of its key.
 
-use super::Port;
+use super::MasterEndpoint;
 use anyhow::Context;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -10,14 +10,14 @@ use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::MinionId;
 use saltern_wire::crypto::{Fingerprint, Identity};
-use saltern_wire::handshake::Expectation;
+use saltern_wire::handshake::MasterRequirements;
 use saltern_wire::io::{Address, Transport};
 use saltern_wire::level::LEVEL;
 use saltern_wire::session::{Attach, KeyStatus, SessionRole, ToMaster, ToMinion};
 use std::time::Duration;
 
 /// The maximum time for a master to report the status of a key. It allows for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(4);
+const KEY_STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A factory and transport for phantoms, the fake minions that only present a key to a master.
 pub struct Phantoms {
@@ -44,11 +44,11 @@ impl Phantoms {
     /// Creates a fake minion with this `id` and a new random key.
     ///
     /// Fails if `id` is not a valid minion id.
-    pub fn make(&self, id: &str, rng: &mut ChaCha8Rng) -> anyhow::Result<Phantom> {
+    pub fn create(&self, id: &str, rng: &mut ChaCha8Rng) -> anyhow::Result<Phantom> {
         let credentials = MinionCredentials {
             identity: Identity::from_seed(rng.random()),
             minion: MinionId::new(id)?,
-            expectation: Expectation { ca: self.ca, cluster: None, generation_min: 0 },
+            expectation: MasterRequirements { ca: self.ca, cluster: None, generation_min: 0 },
         };
         Ok(Phantom { id: id.to_owned(), credentials, incarnation: rng.random() })
     }
@@ -58,12 +58,17 @@ impl Phantoms {
     ///
     /// Fails if the session cannot be opened, or if the master sends no status within
     /// [`KEY_STATUS_TIMEOUT`].
-    pub async fn ask(&self, phantom: &Phantom, endpoint: &Port) -> anyhow::Result<KeyStatus> {
+    pub async fn request_key_status(
+        &self,
+        phantom: &Phantom,
+        endpoint: &MasterEndpoint,
+    ) -> anyhow::Result<KeyStatus> {
         let status = async {
             let address = Address::new(endpoint.session.ip().to_string(), endpoint.session.port());
             let link = self.transport.dial(&address).await?;
             let mut session =
-                Session::open(link, &phantom.credentials, &SystemEntropy, PATIENCE).await?;
+                Session::open(link, &phantom.credentials, &SystemEntropy, KEY_STATUS_TIMEOUT)
+                    .await?;
 
             let attach = Attach {
                 version: env!("CARGO_PKG_VERSION").into(),
@@ -84,7 +89,7 @@ impl Phantoms {
             }
         };
 
-        tokio::time::timeout(PATIENCE, status)
+        tokio::time::timeout(KEY_STATUS_TIMEOUT, status)
             .await
             .with_context(|| format!("{} does not say", endpoint.master))?
     }

@@ -5,12 +5,12 @@
 //! than the number of revisions that it retains, so every acknowledged push must be readable on
 //! every master at the end.
 
-use super::{Load, stream};
-use crate::real::site::{Outcome, Site};
+use super::{WorkloadContext, stream};
+use crate::real::site::{ClientContext, OpOutcome};
 use rand::RngExt;
 use saltern_history::Op;
 use saltern_lab::fleet::binaries::Binaries;
-use saltern_wire::api::files::Pushed;
+use saltern_wire::api::files::PushResult;
 use saltern_wire::environment::REVISIONS_KEPT;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,16 +24,16 @@ const CLIENTS: u64 = 2;
 const FILES: [&str; 2] = ["top", "directory/below"];
 
 /// The timeout for one push.
-const PUSH_WITHIN: Duration = Duration::from_secs(20);
+const PUSH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The timeout for reading one file.
-const READ_WITHIN: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time that the masters get at the end of the run to fetch all pushed revisions.
-const CATCH_UP_WITHIN: Duration = Duration::from_secs(60);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Spawns the pushing clients into `clients`. They share one counter for the push numbers.
-pub(super) fn start(load: &Load, clients: &mut JoinSet<()>) {
+pub(super) fn start(load: &WorkloadContext, clients: &mut JoinSet<()>) {
     let numbers = Arc::new(AtomicU64::new(0));
     for client in 0..CLIENTS {
         clients.spawn(run(load.site.clone(), client, Arc::clone(&numbers)));
@@ -41,18 +41,18 @@ pub(super) fn start(load: &Load, clients: &mut JoinSet<()>) {
 }
 
 /// Runs one pushing client until the run stops. `numbers` hands out a unique number for each push.
-async fn run(site: Site, client: u64, numbers: Arc<AtomicU64>) {
+async fn run(site: ClientContext, client: u64, numbers: Arc<AtomicU64>) {
     let mut rng = site.rng(stream::PUSHES + client);
     let process = format!("pushes-{}", client + 1);
     while !site.stop.is_cancelled() {
-        let permit = site.turn().await;
+        let permit = site.operation_permit().await;
         let number = numbers.fetch_add(1, Ordering::Relaxed);
         let started_at = site.now();
         let pushed = push(&site, rng.random_range(0..site.masters()), number).await;
         let commit = pushed
             .inspect_err(|error| tracing::debug!(%error, number, "a push was not acknowledged"))
             .ok();
-        let outcome = if commit.is_some() { Outcome::Done(0) } else { Outcome::Unknown };
+        let outcome = if commit.is_some() { OpOutcome::Done(0) } else { OpOutcome::Unknown };
         site.record(&process, Op::Push { number, commit: commit.clone() }, outcome, started_at);
 
         // Read the revision at once from a master that may still be fetching it. The master must
@@ -65,7 +65,7 @@ async fn run(site: Site, client: u64, numbers: Arc<AtomicU64>) {
         }
 
         drop(permit);
-        site.rest(&mut rng, 0..400).await;
+        site.sleep_random(&mut rng, 0..400).await;
     }
 }
 
@@ -76,7 +76,7 @@ fn environment(number: u64) -> String {
 
 /// Pushes a directory whose files contain `number` through one master. Returns the git commit of
 /// the new revision, or an error if the push was not acknowledged.
-async fn push(site: &Site, master: usize, number: u64) -> anyhow::Result<String> {
+async fn push(site: &ClientContext, master: usize, number: u64) -> anyhow::Result<String> {
     let tree = tempfile::tempdir_in(&site.dir)?;
     std::fs::create_dir(tree.path().join("directory"))?;
     for file in FILES {
@@ -88,15 +88,20 @@ async fn push(site: &Site, master: usize, number: u64) -> anyhow::Result<String>
     command
         .env("SALTERN_SERVER", format!("unix://{}", site.socket(master).display()))
         .kill_on_drop(true);
-    let output = tokio::time::timeout(PUSH_WITHIN, command.output()).await??;
+    let output = tokio::time::timeout(PUSH_TIMEOUT, command.output()).await??;
     anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let pushed: Pushed = serde_json::from_slice(&output.stdout)?;
+    let pushed: PushResult = serde_json::from_slice(&output.stdout)?;
     Ok(pushed.commit.map(|commit| commit.to_string()).unwrap_or_default())
 }
 
 /// Reads each file of push `number` at `commit` from one master, and returns the push number
 /// written in each. Returns `None` if the master does not serve all the files.
-async fn read(site: &Site, master: usize, number: u64, commit: &str) -> Option<Vec<String>> {
+async fn read(
+    site: &ClientContext,
+    master: usize,
+    number: u64,
+    commit: &str,
+) -> Option<Vec<String>> {
     let mut client = site.client_of(master);
     let mut found = Vec::new();
     for file in FILES {
@@ -104,8 +109,8 @@ async fn read(site: &Site, master: usize, number: u64, commit: &str) -> Option<V
             "/v1/files/content?tree=files&environment={}&at={commit}&path={file}",
             environment(number)
         );
-        let reply = tokio::time::timeout(READ_WITHIN, client.download(&path)).await.ok()?.ok()?;
-        let bytes = reply.bytes(1024, READ_WITHIN).await.ok()?;
+        let reply = tokio::time::timeout(READ_TIMEOUT, client.download(&path)).await.ok()?.ok()?;
+        let bytes = reply.bytes(1024, READ_TIMEOUT).await.ok()?;
         found.push(String::from_utf8_lossy(&bytes).trim_start_matches(file).trim().to_owned());
     }
     Some(found)
@@ -115,12 +120,12 @@ async fn read(site: &Site, master: usize, number: u64, commit: &str) -> Option<V
 ///
 /// A revision that a master still does not serve after [`CATCH_UP_TIMEOUT`] gets no record, which
 /// the checker reports as missing.
-pub async fn read_all(load: &Load) {
+pub async fn read_all(load: &WorkloadContext) {
     let site = &load.site;
-    let deadline = site.now() + CATCH_UP_WITHIN;
+    let deadline = site.now() + CATCH_UP_TIMEOUT;
     for operation in site.history.operations() {
         let Op::Push { number, commit: Some(commit) } = operation.op else { continue };
-        for (master, port) in load.ports.iter().enumerate() {
+        for (master, port) in load.endpoints.iter().enumerate() {
             let mut found = read(site, master, number, &commit).await;
             while found.is_none() && site.now() < deadline {
                 tokio::time::sleep(Duration::from_millis(200)).await;

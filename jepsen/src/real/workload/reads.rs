@@ -1,7 +1,7 @@
 //! The read workload. Clients read the registers in every consistency mode, and also read recent
 //! jobs.
 
-use super::{Load, jobs, registers, stream};
+use super::{WorkloadContext, jobs, registers, stream};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use saltern_history::ReadMode;
@@ -11,7 +11,7 @@ pub const CLIENTS: u64 = 6;
 
 /// Runs one reading client until the run stops. Each operation reads the registers or a recent job
 /// from a random master.
-pub(super) async fn run(load: Load, number: u64) {
+pub(super) async fn run(load: WorkloadContext, number: u64) {
     let site = &load.site;
     let mut rng = site.rng(stream::READS + number);
 
@@ -22,7 +22,7 @@ pub(super) async fn run(load: Load, number: u64) {
     let process = format!("reads-{}", number + 1);
     let mut newest_revision = 0;
     while !site.stop.is_cancelled() {
-        let permit = site.turn().await;
+        let permit = site.operation_permit().await;
         let master = rng.random_range(0..site.masters());
         match rng.random_range(0..8_u32) {
             0..3 => drop(
@@ -49,6 +49,6 @@ pub(super) async fn run(load: Load, number: u64) {
         }
 
         drop(permit);
-        site.rest(&mut rng, 2..10).await;
+        site.sleep_random(&mut rng, 2..10).await;
     }
 }

@@ -4,8 +4,8 @@
 //! Any master may acknowledge a write. The writer sometimes reads the value back from a random
 //! master, passing the revision of the acknowledgement.
 
-use super::{Load, stream};
-use crate::real::site::{Outcome, Written};
+use super::{WorkloadContext, stream};
+use crate::real::site::{OpOutcome, WriteOutcome};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use saltern_history::{Op, ReadMode};
@@ -33,20 +33,22 @@ const READ_BACK_EVERY: u64 = 4;
 
 /// Runs the only writer of register `number` until the run stops. It writes increasing values and
 /// sometimes reads one back from a random master.
-pub(super) async fn run(load: Load, number: usize) {
+pub(super) async fn run(load: WorkloadContext, number: usize) {
     let site = &load.site;
     let mut rng = site.rng(stream::REGISTERS + number as u64);
     let (name, mut value) = NAMES[number];
     let process = format!("register-{}", number + 1);
     while !site.stop.is_cancelled() {
-        let permit = site.turn().await;
+        let permit = site.operation_permit().await;
         value += 1;
         let started_at = site.now();
         let written = site.put::<_, Value>(&mut rng, &format!("/v1/config/{name}"), &value).await;
         let (outcome, revision) = match &written {
-            Written::Done(response) => (Outcome::Done(response.revision.0), response.revision.0),
-            Written::Refused | Written::Denied => (Outcome::Refused, 0),
-            Written::Unknown => (Outcome::Unknown, 0),
+            WriteOutcome::Done(response) => {
+                (OpOutcome::Done(response.revision.0), response.revision.0)
+            }
+            WriteOutcome::Refused | WriteOutcome::Denied => (OpOutcome::Refused, 0),
+            WriteOutcome::Unknown => (OpOutcome::Unknown, 0),
         };
         site.record(
             &process,
@@ -62,7 +64,7 @@ pub(super) async fn run(load: Load, number: usize) {
         }
 
         drop(permit);
-        site.rest(&mut rng, 1..12).await;
+        site.sleep_random(&mut rng, 1..12).await;
     }
 }
 
@@ -71,7 +73,7 @@ pub(super) async fn run(load: Load, number: usize) {
 ///
 /// Returns the revision of the response, or 0 if the read failed.
 pub(super) async fn read(
-    load: &Load,
+    load: &WorkloadContext,
     process: &str,
     master: usize,
     mode: ReadMode,
@@ -90,16 +92,16 @@ pub(super) async fn read(
     let response = site.read(client.get::<Value>("/v1/config", &parameters)).await;
     let (outcome, stale, values) = match &response {
         Some(response) => (
-            Outcome::Done(response.revision.0),
+            OpOutcome::Done(response.revision.0),
             response.stale_ms.is_some(),
             values(&response.value),
         ),
-        None => (Outcome::Refused, false, BTreeMap::new()),
+        None => (OpOutcome::Refused, false, BTreeMap::new()),
     };
 
     site.record(process, Op::ReadRegisters { mode, at_least, stale, values }, outcome, started_at);
     if response.is_none() {
-        site.rest(rng, 40..80).await;
+        site.sleep_random(rng, 40..80).await;
     }
 
     response.map_or(0, |response| response.revision.0)
@@ -123,7 +125,7 @@ mod tests {
     use saltern_wire::settings::Settings;
 
     #[test]
-    fn every_register_is_a_setting_and_begins_at_nothing() {
+    fn every_register_is_a_setting_and_starts_at_zero() {
         let defaults = serde_json::to_value(Settings::default()).expect("JSON");
         let seen = values(&defaults);
         assert_eq!(seen.len(), NAMES.len(), "{seen:?}");

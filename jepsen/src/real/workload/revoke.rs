@@ -2,8 +2,8 @@
 //! authenticates with that key at random masters between the decisions.
 
 use super::phantom::Phantom;
-use super::{Load, keys, stream};
-use crate::real::site::Outcome;
+use super::{WorkloadContext, keys, stream};
+use crate::real::site::OpOutcome;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use saltern_history::Op;
@@ -14,18 +14,18 @@ use std::time::Duration;
 pub const CLIENTS: u64 = 3;
 
 /// The range of the number of authentications after each key decision.
-const PROOFS: std::ops::Range<u32> = 2..5;
+const AUTHENTICATIONS: std::ops::Range<u32> = 2..5;
 
 /// The time to keep trying to submit a new key to a master.
 const ENROL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs one client until the run stops. It submits the key of a fake minion, then alternately
 /// accepts and rejects the key and authenticates with it after each decision.
-pub(super) async fn run(load: Load, number: u64) {
+pub(super) async fn run(load: WorkloadContext, number: u64) {
     let site = &load.site;
     let mut rng = site.rng(stream::REVOKE + number);
     let process = format!("revoke-{}", number + 1);
-    let Ok(phantom) = load.phantoms.make(&format!("phantom-{}", number + 1), &mut rng) else {
+    let Ok(phantom) = load.phantoms.create(&format!("phantom-{}", number + 1), &mut rng) else {
         return;
     };
 
@@ -35,15 +35,15 @@ pub(super) async fn run(load: Load, number: u64) {
         if site.now() > deadline || site.stop.is_cancelled() {
             return;
         }
-        site.rest(&mut rng, 100..300).await;
+        site.sleep_random(&mut rng, 100..300).await;
     }
 
     let mut decision = "accept";
     while !site.stop.is_cancelled() {
-        let permit = site.turn().await;
+        let permit = site.operation_permit().await;
         keys::decide(&load, &process, &phantom.id, decision, &mut rng).await;
-        for _ in 0..rng.random_range(PROOFS) {
-            prove(&load, &process, &phantom, &mut rng).await;
+        for _ in 0..rng.random_range(AUTHENTICATIONS) {
+            authenticate(&load, &process, &phantom, &mut rng).await;
         }
 
         decision = if decision == "accept" { "reject" } else { "accept" };
@@ -51,30 +51,39 @@ pub(super) async fn run(load: Load, number: u64) {
 
         // Stay below the masters' limit on attaches per key and second
         // (cluster/delivery/src/sessions/limits.rs).
-        site.rest(&mut rng, 300..900).await;
+        site.sleep_random(&mut rng, 300..900).await;
     }
 }
 
 /// Submits the key of the fake minion `phantom` to a random master.
-async fn enrol(load: &Load, phantom: &Phantom, rng: &mut ChaCha8Rng) -> anyhow::Result<()> {
-    let port = &load.ports[rng.random_range(0..load.ports.len())];
-    load.phantoms.ask(phantom, port).await.map(drop)
+async fn enrol(
+    load: &WorkloadContext,
+    phantom: &Phantom,
+    rng: &mut ChaCha8Rng,
+) -> anyhow::Result<()> {
+    let port = &load.endpoints[rng.random_range(0..load.endpoints.len())];
+    load.phantoms.request_key_status(phantom, port).await.map(drop)
 }
 
 /// Authenticates as the fake minion `phantom` at a random master. Records whether the master
 /// treated the key as accepted, and whether that master may have been cut off from a majority at
 /// the time.
-async fn prove(load: &Load, process: &str, phantom: &Phantom, rng: &mut ChaCha8Rng) {
+async fn authenticate(
+    load: &WorkloadContext,
+    process: &str,
+    phantom: &Phantom,
+    rng: &mut ChaCha8Rng,
+) {
     let site = &load.site;
-    let number = rng.random_range(0..load.ports.len());
+    let number = rng.random_range(0..load.endpoints.len());
     let started_at = site.now();
-    let isolated_before = load.apart.is(number);
-    let status = load.phantoms.ask(phantom, &load.ports[number]).await;
-    let isolated = isolated_before || load.apart.is(number);
+    let isolated_before = load.isolated.contains(number);
+    let status = load.phantoms.request_key_status(phantom, &load.endpoints[number]).await;
+    let isolated = isolated_before || load.isolated.contains(number);
     let accepted = matches!(status, Ok(KeyStatus::Accepted { .. }));
-    let outcome = if status.is_ok() { Outcome::Done(0) } else { Outcome::Refused };
+    let outcome = if status.is_ok() { OpOutcome::Done(0) } else { OpOutcome::Refused };
     let minion = phantom.id.clone();
-    let master = load.ports[number].master.clone();
+    let master = load.endpoints[number].master.clone();
     site.record(
         process,
         Op::Authenticate { minion, master, apart: isolated, accepted },

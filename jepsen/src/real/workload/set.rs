@@ -2,8 +2,8 @@
 //! reports a key's status only after the key is committed. A minion that gets no response tries
 //! again, so that the outcome is known.
 
-use super::{Load, keys, stream};
-use crate::real::site::Outcome;
+use super::{WorkloadContext, keys, stream};
+use crate::real::site::OpOutcome;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use saltern_history::Op;
@@ -21,7 +21,7 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs one client that adds up to [`KEYS_MAX`] new keys to the cluster, or fewer if the run stops
 /// first.
-pub(super) async fn run(load: Load, number: u64) {
+pub(super) async fn run(load: WorkloadContext, number: u64) {
     let site = &load.site;
     let mut rng = site.rng(stream::SET + number);
     let process = format!("set-{}", number + 1);
@@ -30,23 +30,23 @@ pub(super) async fn run(load: Load, number: u64) {
             return;
         }
 
-        let permit = site.turn().await;
-        let Ok(phantom) = load.phantoms.make(&format!("{process}-{count}"), &mut rng) else {
+        let permit = site.operation_permit().await;
+        let Ok(phantom) = load.phantoms.create(&format!("{process}-{count}"), &mut rng) else {
             return;
         };
 
         // Submit the key to random masters until one reports its status, which proves the commit.
         let started_at = site.now();
-        let mut outcome = Outcome::Unknown;
+        let mut outcome = OpOutcome::Unknown;
         let mut master = String::new();
         while site.now() < started_at + RESOLVE_TIMEOUT {
-            let Some(endpoint) = load.ports.choose(&mut rng) else { return };
+            let Some(endpoint) = load.endpoints.choose(&mut rng) else { return };
             master.clone_from(&endpoint.master);
 
-            match load.phantoms.ask(&phantom, endpoint).await {
+            match load.phantoms.request_key_status(&phantom, endpoint).await {
                 Ok(status) => {
                     tracing::trace!(standing = ?status, "shown");
-                    outcome = Outcome::Done(0);
+                    outcome = OpOutcome::Done(0);
                     break;
                 }
                 Err(error) => tracing::debug!(%error, "a key was shown in vain"),
@@ -57,19 +57,19 @@ pub(super) async fn run(load: Load, number: u64) {
         let minion = phantom.id.clone();
         site.record(&process, Op::Enrol { minion, master }, outcome, started_at);
         drop(permit);
-        site.rest(&mut rng, 100..400).await;
+        site.sleep_random(&mut rng, 100..400).await;
     }
 }
 
 /// Repeatedly reads all keys from random masters and records them, until the run stops.
-pub(super) async fn read(load: Load) {
+pub(super) async fn read(load: WorkloadContext) {
     let site = &load.site;
     let mut rng = site.rng(stream::SET + CLIENTS);
     while !site.stop.is_cancelled() {
-        let permit = site.turn().await;
+        let permit = site.operation_permit().await;
         let master = rng.random_range(0..site.masters());
         keys::read(&load, "set", master).await;
         drop(permit);
-        site.rest(&mut rng, 200..600).await;
+        site.sleep_random(&mut rng, 200..600).await;
     }
 }

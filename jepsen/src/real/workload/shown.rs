@@ -7,7 +7,7 @@ use saltern_history::{Op, Operation};
 impl Workload {
     /// Returns whether this history record proves that the workload made progress, for example a
     /// successful write or a job that a minion returned.
-    fn is_shown_by(self, operation: &Operation) -> bool {
+    fn is_evidenced_by(self, operation: &Operation) -> bool {
         let from_client = |prefix: &str| operation.process.starts_with(prefix);
         let is_relevant = match (self, &operation.op) {
             (Self::Registers, Op::SetRegister { .. })
@@ -38,20 +38,20 @@ fn has_returned(op: &Op, prefix: &str) -> bool {
 }
 
 /// Returns the `workloads` for which `history` has no evidence of progress.
-pub fn missing(workloads: &[Workload], history: &[Operation]) -> Vec<Workload> {
+pub fn without_evidence(workloads: &[Workload], history: &[Operation]) -> Vec<Workload> {
     let has_evidence =
-        |workload: Workload| history.iter().any(|operation| workload.is_shown_by(operation));
+        |workload: Workload| history.iter().any(|operation| workload.is_evidenced_by(operation));
     workloads.iter().copied().filter(|workload| !has_evidence(*workload)).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_history::{JobSeen, ReadMode};
+    use saltern_history::{ObservedJob, ReadMode};
     use std::collections::{BTreeMap, BTreeSet};
 
     /// Returns a successful history record of `op` by the client `process`.
-    fn at(process: &str, op: Op) -> Operation {
+    fn successful_operation(process: &str, op: Op) -> Operation {
         Operation { process: process.into(), op, ok: true, revision: 1, begun_ns: 1, ended_ns: 2 }
     }
 
@@ -60,12 +60,12 @@ mod tests {
         let returns = BTreeMap::from([("a".to_owned(), (state.to_owned(), String::new()))]);
         let minions = BTreeSet::from(["a".to_owned()]);
         let missing = Vec::new();
-        let job = Some(JobSeen { token: token.into(), minions, done: true, returns, missing });
-        at("m1", Op::FinalJob { jid: "1".into(), job })
+        let job = Some(ObservedJob { token: token.into(), minions, done: true, returns, missing });
+        successful_operation("m1", Op::FinalJob { jid: "1".into(), job })
     }
 
     /// Returns a history record for each of these workloads that proves its progress.
-    fn shown() -> Vec<(Workload, Operation)> {
+    fn sample_evidence() -> Vec<(Workload, Operation)> {
         let minion_id = || "a".to_owned();
         let master_name = || "m1".to_owned();
 
@@ -89,39 +89,60 @@ mod tests {
         vec![
             (
                 Workload::Registers,
-                at("register-1", Op::SetRegister { register: "r".into(), value: 1 }),
+                successful_operation(
+                    "register-1",
+                    Op::SetRegister { register: "r".into(), value: 1 },
+                ),
             ),
-            (Workload::Reads, at("reads-1", registers)),
-            (Workload::Keys, at("keys", decided)),
-            (Workload::Set, at("set-1", Op::Enrol { minion: minion_id(), master: master_name() })),
+            (Workload::Reads, successful_operation("reads-1", registers)),
+            (Workload::Keys, successful_operation("keys", decided)),
+            (
+                Workload::Set,
+                successful_operation(
+                    "set-1",
+                    Op::Enrol { minion: minion_id(), master: master_name() },
+                ),
+            ),
             (Workload::Jobs, job("jobs-1-1", "returned")),
             (Workload::Starts, job("starts-1-1", "returned")),
-            (Workload::Mine, at("mine", Op::MineSend { minion: minion_id(), counter: 1 })),
-            (Workload::Append, at("append-1", appended)),
-            (Workload::Events, at("events-1", streamed)),
-            (Workload::Revoke, at("revoke-1", authenticated)),
+            (
+                Workload::Mine,
+                successful_operation("mine", Op::MineSend { minion: minion_id(), counter: 1 }),
+            ),
+            (Workload::Append, successful_operation("append-1", appended)),
+            (Workload::Events, successful_operation("events-1", streamed)),
+            (Workload::Revoke, successful_operation("revoke-1", authenticated)),
             (Workload::Storms, job("storm-1-1", "returned")),
         ]
     }
 
     #[test]
-    fn a_workload_of_which_nothing_came_is_named() {
-        let all: Vec<Workload> = shown().into_iter().map(|(workload, _)| workload).collect();
-        let history: Vec<Operation> = shown().into_iter().map(|(_, operation)| operation).collect();
-        assert_eq!(missing(&all, &history), []);
+    fn a_workload_without_a_successful_operation_is_reported() {
+        let all: Vec<Workload> =
+            sample_evidence().into_iter().map(|(workload, _)| workload).collect();
+        let history: Vec<Operation> =
+            sample_evidence().into_iter().map(|(_, operation)| operation).collect();
+        assert_eq!(without_evidence(&all, &history), []);
 
         for (index, workload) in all.iter().enumerate() {
             let mut without = history.clone();
             without.remove(index);
-            assert_eq!(missing(&all, &without), [*workload]);
+            assert_eq!(without_evidence(&all, &without), [*workload]);
             let mut refused = history.clone();
             refused[index].ok = false;
-            assert_eq!(missing(&all, &refused), [*workload], "what was refused shows nothing");
+            assert_eq!(
+                without_evidence(&all, &refused),
+                [*workload],
+                "what was refused shows nothing"
+            );
         }
     }
 
     #[test]
-    fn jobs_that_no_minion_returned_show_nothing() {
-        assert_eq!(missing(&[Workload::Jobs], &[job("jobs-1-1", "interrupted")]), [Workload::Jobs]);
+    fn a_job_without_returns_is_no_evidence() {
+        assert_eq!(
+            without_evidence(&[Workload::Jobs], &[job("jobs-1-1", "interrupted")]),
+            [Workload::Jobs]
+        );
     }
 }

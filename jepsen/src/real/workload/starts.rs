@@ -2,14 +2,14 @@
 //! to a marker file each time they start. The files show how often a job ran, whatever masters and
 //! minions report. Some jobs run in batches and also record when they finish.
 
-use super::{Load, jobs, stream};
+use super::{WorkloadContext, jobs, stream};
 use crate::real::execution_log;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
-use saltern_history::{JobAsked, digest};
+use saltern_history::{ExpectedJob, digest};
 use saltern_lab::fleet::process::MEMBER_VARIABLE;
 use saltern_wire::Value;
-use saltern_wire::api::Submit;
+use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::batch::{Batch, BatchSize};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -22,7 +22,7 @@ const SIZES: [usize; 8] = [0, 0, 40, 200, 1_000, 4_000, 60_000, 300_000];
 
 /// The times for which a job sleeps after it has recorded its start, in seconds. The sleep means
 /// that some jobs are still running when a fault hits their minion.
-const TAKES: [&str; 4] = ["0", "0", "0.2", "0.6"];
+const SLEEP_SECONDS: [&str; 4] = ["0", "0", "0.2", "0.6"];
 
 /// The subdirectory of the run that holds an [`execution_log`] for each batched job. The file is
 /// named after the job's token and batch size, `TOKEN.SIZE`.
@@ -34,29 +34,29 @@ const BATCH_SIZE: u32 = 1;
 
 /// Runs one client until the run stops. Each operation submits a job to one or two minion processes
 /// and sometimes waits for the returns. Most jobs record each of their starts on disk.
-pub(super) async fn run(load: Load, number: u64) {
+pub(super) async fn run(load: WorkloadContext, number: u64) {
     let site = &load.site;
     let mut rng = site.rng(stream::STARTS + number);
     let process = format!("starts-{}", number + 1);
     let mut count = 0;
     while !site.stop.is_cancelled() && !load.workers.is_empty() {
-        let permit = site.turn().await;
+        let permit = site.operation_permit().await;
         count += 1;
         let token = format!("{process}-{count}");
         let minion_count = rng.random_range(1..=2.min(load.workers.len()));
         let minions: BTreeSet<String> =
             load.workers.sample(&mut rng, minion_count).cloned().collect();
         let size = SIZES.choose(&mut rng).copied().unwrap_or_default();
-        let sleep_seconds = TAKES.choose(&mut rng).copied().unwrap_or("0");
+        let sleep_seconds = SLEEP_SECONDS.choose(&mut rng).copied().unwrap_or("0");
 
         // Some jobs are pure (free of side effects). After a crash, a pure job is run again instead
         // of being reported as interrupted.
         let pure = rng.random_bool(0.2);
         let batched = minions.len() > 1 && rng.random_bool(0.5);
         let (mut job, expected_output) = if pure {
-            (jobs::of("test.echo", token.clone(), &minions), token.clone())
+            (jobs::job_request("test.echo", token.clone(), &minions), token.clone())
         } else {
-            let job = script(&site.dir, &token, size, sleep_seconds, batched, &minions);
+            let job = marker_job(&site.dir, &token, size, sleep_seconds, batched, &minions);
             (job, format!("{token} {}", "x".repeat(size)))
         };
 
@@ -66,7 +66,7 @@ pub(super) async fn run(load: Load, number: u64) {
             failhard: false,
         });
 
-        let expected_job = JobAsked {
+        let expected_job = ExpectedJob {
             pure,
             minions,
             expect: digest(&Value::String(expected_output)),
@@ -82,21 +82,21 @@ pub(super) async fn run(load: Load, number: u64) {
         }
 
         drop(permit);
-        site.rest(&mut rng, 150..500).await;
+        site.sleep_random(&mut rng, 150..500).await;
     }
 }
 
 /// Builds a `cmd.run` job that appends a line to its marker file in `dir`, sleeps, and prints
 /// `token` followed by `size` filler bytes. A `batched` job also logs the start and end of its
 /// sleep.
-fn script(
+fn marker_job(
     dir: &Path,
     token: &str,
     size: usize,
     sleep_seconds: &str,
     batched: bool,
     minions: &BTreeSet<String>,
-) -> Submit {
+) -> SubmitJobRequest {
     let marker_file = format!("'{}'/{token}.${MEMBER_VARIABLE}", dir.join("marks").display());
     let mut work = format!("sleep {sleep_seconds}");
     if batched {
@@ -110,7 +110,7 @@ fn script(
         ": {token}; echo $$ >>{marker_file}; {work}; printf '{token} '; \
          head -c {size} /dev/zero | tr '\\0' x"
     );
-    jobs::of("cmd.run", command_line, minions)
+    jobs::job_request("cmd.run", command_line, minions)
 }
 
 #[cfg(test)]
@@ -119,8 +119,8 @@ mod tests {
     use crate::real::workload::jobs::token_of;
 
     #[test]
-    fn a_job_names_its_submission() {
-        let job = script(
+    fn the_token_can_be_read_back_from_a_job() {
+        let job = marker_job(
             Path::new("/tmp/a"),
             "starts-1-7",
             10,

@@ -9,7 +9,7 @@
 //! a run whose two verdicts differ, unless one of them is a failure. A simulation log without its
 //! final line counts as a failure.
 
-use super::limits::{Figures, Limit, limits};
+use super::limits::{CampaignFigures, Limit, limits};
 use crate::check::availability::{Availability, measure};
 use crate::check::{Verdict, Violation};
 use saltern_history::{Op, Operation};
@@ -23,14 +23,14 @@ use std::path::Path;
 
 /// The maximum number of violations that a run's summary line spells out. The rest are only
 /// counted.
-const NAMED_MAX: usize = 20;
+const LISTED_VIOLATIONS_MAX: usize = 20;
 
 /// The maximum number of characters of a violation that a table cell shows.
-const LETTERS_MAX: usize = 160;
+const VIOLATION_CHARS_MAX: usize = 160;
 
 /// The result of checking the history of one run again, as stored in the run's summary line.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-struct Judged {
+struct HistoryCheckSummary {
     verdict: String,
     violations: usize,
     /// The descriptions of the first violations.
@@ -46,7 +46,7 @@ struct Judged {
 }
 
 /// Returns the name of `verdict` in summary lines and tables.
-fn word(verdict: Verdict) -> &'static str {
+fn verdict_name(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Pass => "pass",
         Verdict::Fail => "fail",
@@ -65,16 +65,16 @@ pub fn summary(run_output: &Value, operations: &[Operation], violations: &[Viola
             let counts = faults.entry(crate::check::availability::kind(strike)).or_default();
             counts[0] += 1;
             counts[1] += u64::from(operation.ok);
-        } else if operation.op.is_of_a_client() {
+        } else if operation.op.is_client_request() {
             total += 1;
             succeeded += u64::from(operation.ok);
         }
     }
 
-    let judged = Judged {
-        verdict: word(Verdict::of(violations)).into(),
+    let judged = HistoryCheckSummary {
+        verdict: verdict_name(Verdict::of(violations)).into(),
         violations: violations.len(),
-        first: violations.iter().take(NAMED_MAX).map(ToString::to_string).collect(),
+        first: violations.iter().take(LISTED_VIOLATIONS_MAX).map(ToString::to_string).collect(),
         operations: total,
         carried_out: succeeded,
         faults,
@@ -87,18 +87,18 @@ pub fn summary(run_output: &Value, operations: &[Operation], violations: &[Viola
 }
 
 /// Returns the string field `name` of a run's JSON output, if it has one.
-fn text<'a>(run_output: &'a Value, name: &str) -> Option<&'a str> {
+fn string_field<'a>(run_output: &'a Value, name: &str) -> Option<&'a str> {
     run_output.get(name).and_then(Value::as_str)
 }
 
 /// Returns the numeric field `name` of a run's JSON output, or 0 if it has none.
-fn number(run_output: &Value, name: &str) -> u64 {
+fn number_field(run_output: &Value, name: &str) -> u64 {
     run_output.get(name).and_then(Value::as_u64).unwrap_or_default()
 }
 
 /// Returns the title of a run's HTML report, given the JSON that the run printed.
 pub fn title(run_output: &Value) -> String {
-    match (text(run_output, "mix"), text(run_output, "planted")) {
+    match (string_field(run_output, "mix"), string_field(run_output, "planted")) {
         (Some(mix), Some(planted)) => format!("real: {mix}, planted {planted}"),
         (Some(mix), None) => format!("real: {mix}"),
         (None, _) => "a history".into(),
@@ -109,7 +109,7 @@ pub fn title(run_output: &Value) -> String {
 /// that checks the `history` file again.
 pub fn replay(run_output: &Value, history: &Path) -> String {
     let judge = || format!("saltern-jepsen judge {}", history.display());
-    text(run_output, "replay").map_or_else(judge, str::to_owned)
+    string_field(run_output, "replay").map_or_else(judge, str::to_owned)
 }
 
 /// Returns the names and values that are shown at the top of a run's HTML report, such as the seed.
@@ -126,7 +126,7 @@ pub fn facts(run_output: &Value) -> Vec<(String, String)> {
 
 /// The result of one run of a test mix on real processes.
 #[derive(Debug, Clone)]
-struct Row {
+struct RunResult {
     mix: String,
     /// The deliberate bug that was switched on in this run, if any.
     planted: Option<String>,
@@ -135,10 +135,10 @@ struct Row {
     /// The run's whole JSON summary line.
     line: Value,
     /// The result of checking the run's history again, if the line has one.
-    judged: Option<Judged>,
+    judged: Option<HistoryCheckSummary>,
 }
 
-impl Row {
+impl RunResult {
     fn has_power_loss(&self) -> bool {
         self.line.get("power").and_then(Value::as_bool) == Some(true)
     }
@@ -147,9 +147,9 @@ impl Row {
 /// The collected results of a test campaign: runs on real processes, simulation seeds and planted
 /// (deliberate) bugs. It is displayed as Markdown tables.
 #[derive(Debug, Clone, Default)]
-pub struct Results {
+pub struct CampaignResults {
     /// The runs on real processes.
-    runs: Vec<Row>,
+    runs: Vec<RunResult>,
     /// The reason for each run that was skipped.
     skipped: Vec<String>,
     /// The `[operations, simulated seconds, violations]` of each simulation seed. A seed that did
@@ -160,26 +160,26 @@ pub struct Results {
     unfinished: u64,
     /// For each bug that was planted in the simulation, its Markdown table row and whether it was
     /// caught.
-    hunted: BTreeMap<String, (String, bool)>,
+    simulated_bugs: BTreeMap<String, (String, bool)>,
 }
 
-impl Results {
+impl CampaignResults {
     /// Adds the one-line JSON summary of a run on real processes.
     ///
     /// Fails if the line is not JSON, or if its `judged` field is malformed.
     pub fn add_run(&mut self, line: &str) -> Result<(), serde_json::Error> {
         let line: Value = serde_json::from_str(line)?;
-        if let Some(reason) = text(&line, "skipped_run") {
+        if let Some(reason) = string_field(&line, "skipped_run") {
             self.skipped.push(reason.to_owned());
             return Ok(());
         }
 
-        let judged: Option<Judged> =
+        let judged: Option<HistoryCheckSummary> =
             line.get("judged").map(|judged| serde_json::from_value(judged.clone())).transpose()?;
 
         // Combine the run's own verdict with that of the second check. If they differ, the result
         // is a failure if either is one, and otherwise unknown.
-        let verdicts: BTreeSet<&str> = text(&line, "verdict")
+        let verdicts: BTreeSet<&str> = string_field(&line, "verdict")
             .into_iter()
             .chain(judged.as_ref().map(|judged| judged.verdict.as_str()))
             .collect();
@@ -189,9 +189,9 @@ impl Results {
             _ => "unknown".into(),
         };
 
-        let mix = text(&line, "mix").unwrap_or("?").to_owned();
-        let planted = text(&line, "planted").map(str::to_owned);
-        self.runs.push(Row { mix, planted, verdict, line, judged });
+        let mix = string_field(&line, "mix").unwrap_or("?").to_owned();
+        let planted = string_field(&line, "planted").map(str::to_owned);
+        self.runs.push(RunResult { mix, planted, verdict, line, judged });
         Ok(())
     }
 
@@ -229,38 +229,38 @@ impl Results {
         for line in log.lines() {
             let name = line.strip_prefix("| planted: ").and_then(|rest| rest.split_once(" |"));
             if let Some((name, rest)) = name {
-                self.hunted
+                self.simulated_bugs
                     .insert(name.to_owned(), (line.to_owned(), rest.starts_with(" caught by")));
             }
         }
     }
 
     /// Returns the runs in which no bug was planted.
-    fn honest(&self) -> impl Iterator<Item = &Row> {
+    fn normal_runs(&self) -> impl Iterator<Item = &RunResult> {
         self.runs.iter().filter(|row| row.planted.is_none())
     }
 
     /// Returns whether the campaign passes: nothing failed, and every acceptance criterion is met.
-    pub fn holds(&self) -> bool {
-        self.is_unbroken() && limits(&self.figures()).iter().all(Limit::is_kept)
+    pub fn passes(&self) -> bool {
+        self.has_no_failures() && limits(&self.figures()).iter().all(Limit::is_met)
     }
 
     /// Returns whether the campaign has no failures, regardless of its acceptance criteria.
     ///
     /// That requires at least one run or seed, no skipped run, and a pass for every seed and every
     /// run without a planted bug. Every planted bug that was tried must have been caught.
-    pub fn is_unbroken(&self) -> bool {
+    pub fn has_no_failures(&self) -> bool {
         let seeds_passed =
             self.unfinished == 0 && self.seeds.values().all(|[_, _, violations]| *violations == 0);
 
         // A planted bug must be caught by the simulation or on real processes.
-        let real_bugs = self.planted();
+        let real_bugs = self.fastest_catch_by_bug();
         let simulated_bugs_covered = self
-            .hunted
+            .simulated_bugs
             .iter()
             .all(|(name, (_, caught))| *caught || real_bugs.contains_key(name.as_str()));
         let real_bugs_caught =
-            real_bugs.iter().all(|(name, row)| row.is_some() || self.is_hunted_down(name));
+            real_bugs.iter().all(|(name, row)| row.is_some() || self.is_caught_in_simulation(name));
 
         let anything_ran = !self.runs.is_empty() || !self.seeds.is_empty();
         anything_ran
@@ -268,27 +268,28 @@ impl Results {
             && seeds_passed
             && simulated_bugs_covered
             && real_bugs_caught
-            && self.honest().all(|row| row.verdict == "pass")
+            && self.normal_runs().all(|row| row.verdict == "pass")
     }
 
     /// Returns the measurements that are compared with the campaign's acceptance criteria. This is
     /// the only place that selects them.
-    fn figures(&self) -> Figures {
+    fn figures(&self) -> CampaignFigures {
         let availability = self.availability();
-        let sum = |name: &str| self.honest().map(|row| number(&row.line, name)).sum::<u64>();
+        let sum =
+            |name: &str| self.normal_runs().map(|row| number_field(&row.line, name)).sum::<u64>();
 
         let mixes_by_power_loss = |power| -> BTreeSet<&str> {
-            self.honest()
+            self.normal_runs()
                 .filter(|row| row.has_power_loss() == power)
                 .map(|row| row.mix.as_str())
                 .collect()
         };
 
-        let real_bugs = self.planted();
+        let real_bugs = self.fastest_catch_by_bug();
         let is_caught = |name: &str| {
-            self.is_hunted_down(name) || real_bugs.get(name).is_some_and(Option::is_some)
+            self.is_caught_in_simulation(name) || real_bugs.get(name).is_some_and(Option::is_some)
         };
-        Figures {
+        CampaignFigures {
             seeds: self.seeds.len() as u64,
             operations: sum("operations"),
             failovers: availability.failover_gaps_ms.len() as u64,
@@ -308,14 +309,14 @@ impl Results {
     }
 
     /// Returns whether the simulation caught the planted bug `name`.
-    fn is_hunted_down(&self, name: &str) -> bool {
-        self.hunted.get(name).is_some_and(|(_, caught)| *caught)
+    fn is_caught_in_simulation(&self, name: &str) -> bool {
+        self.simulated_bugs.get(name).is_some_and(|(_, caught)| *caught)
     }
 
     /// Returns the availability gaps of all runs without a planted bug, merged.
     fn availability(&self) -> Availability {
         let mut all = Availability::default();
-        for judged in self.honest().filter_map(|row| row.judged.as_ref()) {
+        for judged in self.normal_runs().filter_map(|row| row.judged.as_ref()) {
             all.add(&judged.availability);
         }
         all
@@ -323,9 +324,10 @@ impl Results {
 
     /// Returns, for each bug that was planted in runs on real processes, the run that caught it
     /// fastest. The value is `None` if no run caught the bug.
-    fn planted(&self) -> BTreeMap<&str, Option<&Row>> {
-        let mut planted: BTreeMap<&str, Option<&Row>> = BTreeMap::new();
-        let took = |row: &Row| row.line.get("took_s").and_then(Value::as_f64).unwrap_or(f64::MAX);
+    fn fastest_catch_by_bug(&self) -> BTreeMap<&str, Option<&RunResult>> {
+        let mut planted: BTreeMap<&str, Option<&RunResult>> = BTreeMap::new();
+        let took =
+            |row: &RunResult| row.line.get("took_s").and_then(Value::as_f64).unwrap_or(f64::MAX);
         for row in &self.runs {
             let Some(name) = &row.planted else { continue };
             let best = planted.entry(name).or_default();
@@ -337,15 +339,16 @@ impl Results {
     }
 
     /// Writes the table of totals: runs, operations, leader changes, power failures and seeds.
-    fn volumes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let sum = |name: &str| self.honest().map(|row| number(&row.line, name)).sum::<u64>();
+    fn write_volumes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sum =
+            |name: &str| self.normal_runs().map(|row| number_field(&row.line, name)).sum::<u64>();
         let forced_failovers = self
-            .honest()
+            .normal_runs()
             .filter_map(|row| row.judged.as_ref())
             .map(|judged| judged.availability.failover_gaps_ms.len());
         let forced_failovers = forced_failovers.sum::<usize>();
         writeln!(f, "| volume | |\n|---|---:|")?;
-        writeln!(f, "| runs on real processes | {} |", self.honest().count())?;
+        writeln!(f, "| runs on real processes | {} |", self.normal_runs().count())?;
         writeln!(f, "| seconds under load | {} |", sum("seconds"))?;
 
         writeln!(
@@ -370,7 +373,7 @@ impl Results {
     }
 
     /// Writes the table with one row for each run without a planted bug.
-    fn mixes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_mixes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
             "| mix | power loss | seed | operations | carried out | failovers | power cycles | \
@@ -378,8 +381,8 @@ impl Results {
         )?;
         writeln!(f, "|---|---|---:|---:|---:|---:|---:|---|")?;
 
-        for row in self.honest() {
-            let field = |name: &str| number(&row.line, name);
+        for row in self.normal_runs() {
+            let field = |name: &str| number_field(&row.line, name);
             let power = if row.has_power_loss() { "with" } else { "without" };
             let mix = &row.mix;
             let verdict = &row.verdict;
@@ -400,9 +403,9 @@ impl Results {
 
     /// Writes the table of fault kinds, with how often each was injected and observed and the gaps
     /// in availability that it caused.
-    fn faults(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_faults(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut faults: BTreeMap<&str, [u64; 2]> = BTreeMap::new();
-        for judged in self.honest().filter_map(|row| row.judged.as_ref()) {
+        for judged in self.normal_runs().filter_map(|row| row.judged.as_ref()) {
             for (kind, [injected, observed]) in &judged.faults {
                 let counts = faults.entry(kind).or_default();
                 counts[0] += injected;
@@ -420,7 +423,7 @@ impl Results {
 
         for (kind, [injected, observed]) in faults {
             let gap = |gaps: &BTreeMap<String, Vec<u64>>| {
-                cell(gaps.get(kind).and_then(|gaps| Spread::of(gaps)))
+                gap_cell(gaps.get(kind).and_then(|gaps| Spread::of(gaps)))
             };
             let writes = gap(&availability.write_gaps_ms);
             let minions = gap(&availability.minion_gaps_ms);
@@ -431,7 +434,7 @@ impl Results {
     }
 
     /// Writes the table of acceptance criteria, followed by notes on missing results.
-    fn limits(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_limits(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let limits = limits(&self.figures());
         writeln!(f, "| what | asked | measured | kept |\n|---|---|---|---|")?;
         limits.iter().try_for_each(|limit| writeln!(f, "{limit}"))?;
@@ -457,7 +460,7 @@ impl Results {
     }
 
     /// Writes the table of availability gaps over all kinds of faults.
-    fn gaps(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_gaps(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let availability = self.availability();
         let minions: Vec<u64> = availability.minion_gaps_ms.values().flatten().copied().collect();
         let never_reattached: u64 = availability.minions_left.values().sum();
@@ -485,13 +488,13 @@ impl Results {
 
     /// Writes the table of planted bugs, first those of the simulation and then those on real
     /// processes.
-    fn bugs(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_planted_bugs(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "| planted | caught by | after |\n|---|---|---|")?;
-        for (row, _) in self.hunted.values() {
+        for (row, _) in self.simulated_bugs.values() {
             writeln!(f, "{row}")?;
         }
 
-        for (name, catching_run) in self.planted() {
+        for (name, catching_run) in self.fastest_catch_by_bug() {
             let Some(row) = catching_run else {
                 writeln!(f, "| planted: {name} | not caught on real processes | – |")?;
                 continue;
@@ -502,10 +505,14 @@ impl Results {
             let took = row.line.get("took_s").and_then(Value::as_f64).unwrap_or_default();
             let violation =
                 row.line.get("first_violations").and_then(|all| all.get(0)).and_then(Value::as_str);
-            let violation: String =
-                violation.unwrap_or_default().replace('|', "/").chars().take(LETTERS_MAX).collect();
+            let violation: String = violation
+                .unwrap_or_default()
+                .replace('|', "/")
+                .chars()
+                .take(VIOLATION_CHARS_MAX)
+                .collect();
             let mix = &row.mix;
-            let seed = number(&row.line, "seed");
+            let seed = number_field(&row.line, "seed");
             writeln!(
                 f,
                 "| planted: {name} | caught by real, mix `{mix}`, seed {seed}: {violation} | \
@@ -518,25 +525,25 @@ impl Results {
 }
 
 /// Formats the median, 99th percentile and maximum of some gaps as a table cell.
-fn cell(spread: Option<Spread>) -> String {
+fn gap_cell(spread: Option<Spread>) -> String {
     spread.map_or("–".into(), |Spread { p50, p99, max, .. }| format!("{p50} / {p99} / {max} ms"))
 }
 
-impl fmt::Display for Results {
+impl fmt::Display for CampaignResults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "### Limits\n")?;
-        self.limits(f)?;
+        self.write_limits(f)?;
         writeln!(f, "\n### Volumes\n")?;
-        self.volumes(f)?;
+        self.write_volumes(f)?;
         writeln!(f, "\n### Mixes\n")?;
-        self.mixes(f)?;
+        self.write_mixes(f)?;
         writeln!(f, "\n### Faults\n")?;
-        self.faults(f)?;
+        self.write_faults(f)?;
         writeln!(f, "\n### Availability\n")?;
-        self.gaps(f)?;
-        if !self.planted().is_empty() || !self.hunted.is_empty() {
+        self.write_gaps(f)?;
+        if !self.fastest_catch_by_bug().is_empty() || !self.simulated_bugs.is_empty() {
             writeln!(f, "\n### Planted bugs\n")?;
-            self.bugs(f)?;
+            self.write_planted_bugs(f)?;
         }
 
         for cause in &self.skipped {

@@ -4,11 +4,11 @@
 use super::*;
 
 /// A complete simulation log with one passing seed.
-const GOOD: &str = "seed 4: 1 operations in 1 simulated seconds, 0 violations\n\
+const PASSING_LOG: &str = "seed 4: 1 operations in 1 simulated seconds, 0 violations\n\
                     1 seeds, 0 of them broke something\n";
 
 /// Returns the history record of a kill of master `m1`.
-fn strike(begun_ns: u64) -> Operation {
+fn kill_record(begun_ns: u64) -> Operation {
     let victims = BTreeSet::from(["m1".to_owned()]);
     let op = Op::Strike { strike: "kill m1".into(), victims };
     Operation {
@@ -36,7 +36,7 @@ fn write(at_ms: u64) -> Operation {
 }
 
 /// Returns the JSON that a run of `mix` prints, with fixed figures.
-fn said(mix: &str, planted: Option<&str>, verdict: &str) -> Value {
+fn run_output(mix: &str, planted: Option<&str>, verdict: &str) -> Value {
     json!({
         "mix": mix, "seed": 7, "seconds": 90, "power": true, "planted": planted,
         "verdict": verdict, "operations": 3, "carried_out": 2, "failovers": 1,
@@ -46,12 +46,12 @@ fn said(mix: &str, planted: Option<&str>, verdict: &str) -> Value {
 
 #[test]
 fn runs_add_up_and_percentiles_are_taken_over_all_of_them() {
-    let mut results = Results::default();
+    let mut results = CampaignResults::default();
 
     // Two runs, each with one kill that is followed by a gap in writes.
     for gap in [100, 300] {
-        let history = [write(10), strike(10_000_000), write(10 + gap), write(11 + gap)];
-        let line = summary(&said("kills", None, "pass"), &history, &[]);
+        let history = [write(10), kill_record(10_000_000), write(10 + gap), write(11 + gap)];
+        let line = summary(&run_output("kills", None, "pass"), &history, &[]);
         results.add_run(&line).expect("a line");
     }
 
@@ -64,7 +64,7 @@ fn runs_add_up_and_percentiles_are_taken_over_all_of_them() {
     ];
 
     logs.iter().for_each(|log| results.add_simulation(log));
-    assert!(results.is_unbroken());
+    assert!(results.has_no_failures());
 
     let text = results.to_string();
     for expected_row in [
@@ -81,75 +81,80 @@ fn runs_add_up_and_percentiles_are_taken_over_all_of_them() {
 }
 
 #[test]
-fn a_verdict_is_the_worse_of_two_and_a_planted_bug_that_passes_is_not_caught() {
-    let mut results = Results::default();
+fn the_worse_verdict_counts_and_a_planted_bug_must_fail_a_run() {
+    let mut results = CampaignResults::default();
     let empty = [Violation::Empty("nothing was struck".into())];
-    results.add_run(&summary(&said("kills", None, "pass"), &[], &empty)).expect("a line");
-    assert!(!results.is_unbroken() && results.to_string().contains("| unknown |"));
+    results.add_run(&summary(&run_output("kills", None, "pass"), &[], &empty)).expect("a line");
+    assert!(!results.has_no_failures() && results.to_string().contains("| unknown |"));
 
-    let mut results = Results::default();
+    let mut results = CampaignResults::default();
     results
-        .add_run(&said("kills", Some("vote-not-persisted"), "pass").to_string())
+        .add_run(&run_output("kills", Some("vote-not-persisted"), "pass").to_string())
         .expect("a line");
-    assert!(!results.is_unbroken() && results.to_string().contains("not caught on real processes"));
+    assert!(
+        !results.has_no_failures() && results.to_string().contains("not caught on real processes")
+    );
 
     results
-        .add_run(&said("pauses", Some("vote-not-persisted"), "fail").to_string())
+        .add_run(&run_output("pauses", Some("vote-not-persisted"), "fail").to_string())
         .expect("a line");
-    assert!(results.is_unbroken(), "{results}");
+    assert!(results.has_no_failures(), "{results}");
 
     let row = "| planted: vote-not-persisted | caught by real, mix `pauses`, seed 7: a / b | \
                after 12 s |";
     assert!(results.to_string().contains(row), "{results}");
-    assert!(!Results::default().is_unbroken(), "nothing was run");
+    assert!(!CampaignResults::default().has_no_failures(), "nothing was run");
 }
 
 #[test]
-fn what_this_machine_may_not_do_is_no_pass() {
-    let mut results = Results::default();
-    results.add_simulation(GOOD);
-    assert!(results.is_unbroken());
+fn a_skipped_run_is_not_a_pass() {
+    let mut results = CampaignResults::default();
+    results.add_simulation(PASSING_LOG);
+    assert!(results.has_no_failures());
     results.add_run("{\"skipped_run\": \"real-kills: skipped: no namespaces\"}").expect("a line");
-    assert!(!results.is_unbroken() && results.to_string().contains("Skipped: real-kills"));
+    assert!(!results.has_no_failures() && results.to_string().contains("Skipped: real-kills"));
 }
 
 #[test]
-fn seeds_that_end_early_and_bugs_that_are_not_caught_do_not_hold() {
-    let mut results = Results::default();
+fn unfinished_seeds_and_uncaught_bugs_are_failures() {
+    let mut results = CampaignResults::default();
     results.add_simulation("seed 4, after 3s: a master ended");
     assert!(
-        !results.is_unbroken() && results.to_string().contains("| violations in simulations | 1 |")
+        !results.has_no_failures()
+            && results.to_string().contains("| violations in simulations | 1 |")
     );
 
-    let mut results = Results::default();
-    results.add_simulation(GOOD);
+    let mut results = CampaignResults::default();
+    results.add_simulation(PASSING_LOG);
     results.add_planted(
         "| planted: a-bug | caught by simulation `power`, seed 1: x | after 2 runs |\nnoise",
     );
-    assert!(results.is_unbroken() && results.to_string().contains("caught by simulation `power`"));
+    assert!(
+        results.has_no_failures() && results.to_string().contains("caught by simulation `power`")
+    );
 
     results.add_planted("| planted: another | not caught by simulation `power` | after 60 runs |");
-    assert!(!results.is_unbroken());
+    assert!(!results.has_no_failures());
 }
 
 #[test]
-fn a_log_that_ends_early_is_no_good_log() {
-    let mut results = Results::default();
+fn a_truncated_simulation_log_is_a_failure() {
+    let mut results = CampaignResults::default();
     results.add_simulation(
         "seed 4: 1 operations in 1 simulated seconds, 0 violations\nthread 'x' panicked at y",
     );
-    assert!(!results.is_unbroken(), "seed 5 has no result");
+    assert!(!results.has_no_failures(), "seed 5 has no result");
     assert!(results.to_string().contains("end before their last line: 1."), "{results}");
 }
 
 /// Returns a one-minute history in which 20 leaders are killed at intervals of a second, and later
 /// all masters lose power. A client writes ten times a second.
-fn eventful() -> Vec<Operation> {
+fn history_with_failovers() -> Vec<Operation> {
     let at = |op, ms: u64| Operation {
         op,
         begun_ns: ms * 1_000_000,
         ended_ns: ms as i64 * 1_000_000,
-        ..strike(0)
+        ..kill_record(0)
     };
 
     let fault = |description: &str, victims: &[&str]| {
@@ -187,12 +192,12 @@ fn eventful() -> Vec<Operation> {
 }
 
 #[test]
-fn a_campaign_holds_when_it_has_shown_everything() {
-    let mut results = Results::default();
+fn a_campaign_passes_once_it_meets_every_limit() {
+    let mut results = CampaignResults::default();
 
     // Simulation results alone have no failures, but they do not meet all the criteria.
     for seed in 0..500 {
-        results.add_simulation(&GOOD.replace("seed 4", &format!("seed {seed}")));
+        results.add_simulation(&PASSING_LOG.replace("seed 4", &format!("seed {seed}")));
     }
 
     for (_, name) in ALL {
@@ -201,26 +206,26 @@ fn a_campaign_holds_when_it_has_shown_everything() {
         ));
     }
 
-    assert!(results.is_unbroken() && !results.holds(), "nothing ran on real processes");
+    assert!(results.has_no_failures() && !results.passes(), "nothing ran on real processes");
     assert!(
         results.to_string().contains("This campaign is not whole: 7 of 9 were not measured."),
         "{results}"
     );
 
     // Add enough runs on real processes: twelve mixes, each with and without power loss.
-    let history = eventful();
+    let history = history_with_failovers();
     for mix in 0..12 {
         for power in [false, true] {
-            let mut output = said(&format!("mix-{mix}"), None, "pass");
+            let mut output = run_output(&format!("mix-{mix}"), None, "pass");
             output["operations"] = json!(15_000);
             output["power"] = json!(power);
             results.add_run(&summary(&output, &history, &[])).expect("a line");
         }
     }
 
-    assert!(results.holds(), "{results}");
+    assert!(results.passes(), "{results}");
 
     // One failed run fails the campaign.
-    results.add_run(&said("kills", None, "fail").to_string()).expect("a line");
-    assert!(!results.holds());
+    results.add_run(&run_output("kills", None, "fail").to_string()).expect("a line");
+    assert!(!results.passes());
 }

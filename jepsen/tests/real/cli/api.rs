@@ -3,10 +3,10 @@
 //! another master.
 
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{Wish, World, eventually, said};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
 use saltern_lab::fleet::jobs;
 use saltern_wire::JobId;
-use saltern_wire::api::Submit;
+use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::audit::DONE;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -15,15 +15,15 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 /// The timeout for every wait in these tests. It allows for a heavily loaded machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The number of fuzzing cases for each API operation. The seed is fixed, so that a chance finding
 /// does not fail an unrelated change.
-const CASES: &str = "3";
+const FUZZ_CASES: &str = "3";
 
 /// The API operations that are not fuzzed, because they would stop the master, hold a connection
 /// forever, or change the set of masters.
-const NOT_TRIED: [&str; 9] = [
+const EXCLUDED_OPERATIONS: [&str; 9] = [
     "post_master_stop",
     "post_cluster_transfer_leader",
     "post_cluster_members",
@@ -36,9 +36,9 @@ const NOT_TRIED: [&str; 9] = [
 ];
 
 /// A child process that is killed when this value is dropped.
-struct Running(Child);
+struct KillOnDropChild(Child);
 
-impl Drop for Running {
+impl Drop for KillOnDropChild {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -55,7 +55,7 @@ fn schemathesis() -> Option<PathBuf> {
 }
 
 /// Returns the HTTPS URL of the API of master `number`.
-fn address(world: &World, number: usize) -> String {
+fn api_url(world: &RealCluster, number: usize) -> String {
     let fleet = &world.cluster.fleet;
     format!("https://{}:{}", fleet.masters[number].address, fleet.ports().api)
 }
@@ -65,7 +65,7 @@ fn address(world: &World, number: usize) -> String {
 ///
 /// Fails if the command cannot be spawned. The caller checks the exit status.
 pub fn saltern(
-    world: &World,
+    world: &RealCluster,
     number: usize,
     token: &str,
     arguments: &[&str],
@@ -73,7 +73,7 @@ pub fn saltern(
     let mut command = Command::new(&world.cluster.fleet.binaries().cli);
     command
         .args(arguments)
-        .env("SALTERN_SERVER", address(world, number))
+        .env("SALTERN_SERVER", api_url(world, number))
         .env("SALTERN_TOKEN", token);
     command.env("SALTERN_CA_FINGERPRINT", &world.cluster.ca_fingerprint).env("NO_COLOR", "1");
     Ok(command.output()?)
@@ -85,17 +85,17 @@ pub fn text(output: &Output) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn schemathesis_finds_nothing_that_the_document_does_not_say() -> anyhow::Result<()> {
+async fn schemathesis_finds_no_deviation_from_the_openapi_document() -> anyhow::Result<()> {
     let tool = schemathesis().context("there is no HOME")?;
     ensure!(tool.is_file(), "{} is missing: run ops/setup --tests", tool.display());
 
     // Start a cluster and run one job, so that the API has data to return.
-    let world = World::up(1, 1).await?;
+    let world = RealCluster::start(1, 1).await?;
     let job = jobs::for_all("test.ping", &[]);
-    jobs::run(&mut world.cluster.client(0), &job, PATIENCE).await?;
+    jobs::run(&mut world.cluster.client(0), &job, TIMEOUT).await?;
     let admin_token =
         std::fs::read_to_string(world.cluster.fleet.masters[0].data().join("api.token"))?;
-    let server = address(&world, 0);
+    let server = api_url(&world, 0);
 
     // Allow status 503 (outcome unknown), which is the correct response when the fuzzer sends a
     // deadline as short as a millisecond.
@@ -118,7 +118,7 @@ async fn schemathesis_finds_nothing_that_the_document_does_not_say() -> anyhow::
         "-H",
         &format!("Authorization: Bearer {}", admin_token.trim()),
         "--max-examples",
-        CASES,
+        FUZZ_CASES,
         "--seed",
         "1",
     ]);
@@ -146,13 +146,13 @@ async fn schemathesis_finds_nothing_that_the_document_does_not_say() -> anyhow::
     let checks = "not_a_server_error,status_code_conformance,content_type_conformance,\
                   response_schema_conformance";
     command.args(["--checks", checks, "--continue-on-failure"]);
-    for operation in NOT_TRIED {
+    for operation in EXCLUDED_OPERATIONS {
         command.args(["--exclude-operation-id", operation]);
     }
 
     // The fuzzer must succeed, and must really have run tests.
     let output = tokio::task::spawn_blocking(move || command.output()).await??;
-    ensure!(output.status.success(), "{}", said(&output));
+    ensure!(output.status.success(), "{}", describe_output(&output));
     let stdout = text(&output);
     ensure!(
         stdout.contains("passed") || stdout.contains("No issues"),
@@ -162,14 +162,14 @@ async fn schemathesis_finds_nothing_that_the_document_does_not_say() -> anyhow::
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all_of_it_is_on_record()
+async fn token_permissions_apply_at_every_master_until_revoked_and_are_audited()
 -> anyhow::Result<()> {
-    let world = World::up(3, 2).await?;
+    let world = RealCluster::start(3, 2).await?;
 
     // Create a viewer token and a restricted operator token. A name can be used only once.
     let create_token = |name: &str, options: &[&str]| -> anyhow::Result<String> {
         let created = world.saltern(&[0], &[&["token", "create", name][..], options].concat())?;
-        ensure!(created.status.success(), "{}", said(&created));
+        ensure!(created.status.success(), "{}", describe_output(&created));
         Ok(text(&created))
     };
     let eve = create_token("eve", &["--role", "viewer"])?;
@@ -178,7 +178,7 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
         &["--role", "operator", "--function", "test.*", "--target", "minion-1"],
     )?;
     let duplicate = world.saltern(&[1], &["token", "create", "ci", "--role", "viewer"])?;
-    assert_eq!(duplicate.status.code(), Some(1), "{}", said(&duplicate));
+    assert_eq!(duplicate.status.code(), Some(1), "{}", describe_output(&duplicate));
 
     let archive = world.dir.path().join("archive").display().to_string();
     let other_digit = if ci.ends_with('0') { '1' } else { '0' };
@@ -200,7 +200,7 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
         (1, &wrong_token, &["token", "whoami"], 77, "unknown"),
     ] {
         let output = saltern(&world, number, token, arguments)?;
-        let printed = said(&output);
+        let printed = describe_output(&output);
         ensure!(
             output.status.code() == Some(exit) && printed.contains(expected),
             "{arguments:?}: {printed}"
@@ -212,26 +212,26 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
     let mut command = Command::new(&world.cluster.fleet.binaries().cli);
     command
         .args(["event", "watch", "-o", "ndjson"])
-        .env("SALTERN_SERVER", address(&world, 1))
+        .env("SALTERN_SERVER", api_url(&world, 1))
         .env("SALTERN_TOKEN", &ci);
     command.env("SALTERN_CA_FINGERPRINT", &world.cluster.ca_fingerprint).stdin(Stdio::null());
     command.stdout(std::fs::File::create(&events_file)?).stderr(Stdio::null());
-    let mut watcher = Running(command.spawn()?);
+    let mut watcher = KillOnDropChild(command.spawn()?);
 
     let first_event = async {
         while std::fs::metadata(&events_file)?.len() == 0 {
             let ran = saltern(&world, 0, &ci, &["run", "minion-1", "test.ping"])?;
-            ensure!(ran.status.success(), "{}", said(&ran));
+            ensure!(ran.status.success(), "{}", describe_output(&ran));
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         anyhow::Ok(())
     };
 
-    tokio::time::timeout(PATIENCE, first_event).await.context("the watcher is told")??;
+    tokio::time::timeout(TIMEOUT, first_event).await.context("the watcher is told")??;
 
     // Revoke the token. Every master must then reject it, with exit code 77.
     let revoked = world.saltern(&[2], &["token", "revoke", "ci"])?;
-    ensure!(revoked.status.success(), "{}", said(&revoked));
+    ensure!(revoked.status.success(), "{}", describe_output(&revoked));
 
     for number in 0..3 {
         let refused = async {
@@ -242,7 +242,7 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
             }
             anyhow::Ok(())
         };
-        tokio::time::timeout(PATIENCE, refused).await.context("the revocation is applied")??;
+        tokio::time::timeout(TIMEOUT, refused).await.context("the revocation is applied")??;
     }
 
     // The running watcher must exit too.
@@ -256,7 +256,7 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
     };
 
     assert_eq!(
-        tokio::time::timeout(PATIENCE, watcher_exit)
+        tokio::time::timeout(TIMEOUT, watcher_exit)
             .await
             .context("the stream ends with its token")??,
         Some(77)
@@ -264,7 +264,7 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
 
     // The audit log must record both the allowed and the denied actions.
     let listed = world.saltern(&[1], &["audit", "-o", "ndjson", "--limit", "1000"])?;
-    ensure!(listed.status.success(), "{}", said(&listed));
+    ensure!(listed.status.success(), "{}", describe_output(&listed));
 
     let entries: Vec<Value> =
         text(&listed).lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
@@ -285,7 +285,7 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
     // The audit log verifies on every master.
     for number in 0..3 {
         let verified = world.saltern(&[number], &["audit", "--verify", "-o", "json"])?;
-        ensure!(verified.status.success(), "{}", said(&verified));
+        ensure!(verified.status.success(), "{}", describe_output(&verified));
     }
 
     Ok(())
@@ -293,7 +293,7 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
 
 /// Returns the events that `saltern event watch` has written to `file` so far, each as
 /// `((revision, position), tag)`. An incomplete last line is ignored.
-fn watched(file: &Path) -> anyhow::Result<Vec<((u64, u64), String)>> {
+fn read_events(file: &Path) -> anyhow::Result<Vec<((u64, u64), String)>> {
     let text = std::fs::read_to_string(file)?;
     let complete_lines = text.rfind('\n').map_or("", |end| &text[..end]);
 
@@ -309,7 +309,7 @@ fn watched(file: &Path) -> anyhow::Result<Vec<((u64, u64), String)>> {
 
 /// Submits `job` to the second or third master, which the test never kills, and returns its jid.
 /// Retries while a new leader is being elected.
-async fn submitted(world: &World, job: &Submit) -> anyhow::Result<JobId> {
+async fn submit_with_retry(world: &RealCluster, job: &SubmitJobRequest) -> anyhow::Result<JobId> {
     let submitting = async {
         loop {
             match jobs::submit(&mut world.cluster.client_of(&[1, 2]), job).await {
@@ -318,23 +318,29 @@ async fn submitted(world: &World, job: &Submit) -> anyhow::Result<JobId> {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, submitting).await.context("no master takes a job")
+    tokio::time::timeout(TIMEOUT, submitting).await.context("no master takes a job")
 }
 
 /// Waits until the event watcher has written an event with `tag` to `file`.
-async fn wait_for(file: &Path, tag: &str) -> anyhow::Result<()> {
+async fn wait_for_event(file: &Path, tag: &str) -> anyhow::Result<()> {
     let seen = async {
-        while !watched(file)?.iter().any(|(_, event_tag)| event_tag == tag) {
+        while !read_events(file)?.iter().any(|(_, event_tag)| event_tag == tag) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         anyhow::Ok(())
     };
-    tokio::time::timeout(PATIENCE, seen).await.with_context(|| format!("{tag} is not told"))?
+    tokio::time::timeout(TIMEOUT, seen).await.with_context(|| format!("{tag} is not told"))?
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyhow::Result<()> {
-    let mut world = World::of(Wish { masters: 3, minions: 2, ..Wish::default() }).await?;
+async fn an_event_stream_resumes_at_another_master_without_gaps_or_duplicates() -> anyhow::Result<()>
+{
+    let mut world = RealCluster::start_with(RealClusterOptions {
+        masters: 3,
+        minions: 2,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let events_file = world.dir.path().join("events");
 
     // Start a watcher that can use all three masters and writes job events to a file.
@@ -350,15 +356,15 @@ async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyh
         .args(["event", "watch", "--tag", "salt/job/*", "-o", "ndjson"])
         .env("SALTERN_SERVER", sockets.join(","));
     command.stdout(std::fs::File::create(&events_file)?).stderr(Stdio::null()).stdin(Stdio::null());
-    let mut watcher = Running(command.spawn()?);
+    let mut watcher = KillOnDropChild(command.spawn()?);
     let job = jobs::for_all("test.ping", &[]);
 
     // Submit jobs until the watcher reports one. From that job on, it must report every job.
     let mut early_jids = Vec::new();
     let first = eventually(async || {
         ensure!(watcher.0.try_wait()?.is_none(), "the watcher ended");
-        early_jids.push(submitted(&world, &job).await?);
-        let events = watched(&events_file)?;
+        early_jids.push(submit_with_retry(&world, &job).await?);
+        let events = read_events(&events_file)?;
         let is_reported =
             |jid: &JobId| events.iter().any(|(_, tag)| tag.contains(&format!("/{jid}/new")));
         early_jids.iter().copied().find(is_reported).context("the watcher hears of no job")
@@ -372,21 +378,21 @@ async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyh
             // The watcher uses the first master in its list.
             world.kill_master(0)?;
         }
-        jids.push(submitted(&world, &job).await?);
+        jids.push(submit_with_retry(&world, &job).await?);
     }
 
     for jid in &jids {
-        jobs::wait(&mut world.cluster.client_of(&[1, 2]), *jid, PATIENCE).await?;
+        jobs::wait(&mut world.cluster.client_of(&[1, 2]), *jid, TIMEOUT).await?;
     }
 
     let last = jids.last().context("jobs")?;
     for jid in &jids {
-        wait_for(&events_file, &format!("salt/job/{jid}/done")).await?;
+        wait_for_event(&events_file, &format!("salt/job/{jid}/done")).await?;
     }
 
     // The watcher must have received every event of these jobs exactly once and in order.
     ensure!(watcher.0.try_wait()?.is_none(), "the watcher ended");
-    let events = watched(&events_file)?;
+    let events = read_events(&events_file)?;
     ensure!(
         events.windows(2).all(|pair| pair[0].0 < pair[1].0),
         "out of order, or twice: {events:?}"
@@ -442,9 +448,9 @@ async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyh
     // An invalid position is a usage error whose message shows an example of a valid one.
     let invalid = world.saltern(&[1], &["event", "watch", "--from", "yesterday"])?;
     ensure!(
-        invalid.status.code() == Some(64) && said(&invalid).contains("4711.0"),
+        invalid.status.code() == Some(64) && describe_output(&invalid).contains("4711.0"),
         "{}",
-        said(&invalid)
+        describe_output(&invalid)
     );
     Ok(())
 }

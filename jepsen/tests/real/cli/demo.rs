@@ -4,7 +4,7 @@ use saltern_lab::fleet::binaries::Binaries;
 use std::process::{Command, Stdio};
 
 #[test]
-fn the_demo_loses_its_leader_and_nothing_else() {
+fn the_demo_loses_no_returns_when_its_leader_dies() {
     let binaries = Binaries::find().expect("the programs are built");
     let mut command = Command::new(binaries.cli);
     command

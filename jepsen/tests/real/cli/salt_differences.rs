@@ -4,15 +4,20 @@
 use crate::support::shell::Shell;
 use anyhow::Context;
 use saltern_jepsen::attack::rights::between;
-use saltern_jepsen::real::{Wish, World};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 
 const DIFFERENCES: &str = include_str!("../../../../ops/docs/reference/differences-from-salt.md");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_documented_difference_is_one() -> anyhow::Result<()> {
+async fn every_documented_difference_from_salt_is_real() -> anyhow::Result<()> {
     let minion_extra = "mine_functions: [no.such]\n".into();
-    let mut world =
-        World::of(Wish { masters: 1, minions: 3, minion_extra, ..Wish::default() }).await?;
+    let mut world = RealCluster::start_with(RealClusterOptions {
+        masters: 1,
+        minions: 3,
+        minion_extra,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let shell = Shell::of(&world)?;
 
     // Some commands need a denied key. Restart one minion with a new key under its old id.
@@ -20,7 +25,7 @@ async fn every_documented_difference_is_one() -> anyhow::Result<()> {
     fleet.minions[2].process.take().context("it runs")?.kill();
     std::fs::remove_dir_all(fleet.minions[2].data())?;
     fleet.start_minion(2)?;
-    shell.until("salt-key -l denied | grep minion-3")?;
+    shell.retry("salt-key -l denied | grep minion-3")?;
 
     // Run the indented command under each item of the document's list.
     let (_, list) = between(DIFFERENCES, "## In how they behave", "\n## ")?

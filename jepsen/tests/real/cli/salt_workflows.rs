@@ -1,28 +1,28 @@
 //! Tests of the commands that operators who come from Salt use first, and of the behaviour that
 //! they expect.
 
-use crate::security::permissions::ask;
-use crate::support::shell::{Shell, judge};
+use crate::security::permissions::raw_http_request;
+use crate::support::shell::{Shell, check_command_output};
 use anyhow::{Context, ensure};
 use proptest::strategy::{Strategy, ValueTree};
 use saltern_client::query;
 use saltern_jepsen::attack::rights::between;
-use saltern_jepsen::real::{SETTLE, Wish, World};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT};
 use saltern_lab::fleet::jobs;
-use saltern_wire::api::Submit;
+use saltern_wire::api::SubmitJobRequest;
 use serde_json::{Value, json};
 use std::process::Stdio;
 
 /// Returns a shell condition that is true while the process whose pid is in the file `$LAB/NAME` is
 /// alive and not a zombie.
-fn lives(name: &str) -> String {
+fn is_alive_condition(name: &str) -> String {
     format!("grep -qs '^State:.[^Z]' /proc/$(cat $LAB/{name})/status")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_job_leaves_running_lives_on_unless_the_job_is_killed_or_late() -> anyhow::Result<()>
-{
-    let world = World::up(1, 1).await?;
+async fn background_processes_outlive_their_job_unless_it_is_killed_or_times_out()
+-> anyhow::Result<()> {
+    let world = RealCluster::start(1, 1).await?;
     let shell = Shell::of(&world)?;
 
     // Two jobs finish normally and leave a process running.
@@ -30,7 +30,7 @@ async fn what_a_job_leaves_running_lives_on_unless_the_job_is_killed_or_late() -
         .run("salt minion-1 cmd.run 'nohup sleep 300 >/dev/null 2>&1 & echo $! > left' cwd=$LAB")?;
     shell
         .run("salt minion-1 cmd.run_bg 'exec sleep 300' | tail -1 | tr -d ' ' > $LAB/background")?;
-    shell.says(
+    shell.check_output(
         "salt minion-1 cmd.run_bg true timeout=1",
         1,
         &["in the background has no stdin and no timeout"],
@@ -41,22 +41,25 @@ async fn what_a_job_leaves_running_lives_on_unless_the_job_is_killed_or_late() -
     let script = r#"'env -i timeout 300 sleep 300 & echo $! > child; setsid sh -c "echo \$\$ > daemon; exec sleep 300" >/dev/null 2>&1 & wait' cwd=$LAB"#;
     let check_job_ended = |output: String| {
         ensure!(output.contains(&format!("(pid {}).", shell.run("cat $LAB/daemon")?)), "{output}");
-        shell.until(&format!("! {}", lives("child")))?;
-        shell.run(&format!("{} && kill $(cat $LAB/daemon) && rm $LAB/daemon", lives("daemon")))
+        shell.retry(&format!("! {}", is_alive_condition("child")))?;
+        shell.run(&format!(
+            "{} && kill $(cat $LAB/daemon) && rm $LAB/daemon",
+            is_alive_condition("daemon")
+        ))
     };
 
     // End the job once by its timeout, and once with `saltutil.kill_job`.
-    check_job_ended(shell.says(
+    check_job_ended(shell.check_output(
         &format!("salt minion-1 cmd.run {script} timeout=4"),
         1,
         &["Timed out", "run on"],
     )?)?;
-    let jid = shell.start(&format!("minion-1 cmd.run {script}"))?;
-    shell.until("test -s $LAB/daemon")?;
-    shell.says(&format!("salt minion-1 saltutil.find_job jid={jid}"), 0, &["cmd.run"])?;
-    shell.says(&format!("salt minion-1 saltutil.kill_job {jid}"), 0, &["Signal 15"])?;
+    let jid = shell.start_job(&format!("minion-1 cmd.run {script}"))?;
+    shell.retry("test -s $LAB/daemon")?;
+    shell.check_output(&format!("salt minion-1 saltutil.find_job jid={jid}"), 0, &["cmd.run"])?;
+    shell.check_output(&format!("salt minion-1 saltutil.kill_job {jid}"), 0, &["Signal 15"])?;
     check_job_ended(
-        shell.until(&format!(
+        shell.retry(&format!(
             "salt-run jobs.lookup_jid {jid} | grep 'ended by saltutil.kill_job'"
         ))?,
     )?;
@@ -64,22 +67,21 @@ async fn what_a_job_leaves_running_lives_on_unless_the_job_is_killed_or_late() -
     // The processes that the first two jobs left behind are still alive.
     shell.run(&format!(
         "{} && {} && kill $(cat $LAB/left $LAB/background)",
-        lives("left"),
-        lives("background")
+        is_alive_condition("left"),
+        is_alive_condition("background")
     ))?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_command_finds_the_surroundings_of_a_login_through_salt_and_salt_call()
--> anyhow::Result<()> {
-    let world = World::up(1, 1).await?;
+async fn commands_get_a_login_environment_through_salt_and_salt_call() -> anyhow::Result<()> {
+    let world = RealCluster::start(1, 1).await?;
     let shell = Shell::of(&world)?;
     let home = shell.run("getent passwd $(id -u) | cut -d: -f6")?;
     for salt in ["salt minion-1", "cd /; umask 077; HOME= LC_ALL=C.UTF-8 salt-call"] {
         // Runs a function, and checks its exit code and a part of its output.
         let expect_output = |arguments: &str, code, expected: &str| {
-            shell.says(&format!("{salt} {arguments}"), code, &[expected])
+            shell.check_output(&format!("{salt} {arguments}"), code, &[expected])
         };
 
         // The minion inherits this test's environment variables, but they must not reach the
@@ -136,19 +138,20 @@ async fn a_command_finds_the_surroundings_of_a_login_through_salt_and_salt_call(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Result<()> {
-    let world = World::up(1, 1).await?;
+    let world = RealCluster::start(1, 1).await?;
     let shell = Shell::of(&world)?;
     let mut client = world.cluster.client(0);
 
     // Sign in to the web UI, and get the key that its forms require.
     let token = shell.run("saltern token create page --role admin")?;
     let cookie = between(
-        &ask(&world, "POST /ui/login HTTP/1.1", &format!("token={token}")).await?,
+        &raw_http_request(&world, "POST /ui/login HTTP/1.1", &format!("token={token}")).await?,
         "set-cookie: ",
         ";",
     )?
     .to_owned();
-    let page = ask(&world, &format!("GET /ui/run HTTP/1.1\r\nCookie: {cookie}"), "").await?;
+    let page =
+        raw_http_request(&world, &format!("GET /ui/run HTTP/1.1\r\nCookie: {cookie}"), "").await?;
     let form_key = between(between(&page, "name=\"form_key\"", ">")?, "value=\"", "\"")?;
 
     // Generate texts that look like arguments, YAML or numbers. They have no zero byte, which a
@@ -187,7 +190,7 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
             (r#"salt --out=json minion-1 test.echo -- "$1""#, "/minion-1"),
             (r#"salt-call --out=json test.echo -- "$1""#, "/local"),
         ] {
-            let document: Value = serde_json::from_str(&judge(
+            let document: Value = serde_json::from_str(&check_command_output(
                 line,
                 &shell.command(line).arg(&text).output()?,
                 0,
@@ -201,14 +204,18 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
         let form =
             format!("{fields}&target=minion-1&function=test.echo&split=none&request={number:032}");
         let posted =
-            ask(&world, &format!("POST /ui/run HTTP/1.1\r\nCookie: {cookie}"), &form).await?;
+            raw_http_request(&world, &format!("POST /ui/run HTTP/1.1\r\nCookie: {cookie}"), &form)
+                .await?;
         let by_api = jobs::submit(
             &mut client,
-            &Submit { raw_arguments: vec![text.clone()], ..jobs::for_all("test.echo", &[]) },
+            &SubmitJobRequest {
+                raw_arguments: vec![text.clone()],
+                ..jobs::for_all("test.echo", &[])
+            },
         )
         .await?;
         for jid in [between(&posted, "location: /ui/jobs/", "?")?.parse()?, by_api.jid] {
-            let view = jobs::wait(&mut client, jid, SETTLE).await?;
+            let view = jobs::wait(&mut client, jid, SETTLE_TIMEOUT).await?;
             assert_eq!(view.returns.values().next().context("it returned")?.value, json!(text));
         }
     }
@@ -217,8 +224,8 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_id_that_was_named_is_accounted_for() -> anyhow::Result<()> {
-    let world = World::up(1, 2).await?;
+async fn commands_explain_why_a_listed_minion_was_left_out() -> anyhow::Result<()> {
+    let world = RealCluster::start(1, 2).await?;
     let shell = Shell::of(&world)?;
     shell.run(
         "salt minion-1 mine.send test.ping && saltern key reject minion-2 --include-decided",
@@ -243,10 +250,10 @@ async fn every_id_that_was_named_is_accounted_for() -> anyhow::Result<()> {
         ("saltern minion move --to master-1 ${L//,/ }", 3),
         ("salt -L minion-2,web-9 test.ping", 2),
     ] {
-        shell.says(&format!("L=minion-1,minion-2,web-9; {line}"), code, &reasons)?;
+        shell.check_output(&format!("L=minion-1,minion-2,web-9; {line}"), code, &reasons)?;
     }
 
-    shell.says(
+    shell.check_output(
         "salt --async -L minion-1,web-9 test.ping",
         3,
         &["web-9 was named and is left out"],
@@ -254,7 +261,7 @@ async fn every_id_that_was_named_is_accounted_for() -> anyhow::Result<()> {
 
     // An unknown id that is only excluded is no error.
     shell.run("salt -C '* and not L@web-9' test.ping")?;
-    shell.says(
+    shell.check_output(
         "salt -C 'G@virtual:Xen PV' test.ping",
         64,
         &["for a blank inside a value write ?"],
@@ -263,12 +270,12 @@ async fn every_id_that_was_named_is_accounted_for() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_results_come_in_pages_and_a_client_that_loses_its_master_names_the_job()
+async fn large_results_are_paged_and_a_client_that_loses_its_master_prints_the_jid()
 -> anyhow::Result<()> {
-    let mut world = World::up(1, 3).await?;
+    let mut world = RealCluster::start(1, 3).await?;
     let shell = Shell::of(&world)?;
-    let jid = shell.start("'*' cmd.run 'seq 1 400000'")?;
-    shell.until(&format!(
+    let jid = shell.start_job("'*' cmd.run 'seq 1 400000'")?;
+    shell.retry(&format!(
         "saltern job why {jid} 2>&1 | grep 'Every targeted minion has answered'"
     ))?;
 
@@ -291,11 +298,11 @@ async fn large_results_come_in_pages_and_a_client_that_loses_its_master_names_th
     // the result later.
     let line = "command salt --show-jid minion-1 test.sleep 60 > $LAB/jid";
     let client = shell.command(line).stderr(Stdio::piped()).spawn()?;
-    let jid = shell.until("grep -o '[0-9]\\{20\\}' $LAB/jid")?;
-    shell.until(&format!("saltern job why {jid} | grep 'still running'"))?;
+    let jid = shell.retry("grep -o '[0-9]\\{20\\}' $LAB/jid")?;
+    shell.retry(&format!("saltern job why {jid} | grep 'still running'"))?;
     world.kill_master(0)?;
 
-    judge(
+    check_command_output(
         line,
         &client.wait_with_output()?,
         69,
@@ -306,10 +313,15 @@ async fn large_results_come_in_pages_and_a_client_that_loses_its_master_names_th
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn scripts_get_one_document_true_exit_codes_and_the_jobs_that_they_ask_for()
--> anyhow::Result<()> {
+async fn scripts_get_one_json_document_correct_exit_codes_and_job_filters() -> anyhow::Result<()> {
     let minion_extra = "mine_functions: {test.ping: [], no.such: []}\n".into();
-    let world = World::of(Wish { masters: 1, minions: 2, minion_extra, ..Wish::default() }).await?;
+    let world = RealCluster::start_with(RealClusterOptions {
+        masters: 1,
+        minions: 2,
+        minion_extra,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let shell = Shell::of(&world)?;
 
     // With `--out=json`, the output is one JSON document, whatever other flags are given.
@@ -325,7 +337,11 @@ async fn scripts_get_one_document_true_exit_codes_and_the_jobs_that_they_ask_for
 
     assert_eq!(run_json("salt --out=json none test.ping; test $? = 2")?, json!({}));
     let echo_jid = run_json("salt --out=json --async minion-2 test.echo a")?["jid"].clone();
-    shell.says("salt minion-1 mine.update", 1, &["These mine functions failed", "no.such"])?;
+    shell.check_output(
+        "salt minion-1 mine.update",
+        1,
+        &["These mine functions failed", "no.such"],
+    )?;
 
     // Empty variables count as unset, and empty or unreachable servers in a list are skipped.
     shell.run(
@@ -355,7 +371,7 @@ async fn scripts_get_one_document_true_exit_codes_and_the_jobs_that_they_ask_for
         );
     }
 
-    shell.says(
+    shell.check_output(
         "saltern job list --minion $(printf %05000d 0)",
         64,
         &["the glob is blank or too long"],

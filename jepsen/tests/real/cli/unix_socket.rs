@@ -2,23 +2,23 @@
 //! called as `salt`, `salt-key` and so on.
 
 use crate::support::shell::Shell;
-use saltern_jepsen::real::World;
+use saltern_jepsen::real::RealCluster;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_limits_root_on_the_socket_however_it_is_given() -> anyhow::Result<()> {
-    let world = World::up(1, 1).await?;
+    let world = RealCluster::start(1, 1).await?;
     let shell = Shell::of(&world)?;
     shell.run("saltern token create eve --role viewer > $LAB/token")?;
 
     // Without a token, the user of the socket is an admin.
-    shell.says("saltern token whoami", 0, &["admin"])?;
-    shell.says("saltern --token-file $LAB/token token whoami", 0, &["eve", "viewer"])?;
+    shell.check_output("saltern token whoami", 0, &["admin"])?;
+    shell.check_output("saltern --token-file $LAB/token token whoami", 0, &["eve", "viewer"])?;
 
     // With the viewer token in either variable, reading works and everything else exits with 77.
     for export_token in
         ["export SALTERN_TOKEN_FILE=$LAB/token", "export SALTERN_TOKEN=$(cat $LAB/token)"]
     {
-        shell.says(&format!("{export_token}; salt-key -L"), 0, &["minion-1"])?;
+        shell.check_output(&format!("{export_token}; salt-key -L"), 0, &["minion-1"])?;
         for line in [
             "saltern run '*' test.ping",
             "saltern snapshot save $LAB/archive",
@@ -26,7 +26,7 @@ async fn a_token_limits_root_on_the_socket_however_it_is_given() -> anyhow::Resu
             "salt-key -y -d minion-1",
             "salt-cp '*' $LAB/token $LAB/copy",
         ] {
-            shell.says(
+            shell.check_output(
                 &format!("{export_token}; {line} 2>&1"),
                 77,
                 &["eve has the role viewer"],
@@ -36,13 +36,13 @@ async fn a_token_limits_root_on_the_socket_however_it_is_given() -> anyhow::Resu
 
     // An invalid token is an error. The command never falls back to the permissions of the socket's
     // user.
-    shell.says(
+    shell.check_output(
         "SALTERN_TOKEN=wrong salt-run jobs.list_jobs 2>&1",
         77,
         &["the bearer token is wrong"],
     )?;
-    shell.says("saltern --token-file $LAB/absent key list 2>&1", 64, &["token file"])?;
-    shell.says(
+    shell.check_output("saltern --token-file $LAB/absent key list 2>&1", 64, &["token file"])?;
+    shell.check_output(
         "SALTERN_TOKEN=$'\\xff' saltern key list 2>&1",
         64,
         &["SALTERN_TOKEN holds no token"],
@@ -51,12 +51,12 @@ async fn a_token_limits_root_on_the_socket_however_it_is_given() -> anyhow::Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_of_another_ca_than_the_named_one_does_nothing() -> anyhow::Result<()> {
-    let world = World::up(1, 0).await?;
-    let other = World::up(1, 0).await?;
+async fn a_command_is_rejected_if_the_master_has_a_different_ca() -> anyhow::Result<()> {
+    let world = RealCluster::start(1, 0).await?;
+    let other = RealCluster::start(1, 0).await?;
     let shell = Shell::of(&world)?;
 
-    let ca_options = |world: &World| {
+    let ca_options = |world: &RealCluster| {
         let file = world.cluster.fleet.masters[0].data().join("ca.pem");
         [
             format!("--ca-fingerprint {}", world.cluster.ca_fingerprint),
@@ -72,11 +72,11 @@ async fn a_master_of_another_ca_than_the_named_one_does_nothing() -> anyhow::Res
     // The CA of another cluster is rejected, and the setting stays unchanged.
     for option in ca_options(&other) {
         let line = format!("saltern {option} config set job_ttl_ms 2222 2>&1");
-        shell.says(&line, 77, &["this master belongs to another cluster"])?;
+        shell.check_output(&line, 77, &["this master belongs to another cluster"])?;
     }
 
-    shell.says("saltern config get job_ttl_ms", 0, &["1111"])?;
-    shell.says(
+    shell.check_output("saltern config get job_ttl_ms", 0, &["1111"])?;
+    shell.check_output(
         "saltern --ca-file /dev/null key list 2>&1",
         64,
         &["it holds no certificate of an ed25519 key"],

@@ -8,7 +8,7 @@
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::browser::{Browser, program};
-use saltern_jepsen::real::{Wish, World, said};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_wire::api::drills::ReportSummary;
 use saltern_wire::api::{ClusterStatus, KeyView};
 use saltern_wire::key::KeyState;
@@ -33,23 +33,23 @@ const PAGES: [&str; 9] = [
 ];
 
 /// A test cluster and a browser that shows the web UI of one of its masters.
-struct Visit {
-    world: World,
+struct WebUiVisit {
+    world: RealCluster,
     browser: Browser,
     /// The index of the master whose web UI the browser shows.
-    own: usize,
+    ui_master: usize,
     /// The summary of the drill report that the masters store.
     report: ReportSummary,
 }
 
-impl Visit {
-    fn address_of(&self, number: usize, path: &str) -> String {
+impl WebUiVisit {
+    fn url_of(&self, number: usize, path: &str) -> String {
         let fleet = &self.world.cluster.fleet;
         format!("https://{}:{}{path}", fleet.masters[number].address, fleet.ports().api)
     }
 
     fn open(&mut self, path: &str) -> anyhow::Result<()> {
-        let address = self.address_of(self.own, path);
+        let address = self.url_of(self.ui_master, path);
         self.browser.open(&address)
     }
 
@@ -57,7 +57,7 @@ impl Visit {
     /// checks that scripts cannot read the session cookie.
     fn sign_in(&mut self) -> anyhow::Result<()> {
         let token = std::fs::read_to_string(
-            self.world.cluster.fleet.masters[self.own].data().join("api.token"),
+            self.world.cluster.fleet.masters[self.ui_master].data().join("api.token"),
         )?;
         self.open("/ui/keys")?;
         self.browser.wait_for("Sign in")?;
@@ -71,10 +71,10 @@ impl Visit {
 
         // After signing in, the browser returns to the page that it first requested.
         self.browser.wait_for("Signed in as")?;
-        let title = self.browser.value("document.title")?;
+        let title = self.browser.evaluate("document.title")?;
         ensure!(title == "Keys · Saltern", "{title}");
 
-        let cookies = self.browser.value("document.cookie")?;
+        let cookies = self.browser.evaluate("document.cookie")?;
         ensure!(cookies == "", "a script sees the session: {cookies}");
         Ok(())
     }
@@ -94,7 +94,7 @@ impl Visit {
     }
 
     /// Starts a three-second job on all minions through the form, and waits for the job's page.
-    fn run(&mut self) -> anyhow::Result<()> {
+    fn start_job(&mut self) -> anyhow::Result<()> {
         self.open("/ui/run")?;
         let browser = &mut self.browser;
         for (field, text) in [
@@ -132,7 +132,8 @@ impl Visit {
         browser.wait_for("Another master leads at once")?;
         let verdict_label = "[...document.querySelectorAll('main dt')].find(name => name.textContent === \
                     'Verdict')";
-        let shown = browser.value(&format!("{verdict_label}?.nextElementSibling?.textContent"))?;
+        let shown =
+            browser.evaluate(&format!("{verdict_label}?.nextElementSibling?.textContent"))?;
         let shows_verdict = shown.as_str().is_some_and(|shown| shown.ends_with(verdict));
         ensure!(shows_verdict, "the page says {shown}, the report {verdict:?}");
 
@@ -146,7 +147,8 @@ impl Visit {
     fn watch_a_push(&mut self, dead_master: &str) -> anyhow::Result<()> {
         self.open("/ui/files")?;
         self.browser.wait_for("This page updates itself.")?;
-        let revision = crate::files::revisions::steps::push(&self.world, self.own, "for the page")?;
+        let revision =
+            crate::files::revisions::steps::push(&self.world, self.ui_master, "for the page")?;
         self.browser.wait_for(&revision.commit.short())?;
         self.browser.tab_to("main a[href^='/ui/files?']")?;
         self.browser.press("Enter")?;
@@ -158,9 +160,9 @@ impl Visit {
     /// `SALTERN_SCREENSHOTS`, also saves screenshots in both colour schemes and at two widths.
     ///
     /// The browser should be on the jobs page, from which the link to one job is taken.
-    fn look_at_every_page(&mut self) -> anyhow::Result<()> {
+    fn check_every_page_fits(&mut self) -> anyhow::Result<()> {
         let screenshot_dir = std::env::var_os("SALTERN_SCREENSHOTS").map(PathBuf::from);
-        let job_link = self.browser.value(
+        let job_link = self.browser.evaluate(
             "document.querySelector('main a[href^=\"/ui/jobs/2\"]')?.getAttribute('href')",
         )?;
         let mut pages: Vec<String> = PAGES.map(str::to_owned).to_vec();
@@ -185,9 +187,9 @@ impl Visit {
                     continue;
                 }
 
-                self.browser.look(is_dark, width)?;
+                self.browser.emulate_screen(is_dark, width)?;
                 self.open(page)?;
-                let page_width = self.browser.value("document.documentElement.scrollWidth")?;
+                let page_width = self.browser.evaluate("document.documentElement.scrollWidth")?;
                 ensure!(
                     page_width.as_u64() <= Some(width.into()),
                     "{page} is {page_width} pixels wide on a screen of {width}"
@@ -198,14 +200,14 @@ impl Visit {
                         page.chars().map(|c| if c.is_alphanumeric() { c } else { '_' }).collect();
                     let scheme = if is_dark { "dark" } else { "light" };
                     std::fs::create_dir_all(screenshot_dir)?;
-                    self.browser.photograph(
+                    self.browser.screenshot(
                         &screenshot_dir.join(format!("{index:02}{name}-{width}-{scheme}.png")),
                     )?;
                 }
             }
         }
 
-        self.browser.look(false, 1280)
+        self.browser.emulate_screen(false, 1280)
     }
 
     /// Fails if the browser has logged an error, such as a violation of the content security
@@ -213,26 +215,25 @@ impl Visit {
     fn require_no_complaints(&mut self) -> anyhow::Result<()> {
         // Make one more round trip to the browser, so that its pending log messages arrive.
         self.browser.text()?;
-        let complaints = self.browser.complaints();
+        let complaints = self.browser.take_page_errors();
         ensure!(complaints.is_empty(), "the browser complains:\n{}", complaints.join("\n"));
         Ok(())
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_is_accepted_and_a_job_watched_through_the_leaders_death_by_keyboard_alone()
--> anyhow::Result<()> {
+async fn the_web_ui_works_by_keyboard_and_survives_the_death_of_the_leader() -> anyhow::Result<()> {
     ensure!(program().is_some(), "there is no chromium: run ops/setup --tests, which installs it");
     let minion_extra = "mine_functions:\n  network.ip_addrs: []\n".to_owned();
-    let mut world = World::masters_of(Wish {
+    let mut world = RealCluster::start_masters_only(RealClusterOptions {
         masters: 3,
         minions: MINIONS + 1,
         minion_extra,
-        ..Wish::default()
+        ..RealClusterOptions::default()
     })
     .await?;
     start_minions(&mut world).await?;
-    let report = drill(&mut world).await?;
+    let report = run_drill(&mut world).await?;
     let leader = world.leader(0).await?;
     let follower = (leader + 1) % 3;
 
@@ -240,7 +241,7 @@ async fn a_key_is_accepted_and_a_job_watched_through_the_leaders_death_by_keyboa
     // follower's web UI, which outlives the leader.
     tokio::task::block_in_place(|| {
         let browser = Browser::start()?;
-        let mut visit = Visit { world, browser, own: follower, report };
+        let mut visit = WebUiVisit { world, browser, ui_master: follower, report };
         visit.sign_in()?;
         visit.browser.wait_for("minion-4")?;
         visit.accept("minion-4")?;
@@ -248,7 +249,7 @@ async fn a_key_is_accepted_and_a_job_watched_through_the_leaders_death_by_keyboa
         // The minions page updates by itself when the accepted minion connects.
         visit.open("/ui/minions")?;
         visit.browser.wait_for("Connected: 4 of 4 minions")?;
-        visit.run()?;
+        visit.start_job()?;
         visit.world.kill_master(leader)?;
 
         // The job's page must show all returns without a reload, although the leader is dead.
@@ -267,28 +268,28 @@ async fn a_key_is_accepted_and_a_job_watched_through_the_leaders_death_by_keyboa
         visit.read_the_report()?;
         visit.watch_a_push(&name)?;
         visit.open("/ui/jobs")?;
-        visit.look_at_every_page()?;
+        visit.check_every_page_fits()?;
         visit.require_no_complaints()?;
-        sees_its_master_die(&mut visit)?;
+        check_page_reports_its_dead_master(&mut visit)?;
         visit.require_no_complaints()
     })
 }
 
 /// Kills the master that serves the web UI. Checks that the open page reports since when it is
 /// stale, and links to the two other masters.
-fn sees_its_master_die(visit: &mut Visit) -> anyhow::Result<()> {
+fn check_page_reports_its_dead_master(visit: &mut WebUiVisit) -> anyhow::Result<()> {
     visit.open("/ui/")?;
     visit.browser.wait_for("This page updates itself.")?;
-    visit.world.kill_master(visit.own)?;
+    visit.world.kill_master(visit.ui_master)?;
     visit.browser.wait_for("This master has not answered since")?;
-    let links = visit.browser.value("document.querySelectorAll('#silent a').length")?;
+    let links = visit.browser.evaluate("document.querySelectorAll('#silent a').length")?;
     ensure!(links == json!(2), "{links} other masters are named");
     Ok(())
 }
 
 /// Runs the smallest drill through the CLI, and returns the summary of the report that the masters
 /// store. The drill's verdict does not matter here, because it may fail on a busy machine.
-async fn drill(world: &mut World) -> anyhow::Result<ReportSummary> {
+async fn run_drill(world: &mut RealCluster) -> anyhow::Result<ReportSummary> {
     let mut client = world.cluster.client(0);
     client.put::<_, serde_json::Value>("/v1/config/drills_allowed", &json!(true)).await?;
     for number in 0..3 {
@@ -306,20 +307,20 @@ async fn drill(world: &mut World) -> anyhow::Result<ReportSummary> {
         .env("NO_COLOR", "1")
         .kill_on_drop(true);
     let output = command.stdin(std::process::Stdio::null()).output().await?;
-    ensure!(matches!(output.status.code(), Some(0 | 1)), "{}", said(&output));
+    ensure!(matches!(output.status.code(), Some(0 | 1)), "{}", describe_output(&output));
 
     let stored = client.get::<Vec<ReportSummary>>("/v1/drills", "").await?.value;
     stored
         .into_iter()
         .next()
-        .with_context(|| format!("no master keeps the report: {}", said(&output)))
+        .with_context(|| format!("no master keeps the report: {}", describe_output(&output)))
 }
 
 /// Starts [`MINIONS`] minions and accepts their keys, then starts one more whose key stays pending.
-async fn start_minions(world: &mut World) -> anyhow::Result<()> {
+async fn start_minions(world: &mut RealCluster) -> anyhow::Result<()> {
     let ca = world.cluster.ca_fingerprint.clone();
     for number in 0..=MINIONS {
-        world.cluster.fleet.write_minion(number, &ca)?;
+        world.cluster.fleet.write_minion_config(number, &ca)?;
     }
 
     for number in 0..MINIONS {

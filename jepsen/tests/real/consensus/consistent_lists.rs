@@ -2,9 +2,9 @@
 //! and then follows the events from that revision therefore misses nothing.
 
 use anyhow::ensure;
-use saltern_jepsen::real::World;
+use saltern_jepsen::real::RealCluster;
 use saltern_lab::fleet::jobs;
-use saltern_wire::api::{JobPage, Submitted};
+use saltern_wire::api::{JobPage, SubmittedJob};
 use std::collections::BTreeSet;
 
 /// The number of jobs that are submitted while a client lists them. They all fit into one page.
@@ -13,7 +13,7 @@ const JOBS: usize = 250;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_list_holds_every_job_up_to_its_revision_while_jobs_are_submitted() -> anyhow::Result<()>
 {
-    let world = World::up(1, 1).await?;
+    let world = RealCluster::start(1, 1).await?;
     let mut writer = world.cluster.client(0);
     let mut reader = world.cluster.client(0);
 
@@ -21,8 +21,9 @@ async fn a_list_holds_every_job_up_to_its_revision_while_jobs_are_submitted() ->
     let submitting = tokio::spawn(async move {
         let mut acknowledged = Vec::new();
         for _ in 0..JOBS {
-            let response =
-                writer.post::<_, Submitted>("/v1/jobs", &jobs::for_all("test.ping", &[])).await?;
+            let response = writer
+                .post::<_, SubmittedJob>("/v1/jobs", &jobs::for_all("test.ping", &[]))
+                .await?;
             acknowledged.push((response.revision.0, response.value.jid));
         }
         anyhow::Ok(acknowledged)

@@ -6,7 +6,7 @@
 //! under a new id, as the third voter and with all data.
 
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{Wish, World, said};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_wire::Value;
 use saltern_wire::api::ClusterStatus;
 use std::path::{Path, PathBuf};
@@ -15,18 +15,18 @@ use std::time::Duration;
 
 /// The time to wait for a corrupt master to exit before the test writes more entries through the
 /// others.
-const REFUSE_LOOK: Duration = Duration::from_millis(700);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(700);
 
 /// The maximum number of rounds of waiting for a corrupt master's exit and writing ten entries. It
 /// allows for several snapshots, which are made every 60 entries.
-const REFUSE_LOOKS: u32 = 40;
+const EXIT_POLLS_MAX: u32 = 40;
 
 /// A function that damages the data directory of a killed master.
-type Harm = fn(&Path) -> anyhow::Result<()>;
+type DamageFn = fn(&Path) -> anyhow::Result<()>;
 
 /// A cluster of three masters to which the test writes increasing values of one setting.
 struct Fixture {
-    world: World,
+    world: RealCluster,
     /// The last acknowledged value of the setting `job_ttl_ms`.
     value: u64,
 }
@@ -35,7 +35,12 @@ impl Fixture {
     async fn new() -> anyhow::Result<Self> {
         // Make snapshots often, so that the disk holds table files and not only the log.
         let master_extra = "snapshot_entries: 60\nlog_keep_entries: 20\n".to_owned();
-        let world = World::masters_of(Wish { masters: 3, master_extra, ..Wish::default() }).await?;
+        let world = RealCluster::start_masters_only(RealClusterOptions {
+            masters: 3,
+            master_extra,
+            ..RealClusterOptions::default()
+        })
+        .await?;
         Ok(Self { world, value: 60_000 })
     }
 
@@ -57,7 +62,7 @@ impl Fixture {
     }
 
     /// Waits until `master` has the last acknowledged value of the setting.
-    async fn holds(&mut self, master: usize) -> anyhow::Result<()> {
+    async fn wait_for_latest_value(&mut self, master: usize) -> anyhow::Result<()> {
         let value = serde_json::json!(self.value);
         let newest = move |settings: &Value| settings["job_ttl_ms"] == value;
         self.world.cluster.wait(master, "the newest value", "/v1/config", newest).await?;
@@ -80,15 +85,19 @@ impl Fixture {
     ///
     /// The master may notice the damage only when its next snapshot reads every table, so this
     /// keeps writing through the `others` while it waits.
-    async fn refuses(&mut self, master: usize, others: &[usize]) -> anyhow::Result<String> {
+    async fn expect_quarantine(
+        &mut self,
+        master: usize,
+        others: &[usize],
+    ) -> anyhow::Result<String> {
         self.world.start_master(master)?;
         let mut exit = None;
-        for _ in 0..REFUSE_LOOKS {
+        for _ in 0..EXIT_POLLS_MAX {
             let process = self.world.cluster.fleet.masters[master]
                 .process
                 .as_mut()
                 .context("it was started")?;
-            exit = process.wait(REFUSE_LOOK).await;
+            exit = process.wait(EXIT_POLL_INTERVAL).await;
             if exit.is_some() {
                 break;
             }
@@ -96,7 +105,7 @@ impl Fixture {
         }
 
         let exit = exit.context("a master with corrupt data goes on running")?;
-        let log = exit.said.join("\n");
+        let log = exit.last_lines.join("\n");
         self.world.cluster.fleet.masters[master].process = None;
         ensure!(exit.status.code() == Some(65), "it ended with {:?}: {log}", exit.status);
 
@@ -117,7 +126,7 @@ impl Fixture {
 
     /// Rejoins a quarantined master and waits until it is a voter with all data. Returns its new
     /// id, as the healthy master `witness` lists it.
-    async fn comes_back(&mut self, master: usize, witness: usize) -> anyhow::Result<u64> {
+    async fn rejoin(&mut self, master: usize, witness: usize) -> anyhow::Result<u64> {
         let old_id = self.id_of(master, witness).await?;
 
         // A plain start must still be refused.
@@ -125,22 +134,22 @@ impl Fixture {
         ensure!(
             plain_start.status.code() == Some(65),
             "it runs although it is quarantined: {}",
-            said(&plain_start)
+            describe_output(&plain_start)
         );
 
         // `rejoin` replaces the data with an intact copy.
         let output = self.command(master, &["rejoin"])?;
-        ensure!(output.status.code() == Some(0), "{}", said(&output));
+        ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
         let checked = self.command(master, &["check"])?;
         ensure!(
             checked.status.code() == Some(0),
             "what came into place is not sound: {}",
-            said(&checked)
+            describe_output(&checked)
         );
 
         self.world.start_master(master)?;
         self.world.cluster.wait_for_voters(3).await?;
-        self.holds(master).await?;
+        self.wait_for_latest_value(master).await?;
         let new_id = self.id_of(master, witness).await?;
         ensure!(new_id > old_id, "its id was {old_id} and is {new_id}");
         Ok(new_id)
@@ -164,10 +173,15 @@ impl Fixture {
     /// Kills `master` and applies `damage` to its data. Checks that the damage is detected, that
     /// the master is quarantined while the others continue, and that it can rejoin. `label` names
     /// the case in errors.
-    async fn suffers(&mut self, label: &str, master: usize, damage: Harm) -> anyhow::Result<()> {
+    async fn damage_and_recover(
+        &mut self,
+        label: &str,
+        master: usize,
+        damage: DamageFn,
+    ) -> anyhow::Result<()> {
         let others: Vec<usize> = (0..3).filter(|number| *number != master).collect();
         self.write(&[0, 1, 2], 30).await?;
-        self.holds(master).await?;
+        self.wait_for_latest_value(master).await?;
         self.world.kill_master(master)?;
         damage(&self.data(master)).with_context(|| label.to_owned())?;
 
@@ -176,16 +190,16 @@ impl Fixture {
         ensure!(
             checked.status.code() == Some(65),
             "{label}: check finds nothing: {}",
-            said(&checked)
+            describe_output(&checked)
         );
         ensure!(
             String::from_utf8_lossy(&checked.stdout).contains("corrupt "),
             "{label}: {}",
-            said(&checked)
+            describe_output(&checked)
         );
 
         // The master must refuse to run, while the others continue and list it as quarantined.
-        self.refuses(master, &others).await.with_context(|| label.to_owned())?;
+        self.expect_quarantine(master, &others).await.with_context(|| label.to_owned())?;
         self.write(&others, 5).await.with_context(|| format!("{label}: the others go on"))?;
         let name = self.world.cluster.fleet.masters[master].name.clone();
         let is_quarantined = move |status: &ClusterStatus| {
@@ -199,11 +213,9 @@ impl Fixture {
             .await?;
 
         // After the rejoin, all three masters have the latest value.
-        self.comes_back(master, others[0])
-            .await
-            .with_context(|| format!("{label}: coming back"))?;
+        self.rejoin(master, others[0]).await.with_context(|| format!("{label}: coming back"))?;
         for number in 0..3 {
-            self.holds(number).await.with_context(|| label.to_owned())?;
+            self.wait_for_latest_value(number).await.with_context(|| label.to_owned())?;
         }
 
         Ok(())
@@ -229,7 +241,7 @@ fn newest(dir: &Path, suffix: &str) -> anyhow::Result<PathBuf> {
 }
 
 /// Flips one bit of a file, at an offset given in thousandths of its length.
-fn flip(path: &Path, thousandths: usize) -> anyhow::Result<()> {
+fn flip_bit(path: &Path, thousandths: usize) -> anyhow::Result<()> {
     let mut bytes = std::fs::read(path)?;
     ensure!(!bytes.is_empty(), "{} is empty", path.display());
     let offset = (bytes.len() - 1) * thousandths / 1000;
@@ -239,7 +251,7 @@ fn flip(path: &Path, thousandths: usize) -> anyhow::Result<()> {
 
 /// Returns the directory of the live tables. Its name is the first word of `state/CURRENT`, before
 /// the checksum.
-fn tables(data: &Path) -> anyhow::Result<PathBuf> {
+fn live_tables_dir(data: &Path) -> anyhow::Result<PathBuf> {
     let current = std::fs::read_to_string(data.join("state").join("CURRENT"))?;
     let live = current.split_whitespace().next().context("it names the live directory")?;
     Ok(data.join("state").join(live))
@@ -267,50 +279,55 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
 }
 
 /// Truncates a file to this many thousandths of its length.
-fn cut(path: &Path, thousandths: u64) -> anyhow::Result<()> {
+fn truncate(path: &Path, thousandths: u64) -> anyhow::Result<()> {
     let file = std::fs::File::options().write(true).open(path)?;
     Ok(file.set_len(file.metadata()?.len() * thousandths / 1000)?)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_of_the_log_is_not_what_was_written_is_noticed_and_the_master_comes_back()
--> anyhow::Result<()> {
+async fn damage_to_the_log_is_detected_and_the_master_can_rejoin() -> anyhow::Result<()> {
     let mut fixture = Fixture::new().await?;
-    let faults: [(&str, usize, Harm); 5] = [
+    let faults: [(&str, usize, DamageFn); 5] = [
         ("a bit in the middle of the log", 1, |data| {
-            flip(&newest(&data.join("log"), ".log")?, 500)
+            flip_bit(&newest(&data.join("log"), ".log")?, 500)
         }),
         ("a bit in the last entries of the log", 2, |data| {
-            flip(&newest(&data.join("log"), ".log")?, 995)
+            flip_bit(&newest(&data.join("log"), ".log")?, 995)
         }),
-        ("the end of the log is gone", 1, |data| cut(&newest(&data.join("log"), ".log")?, 700)),
-        ("the MANIFEST of the log", 2, |data| flip(&manifest(&data.join("log"))?, 500)),
+        ("the end of the log is gone", 1, |data| {
+            truncate(&newest(&data.join("log"), ".log")?, 700)
+        }),
+        ("the MANIFEST of the log", 2, |data| flip_bit(&manifest(&data.join("log"))?, 500)),
         ("the mark is gone", 1, |data| Ok(std::fs::remove_file(data.join("mark"))?)),
     ];
 
     for (label, master, damage) in faults {
-        fixture.suffers(label, master, damage).await?;
+        fixture.damage_and_recover(label, master, damage).await?;
     }
 
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damaged_tables_a_log_from_yesterday_and_a_first_master_are_no_exception()
--> anyhow::Result<()> {
+async fn damaged_tables_and_an_outdated_log_on_the_first_master_are_detected() -> anyhow::Result<()>
+{
     let mut fixture = Fixture::new().await?;
     fixture
-        .suffers("the MANIFEST of the tables", 1, |data| flip(&manifest(&tables(data)?)?, 500))
+        .damage_and_recover("the MANIFEST of the tables", 1, |data| {
+            flip_bit(&manifest(&live_tables_dir(data)?)?, 500)
+        })
         .await?;
     fixture
-        .suffers("a bit in a table file", 2, |data| flip(&newest(&tables(data)?, ".sst")?, 300))
+        .damage_and_recover("a bit in a table file", 2, |data| {
+            flip_bit(&newest(&live_tables_dir(data)?, ".sst")?, 300)
+        })
         .await?;
 
     // Save a copy of the first master's log, to restore it once it is outdated. The first master is
     // a special case: its credentials name no other master, so it must find its peers in its stored
     // master list.
     fixture.write(&[0, 1, 2], 10).await?;
-    fixture.holds(0).await?;
+    fixture.wait_for_latest_value(0).await?;
     fixture.world.kill_master(0)?;
     copy(&fixture.data(0).join("log"), &fixture.world.dir.path().join("yesterday"))?;
     fixture.world.start_master(0)?;
@@ -318,7 +335,7 @@ async fn damaged_tables_a_log_from_yesterday_and_a_first_master_are_no_exception
 
     // Replace the log with the outdated copy.
     fixture
-        .suffers("the log of yesterday", 0, |data| {
+        .damage_and_recover("the log of yesterday", 0, |data| {
             let test_dir = data.ancestors().nth(2).context("the directory of the world")?;
             std::fs::remove_dir_all(data.join("log"))?;
             copy(&test_dir.join("yesterday"), &data.join("log"))

@@ -5,8 +5,8 @@
 //! released feature level, and a fixture is never changed afterwards.
 
 use anyhow::{Context, ensure};
+use saltern_jepsen::real::describe_output;
 use saltern_jepsen::real::nemesis::clock;
-use saltern_jepsen::real::said;
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::kv::{Batch, Engine, Table};
@@ -17,10 +17,10 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 /// The timeout for each wait on the master's status.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The time one minute after the fixtures were created, in libfaketime's format.
-const MADE: &str = "@2026-12-25 08:54:00";
+const FIXTURE_TIME: &str = "@2026-12-25 08:54:00";
 
 /// A master that runs on a temporary copy of an archived data directory. Dropping this value kills
 /// the master.
@@ -46,7 +46,7 @@ impl Fixture {
         let home = tempfile::Builder::new().prefix("saltern-fixture-").tempdir()?;
         let unpacked =
             Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(home.path()).output()?;
-        ensure!(unpacked.status.success(), "{}", said(&unpacked));
+        ensure!(unpacked.status.success(), "{}", describe_output(&unpacked));
 
         let config = home.path().join("master.yaml");
         let text =
@@ -67,7 +67,7 @@ impl Fixture {
     fn start(&mut self) -> anyhow::Result<()> {
         let log = std::fs::File::create(self.home.path().join("said"))?;
         let dir = self.home.path().display().to_string();
-        std::fs::write(self.home.path().join("clock"), MADE)?;
+        std::fs::write(self.home.path().join("clock"), FIXTURE_TIME)?;
         let mut master = self.master("run");
         master.envs(clock::environment(&dir)?).env("TZ", "UTC");
         self.process = Some(master.stdout(Stdio::null()).stderr(log).spawn()?);
@@ -80,28 +80,33 @@ impl Fixture {
         let pid = rustix::process::Pid::from_child(&process);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM)?;
         let exit_status = tokio::task::spawn_blocking(move || process.wait()).await??;
-        ensure!(exit_status.success(), "it ended with {exit_status}: {}", self.said());
+        ensure!(exit_status.success(), "it ended with {exit_status}: {}", self.log());
         Ok(())
     }
 
     /// Returns the standard error of the master since its last start.
-    fn said(&self) -> String {
+    fn log(&self) -> String {
         std::fs::read_to_string(self.home.path().join("said")).unwrap_or_default()
     }
 
     /// Runs `saltern ARGS… -o json` against the master and returns the parsed output.
-    fn ask(&self, args: &[&str]) -> anyhow::Result<Value> {
+    fn run_cli(&self, args: &[&str]) -> anyhow::Result<Value> {
         let mut command = Command::new(&self.binaries.cli);
         let socket = format!("unix://{}", self.home.path().join("master.sock").display());
         command.args(args).args(["-o", "json"]).env("SALTERN_SERVER", socket).env("NO_COLOR", "1");
         let output: Output = command.output()?;
-        ensure!(output.status.success(), "saltern {args:?}: {}\n{}", said(&output), self.said());
+        ensure!(
+            output.status.success(),
+            "saltern {args:?}: {}\n{}",
+            describe_output(&output),
+            self.log()
+        );
         Ok(serde_json::from_slice(&output.stdout)?)
     }
 
     /// Polls the cluster status until it satisfies `condition`, and returns it. `description` names
     /// the condition in the timeout error.
-    async fn wait(
+    async fn wait_for_status(
         &self,
         description: &str,
         condition: impl Fn(&Value) -> bool,
@@ -109,7 +114,7 @@ impl Fixture {
         let mut last_seen = String::new();
         let poll = async {
             loop {
-                match self.ask(&["cluster", "status"]) {
+                match self.run_cli(&["cluster", "status"]) {
                     Ok(status) if condition(&status) => return status,
                     Ok(status) => last_seen = status.to_string(),
                     Err(error) => last_seen = error.to_string(),
@@ -118,14 +123,14 @@ impl Fixture {
             }
         };
 
-        let waited = tokio::time::timeout(PATIENCE, poll).await;
+        let waited = tokio::time::timeout(TIMEOUT, poll).await;
         waited.with_context(|| format!("waited for {description}; last seen: {last_seen}"))
     }
 
     /// Fails unless `saltern-master check` finds the data directory intact.
-    fn require_sound(&self) -> anyhow::Result<()> {
+    fn require_intact(&self) -> anyhow::Result<()> {
         let checked = self.master("check").output()?;
-        ensure!(checked.status.code() == Some(0), "{}", said(&checked));
+        ensure!(checked.status.code() == Some(0), "{}", describe_output(&checked));
         Ok(())
     }
 }
@@ -133,14 +138,14 @@ impl Fixture {
 /// Returns whether `found` contains everything in `expected`, with equal values. Objects may have
 /// additional fields at any depth, because later versions add fields. Arrays must have the same
 /// length.
-fn holds(found: &Value, expected: &Value) -> bool {
+fn contains_json(found: &Value, expected: &Value) -> bool {
     match (found, expected) {
-        (Value::Object(found), Value::Object(expected)) => expected
-            .iter()
-            .all(|(name, value)| found.get(name).is_some_and(|actual| holds(actual, value))),
+        (Value::Object(found), Value::Object(expected)) => expected.iter().all(|(name, value)| {
+            found.get(name).is_some_and(|actual| contains_json(actual, value))
+        }),
         (Value::Array(found), Value::Array(expected)) => {
             found.len() == expected.len()
-                && found.iter().zip(expected).all(|(actual, value)| holds(actual, value))
+                && found.iter().zip(expected).all(|(actual, value)| contains_json(actual, value))
         }
         _ => found == expected,
     }
@@ -158,17 +163,17 @@ fn fixtures() -> anyhow::Result<Vec<PathBuf>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_data_directory_of_every_earlier_version_is_started_on_and_holds_what_it_held()
--> anyhow::Result<()> {
+async fn data_directories_of_earlier_versions_start_and_keep_their_contents() -> anyhow::Result<()>
+{
     for (number, archive) in fixtures()?.iter().enumerate() {
         let name = archive.display();
         let mut fixture = Fixture::unpack(archive, &format!("127.201.8.{}", number + 1))?;
         let expected = std::fs::read_to_string(fixture.home.path().join("expect.json"))?;
         let expected: Value = serde_json::from_str(&expected)?;
-        fixture.require_sound().with_context(|| format!("{name}: before"))?;
+        fixture.require_intact().with_context(|| format!("{name}: before"))?;
         fixture.start()?;
         fixture
-            .wait("a quorum of one", |status| status["quorum"] == true)
+            .wait_for_status("a quorum of one", |status| status["quorum"] == true)
             .await
             .with_context(|| format!("{name}"))?;
 
@@ -177,21 +182,23 @@ async fn a_data_directory_of_every_earlier_version_is_started_on_and_holds_what_
         ensure!(jobs.len() >= 7, "{name}: it held {} jobs", jobs.len());
         for job in jobs {
             let jid = job["jid"].as_str().or(job["value"]["jid"].as_str()).context("a jid")?;
-            let found = fixture.ask(&["job", "show", jid])?;
-            ensure!(holds(&found, job), "{name}: the job {jid} was {job} and is {found}");
+            let found = fixture.run_cli(&["job", "show", jid])?;
+            ensure!(contains_json(&found, job), "{name}: the job {jid} was {job} and is {found}");
         }
 
         for (section, args) in [("keys", ["key", "list"]), ("config", ["config", "get"])] {
-            let found = fixture.ask(&args)?;
+            let found = fixture.run_cli(&args)?;
             ensure!(
-                holds(&found, &expected[section]),
+                contains_json(&found, &expected[section]),
                 "{name}: {section} were {} and are {found}",
                 expected[section]
             );
         }
 
         // The cluster must upgrade to the current feature level and accept a setting of that level.
-        fixture.wait("the feature level to rise", |status| status["level"] == LEVEL).await?;
+        fixture
+            .wait_for_status("the feature level to rise", |status| status["level"] == LEVEL)
+            .await?;
 
         let set = Command::new(&fixture.binaries.cli)
             .args(["config", "set", "snapshot_mib_per_second", "17"])
@@ -200,17 +207,19 @@ async fn a_data_directory_of_every_earlier_version_is_started_on_and_holds_what_
                 format!("unix://{}", fixture.home.path().join("master.sock").display()),
             )
             .output()?;
-        ensure!(set.status.success(), "{name}: a setting of this level: {}", said(&set));
+        ensure!(set.status.success(), "{name}: a setting of this level: {}", describe_output(&set));
 
         // The upgraded data must be intact, and the setting must survive a restart.
         fixture.stop().await?;
-        fixture.require_sound().with_context(|| format!("{name}: after"))?;
+        fixture.require_intact().with_context(|| format!("{name}: after"))?;
         fixture.start()?;
         fixture
-            .wait("it to come back", |status| status["quorum"] == true && status["level"] == LEVEL)
+            .wait_for_status("it to come back", |status| {
+                status["quorum"] == true && status["level"] == LEVEL
+            })
             .await?;
         ensure!(
-            fixture.ask(&["config", "get"])?["snapshot_mib_per_second"] == 17,
+            fixture.run_cli(&["config", "get"])?["snapshot_mib_per_second"] == 17,
             "{name}: what it was told is gone"
         );
         fixture.stop().await?;
@@ -220,8 +229,8 @@ async fn a_data_directory_of_every_earlier_version_is_started_on_and_holds_what_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_data_directory_of_a_newer_version_is_refused_by_name_and_left_as_it_is()
--> anyhow::Result<()> {
+async fn a_data_directory_of_a_newer_version_is_refused_but_not_quarantined() -> anyhow::Result<()>
+{
     let archives = fixtures()?;
     let mut fixture = Fixture::unpack(&archives[0], "127.201.9.1")?;
 
@@ -243,17 +252,17 @@ async fn a_data_directory_of_a_newer_version_is_refused_by_name_and_left_as_it_i
 
     // Both `check` and `run` must exit with 78 (configuration error) and explain the reason.
     let checked = fixture.master("check").output()?;
-    ensure!(checked.status.code() == Some(78), "{}", said(&checked));
+    ensure!(checked.status.code() == Some(78), "{}", describe_output(&checked));
     ensure!(
         String::from_utf8_lossy(&checked.stdout).contains("written by a newer version"),
         "{}",
-        said(&checked)
+        describe_output(&checked)
     );
 
     fixture.start()?;
     let mut process = fixture.process.take().context("it was started")?;
     let exit_status = tokio::task::spawn_blocking(move || process.wait()).await??;
-    let log = fixture.said();
+    let log = fixture.log();
     ensure!(exit_status.code() == Some(78), "it ended with {exit_status}: {log}");
 
     let required_level = format!("feature level {}", LEVEL + 1);
@@ -272,10 +281,10 @@ async fn a_data_directory_of_a_newer_version_is_refused_by_name_and_left_as_it_i
 }
 
 #[test]
-fn more_may_be_said_later_but_nothing_else() {
+fn contains_json_allows_only_additional_fields() {
     let found = serde_json::json!({"a": [{"b": 1, "new": 2}], "c": 3});
-    assert!(holds(&found, &serde_json::json!({"a": [{"b": 1}]})));
-    assert!(!holds(&found, &serde_json::json!({"a": [{"b": 2}]})));
-    assert!(!holds(&found, &serde_json::json!({"a": []})));
-    assert!(!holds(&found, &serde_json::json!({"d": 1})));
+    assert!(contains_json(&found, &serde_json::json!({"a": [{"b": 1}]})));
+    assert!(!contains_json(&found, &serde_json::json!({"a": [{"b": 2}]})));
+    assert!(!contains_json(&found, &serde_json::json!({"a": []})));
+    assert!(!contains_json(&found, &serde_json::json!({"d": 1})));
 }

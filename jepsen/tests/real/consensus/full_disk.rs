@@ -6,7 +6,7 @@
 
 use crate::support::namespace;
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{Wish, World, said};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// The maximum time for a master to react by itself, for example to notice a full disk or to exit.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The size of the small test file system, in MiB. The write-ahead log alone preallocates about 70
 /// MiB.
@@ -22,15 +22,15 @@ const VOLUME_MIB: u64 = 320;
 
 /// The free space left on the full test file system, in bytes. It is less than an eighth of the 32
 /// MiB reserve.
-const LEFT_BYTES: u64 = 3 * 1024 * 1024 / 2;
+const FULL_DISK_FREE_BYTES: u64 = 3 * 1024 * 1024 / 2;
 
 /// The time for which a master is paused. Its maintenance task flushes the tables every 30 s, so a
 /// flush is due when the master resumes.
-const FROZEN: Duration = Duration::from_secs(31);
+const PAUSE_DURATION: Duration = Duration::from_secs(31);
 
 /// A cluster of three masters to which the test writes increasing values of one setting.
 struct Fixture {
-    world: World,
+    world: RealCluster,
     /// The last acknowledged value of the setting `job_ttl_ms`.
     value: u64,
 }
@@ -38,9 +38,13 @@ struct Fixture {
 impl Fixture {
     async fn new() -> anyhow::Result<Self> {
         let master_extra = "disk_reserve_mib: 32\n".to_owned();
-        let world =
-            World::masters_of(Wish { masters: 3, minions: 1, master_extra, ..Wish::default() })
-                .await?;
+        let world = RealCluster::start_masters_only(RealClusterOptions {
+            masters: 3,
+            minions: 1,
+            master_extra,
+            ..RealClusterOptions::default()
+        })
+        .await?;
         Ok(Self { world, value: 60_000 })
     }
 
@@ -62,7 +66,7 @@ impl Fixture {
     }
 
     /// Waits until `master` has the last acknowledged value of the setting.
-    async fn holds(&mut self, master: usize) -> anyhow::Result<()> {
+    async fn wait_for_latest_value(&mut self, master: usize) -> anyhow::Result<()> {
         let value = serde_json::json!(self.value);
         let newest = move |settings: &Value| settings["job_ttl_ms"] == value;
         self.world.cluster.wait(master, "the newest value", "/v1/config", newest).await?;
@@ -71,9 +75,9 @@ impl Fixture {
 
     /// Checks that a write through `master` fails because its disk is full. The CLI must exit with
     /// 75 and name the master, its data directory and the remedy.
-    fn is_refused_by_name(&self, master: usize) -> anyhow::Result<()> {
+    fn expect_disk_full_error(&self, master: usize) -> anyhow::Result<()> {
         let output = self.world.saltern(&[master], &["config", "set", "job_ttl_ms", "70000"])?;
-        let printed = said(&output);
+        let printed = describe_output(&output);
         ensure!(output.status.code() == Some(75), "{printed}");
 
         let member = &self.world.cluster.fleet.masters[master];
@@ -89,16 +93,16 @@ impl Fixture {
 
     /// Waits until a write through `master` fails with the full-disk error. After a timeout,
     /// returns the result of one last check.
-    async fn until_refused_by_name(&self, master: usize) -> anyhow::Result<()> {
-        let polling = tokio::time::timeout(PATIENCE, async {
+    async fn wait_for_disk_full_error(&self, master: usize) -> anyhow::Result<()> {
+        let polling = tokio::time::timeout(TIMEOUT, async {
             loop {
-                match self.is_refused_by_name(master) {
+                match self.expect_disk_full_error(master) {
                     Ok(()) => return,
                     Err(_) => tokio::time::sleep(Duration::from_millis(200)).await,
                 }
             }
         });
-        if polling.await.is_err() { self.is_refused_by_name(master) } else { Ok(()) }
+        if polling.await.is_err() { self.expect_disk_full_error(master) } else { Ok(()) }
     }
 
     fn data(&self, master: usize) -> PathBuf {
@@ -107,7 +111,7 @@ impl Fixture {
 
     /// Tries to make `candidate` the leader by killing and restarting the current leader, up to
     /// four times. Succeeds even if another master still leads.
-    async fn let_lead(&mut self, candidate: usize) -> anyhow::Result<()> {
+    async fn try_to_elect(&mut self, candidate: usize) -> anyhow::Result<()> {
         for _ in 0..4 {
             let leader = self.world.leader(candidate).await?;
             if leader == candidate {
@@ -123,17 +127,18 @@ impl Fixture {
     }
 
     /// Waits until `master` exits by itself, and returns its exit code and last log lines.
-    async fn ends(&mut self, master: usize) -> anyhow::Result<(Option<i32>, String)> {
+    async fn wait_for_exit(&mut self, master: usize) -> anyhow::Result<(Option<i32>, String)> {
         let process =
             self.world.cluster.fleet.masters[master].process.as_mut().context("it runs")?;
-        let exit = process.wait(PATIENCE).await.context("it goes on running")?;
+        let exit = process.wait(TIMEOUT).await.context("it goes on running")?;
         self.world.cluster.fleet.masters[master].process = None;
-        Ok((exit.status.code(), exit.said.join("\n")))
+        Ok((exit.status.code(), exit.last_lines.join("\n")))
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_below_its_reserve_refuses_by_name_and_the_others_go_on() -> anyhow::Result<()> {
+async fn a_master_below_its_disk_reserve_rejects_writes_while_the_others_continue()
+-> anyhow::Result<()> {
     let mut fixture = Fixture::new().await?;
     fixture.write(&[0, 1, 2], 5).await?;
     fixture.world.kill_master(1)?;
@@ -143,37 +148,37 @@ async fn a_master_below_its_reserve_refuses_by_name_and_the_others_go_on() -> an
     // Restart one master with a reserve that is larger than the free space of any disk.
     std::fs::write(&config, text.replace("disk_reserve_mib: 32", "disk_reserve_mib: 1000000000"))?;
     fixture.world.start_master(1)?;
-    fixture.until_refused_by_name(1).await?;
+    fixture.wait_for_disk_full_error(1).await?;
     fixture.write(&[0, 2], 20).await?;
     for number in [0, 2] {
-        fixture.holds(number).await?;
+        fixture.wait_for_latest_value(number).await?;
     }
 
     // The master keeps running while it rejects writes.
     let exit = fixture.world.cluster.fleet.masters[1]
         .process
         .as_mut()
-        .and_then(|process| process.ending());
+        .and_then(|process| process.try_wait());
     ensure!(exit.is_none(), "it ended: {exit:?}");
 
     // The master stored nothing in the meantime. It catches up once its reserve is normal again.
     fixture.world.kill_master(1)?;
     std::fs::write(&config, text)?;
     fixture.world.start_master(1)?;
-    fixture.holds(1).await
+    fixture.wait_for_latest_value(1).await
 }
 
 /// A small ext4 file system in an image file, mounted through a loop device.
 struct Volume {
     image: PathBuf,
-    at: PathBuf,
+    mount_point: PathBuf,
 }
 
 impl Volume {
     fn make(image: PathBuf, mount_point: PathBuf) -> anyhow::Result<Self> {
         std::fs::File::create(&image)?.set_len(VOLUME_MIB * 1024 * 1024)?;
         run("mkfs.ext4", &["-q", "-F", "-m", "0", &image.display().to_string()])?;
-        let volume = Self { image, at: mount_point };
+        let volume = Self { image, mount_point };
         volume.mount()?;
         Ok(volume)
     }
@@ -181,22 +186,27 @@ impl Volume {
     fn mount(&self) -> anyhow::Result<()> {
         run(
             "mount",
-            &["-o", "loop", &self.image.display().to_string(), &self.at.display().to_string()],
+            &[
+                "-o",
+                "loop",
+                &self.image.display().to_string(),
+                &self.mount_point.display().to_string(),
+            ],
         )
     }
 
     fn unmount(&self) -> anyhow::Result<()> {
-        run("umount", &[&self.at.display().to_string()])
+        run("umount", &[&self.mount_point.display().to_string()])
     }
 
     /// Fills the file system with one file until only [`FULL_DISK_FREE_BYTES`] are free. Returns
     /// the path of that file.
     fn fill(&self) -> anyhow::Result<PathBuf> {
-        let ballast = self.at.join("ballast.tmp~");
-        let free = free_bytes(&self.at)?;
+        let ballast = self.mount_point.join("ballast.tmp~");
+        let free = free_bytes(&self.mount_point)?;
         let file = std::fs::File::create(&ballast)?;
         let block = vec![1_u8; 64 * 1024];
-        for _ in 0..free.saturating_sub(LEFT_BYTES) / block.len() as u64 {
+        for _ in 0..free.saturating_sub(FULL_DISK_FREE_BYTES) / block.len() as u64 {
             std::io::Write::write_all(&mut &file, &block)?;
         }
 
@@ -208,7 +218,7 @@ impl Volume {
 impl Drop for Volume {
     fn drop(&mut self) {
         // If this fails, the mount still disappears with the mount namespace.
-        let _ = run("umount", &["-l", &self.at.display().to_string()]);
+        let _ = run("umount", &["-l", &self.mount_point.display().to_string()]);
     }
 }
 
@@ -225,7 +235,7 @@ fn free_bytes(mount_point: &Path) -> anyhow::Result<u64> {
 fn run(program: &str, arguments: &[&str]) -> anyhow::Result<()> {
     let output =
         Command::new(program).args(arguments).output().with_context(|| program.to_owned())?;
-    ensure!(output.status.success(), "{program} {arguments:?}: {}", said(&output));
+    ensure!(output.status.success(), "{program} {arguments:?}: {}", describe_output(&output));
     Ok(())
 }
 
@@ -247,7 +257,7 @@ async fn move_to_small_disk(fixture: &mut Fixture) -> anyhow::Result<Volume> {
 ///
 /// Returns `Some` once the child has passed, so the caller should return. Returns `None` in the
 /// child itself, where the caller should run the test's body.
-fn in_namespace(test: &str) -> anyhow::Result<Option<()>> {
+fn rerun_in_namespace(test: &str) -> anyhow::Result<Option<()>> {
     if namespace::is_inside() {
         return Ok(None);
     }
@@ -266,50 +276,50 @@ fn in_namespace(test: &str) -> anyhow::Result<Option<()>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_refuses_by_name_and_recovers_and_one_that_takes_nothing_ends_the_master()
--> anyhow::Result<()> {
-    let name = "consensus::full_disk::a_full_disk_refuses_by_name_and_recovers_and_one_that_takes_nothing_ends_the_master";
-    if in_namespace(name)?.is_some() {
+async fn a_full_disk_rejects_writes_and_a_read_only_disk_stops_the_master() -> anyhow::Result<()> {
+    let name =
+        "consensus::full_disk::a_full_disk_rejects_writes_and_a_read_only_disk_stops_the_master";
+    if rerun_in_namespace(name)?.is_some() {
         return Ok(());
     }
 
     let mut fixture = Fixture::new().await?;
     fixture.write(&[0, 1, 2], 5).await?;
     let volume = move_to_small_disk(&mut fixture).await?;
-    fixture.let_lead(1).await?;
+    fixture.try_to_elect(1).await?;
 
     // Fill the disk. Its master must reject writes and must not lead, while the others continue.
     let pid = fixture.world.cluster.fleet.masters[1].process.as_ref().context("it runs")?.id();
     let ballast = volume.fill()?;
-    fixture.until_refused_by_name(1).await?;
+    fixture.wait_for_disk_full_error(1).await?;
     fixture.write(&[0, 2], 20).await?;
     ensure!(fixture.world.leader(0).await? != 1, "a master without room does not lead");
 
-    fixture.is_refused_by_name(1)?;
+    fixture.expect_disk_full_error(1)?;
 
     // After space is freed, the same process must catch up and accept writes again.
     std::fs::remove_file(ballast)?;
-    fixture.holds(1).await?;
+    fixture.wait_for_latest_value(1).await?;
     fixture.write(&[1], 5).await?;
     let current_pid = fixture.world.cluster.fleet.masters[1].process.as_ref().map(|pid| pid.id());
     ensure!(current_pid == Some(pid), "it recovered by a restart, not by itself");
 
-    takes_nothing(&mut fixture, &volume).await
+    check_read_only_disk(&mut fixture, &volume).await
 }
 
 /// Makes the file system read-only under the running second master, as the kernel does after a disk
 /// error. Checks that the master exits with 74 (I/O error), and that it recovers after a remount.
-async fn takes_nothing(fixture: &mut Fixture, volume: &Volume) -> anyhow::Result<()> {
-    let data = volume.at.display().to_string();
+async fn check_read_only_disk(fixture: &mut Fixture, volume: &Volume) -> anyhow::Result<()> {
+    let data = volume.mount_point.display().to_string();
     run("mount", &["-o", "remount,ro,abort", &data])
         .or_else(|_| run("mount", &["-o", "remount,abort", &data]))?;
     fixture.write(&[0, 2], 5).await?;
-    let (code, log) = fixture.ends(1).await?;
+    let (code, log) = fixture.wait_for_exit(1).await?;
     ensure!(code == Some(74) && log.contains(&data), "{code:?}: {log}");
 
     // The master also refuses to start on the read-only disk.
     fixture.world.start_master(1)?;
-    let (code, log) = fixture.ends(1).await?;
+    let (code, log) = fixture.wait_for_exit(1).await?;
     ensure!(code == Some(74) && log.contains(&data), "at the start {code:?}: {log}");
 
     // After a remount it catches up with the writes that it missed.
@@ -319,16 +329,16 @@ async fn takes_nothing(fixture: &mut Fixture, volume: &Volume) -> anyhow::Result
     fixture.world.start_master(1)?;
     fixture.world.cluster.wait_for_voters(3).await?;
     for number in 0..3 {
-        fixture.holds(number).await?;
+        fixture.wait_for_latest_value(number).await?;
     }
 
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_under_a_frozen_master_needs_nothing_but_room() -> anyhow::Result<()> {
-    if in_namespace(
-        "consensus::full_disk::a_full_disk_under_a_frozen_master_needs_nothing_but_room",
+async fn a_full_disk_under_a_paused_master_needs_only_free_space() -> anyhow::Result<()> {
+    if rerun_in_namespace(
+        "consensus::full_disk::a_full_disk_under_a_paused_master_needs_only_free_space",
     )?
     .is_some()
     {
@@ -340,16 +350,16 @@ async fn a_full_disk_under_a_frozen_master_needs_nothing_but_room() -> anyhow::R
     // Run a job, because the maintenance task flushes only the tables of jobs.
     fixture.world.cluster.add_minions(&mut |_| {}).await?;
     let volume = move_to_small_disk(&mut fixture).await?;
-    jobs::run(&mut fixture.world.cluster.client(1), &jobs::for_all("test.ping", &[]), PATIENCE)
+    jobs::run(&mut fixture.world.cluster.client(1), &jobs::for_all("test.ping", &[]), TIMEOUT)
         .await?;
 
     // Pause the master and fill its disk. Wait until its next flush is due.
     let process = fixture.world.cluster.fleet.masters[1].process.take().context("it runs")?;
-    ensure!(process.freeze_whole(PATIENCE).await, "it does not stand still");
+    ensure!(process.freeze_and_wait(TIMEOUT).await, "it does not stand still");
 
     let ballast = volume.fill()?;
     fixture.write(&[0, 2], 20).await?;
-    tokio::time::sleep(FROZEN).await;
+    tokio::time::sleep(PAUSE_DURATION).await;
 
     // Fill the disk to the last byte just before the master resumes. The file system frees some
     // space when it performs its delayed writes, so this cannot be done earlier.
@@ -360,15 +370,15 @@ async fn a_full_disk_under_a_frozen_master_needs_nothing_but_room() -> anyhow::R
     // The resumed master must notice the full disk, and recover once the space is freed.
     process.thaw();
     let noticed = async {
-        while !process.said().contains("is exhausted") {
+        while !process.read_log().contains("is exhausted") {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, noticed).await.with_context(|| process.said())?;
+    tokio::time::timeout(TIMEOUT, noticed).await.with_context(|| process.read_log())?;
     fixture.write(&[0, 2], 20).await?;
     fixture.world.cluster.fleet.masters[1].process = Some(process);
     std::fs::remove_file(ballast)?;
-    fixture.holds(1).await?;
+    fixture.wait_for_latest_value(1).await?;
     fixture.write(&[1], 5).await?;
     Ok(fixture.world.cluster.wait_for_voters(3).await?)
 }

@@ -1,7 +1,7 @@
 //! A regression test for a bug that crash testing found. The crash tests themselves run with
 //! `saltern-jepsen real --mix crashes`.
 
-use saltern_jepsen::real::World;
+use saltern_jepsen::real::RealCluster;
 use saltern_wire::api::ClusterStatus;
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use std::time::Duration;
 /// lead in its old term, it would reuse their indexes for other entries, and the masters' states
 /// would diverge. The `crashes` mix found this as jobs that one master lacked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_comes_back_does_not_lead_on_in_its_old_term() -> anyhow::Result<()> {
-    let mut world = World::up(3, 0).await?;
+async fn a_restarted_leader_does_not_continue_in_its_old_term() -> anyhow::Result<()> {
+    let mut world = RealCluster::start(3, 0).await?;
     let leader = world.leader(0).await?;
     let term = world
         .cluster

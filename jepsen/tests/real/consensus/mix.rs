@@ -13,7 +13,7 @@ use std::process::Command;
 const SECONDS: u32 = 30;
 
 /// Runs the Jepsen mix named `mix` on real processes, and asserts that its verdict is `pass`.
-fn holds(mix: &str, seed: u32, extra_args: &[&str]) {
+fn assert_mix_passes(mix: &str, seed: u32, extra_args: &[&str]) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_saltern-jepsen"));
     command
         .args([
@@ -40,50 +40,50 @@ fn holds(mix: &str, seed: u32, extra_args: &[&str]) {
 /// The tests that need network namespaces. `ops/test` skips them by this module's name on machines
 /// where they cannot run.
 mod on_hosts_of_their_own {
-    use super::holds;
+    use super::assert_mix_passes;
 
     #[test]
     fn what_was_acknowledged_survives_leaders_that_die_again_and_again() {
-        holds("failover", 1, &[]);
+        assert_mix_passes("failover", 1, &[]);
     }
 
     #[test]
     fn what_was_acknowledged_survives_partitions_of_every_shape() {
-        holds("partitions", 2, &[]);
+        assert_mix_passes("partitions", 2, &[]);
     }
 
     #[test]
     fn jobs_start_once_and_return_under_kills_and_power_loss() {
-        holds("kills", 3, &["--power"]);
+        assert_mix_passes("kills", 3, &["--power"]);
     }
 
     #[test]
-    fn a_crash_at_any_fault_point_loses_and_doubles_nothing() {
-        holds("crashes", 7, &["--masters", "3"]);
+    fn a_crash_at_any_fault_point_loses_and_duplicates_nothing() {
+        assert_mix_passes("crashes", 7, &["--masters", "3"]);
     }
 
     #[test]
-    fn power_loss_takes_nothing_that_was_acknowledged() {
-        holds("blackouts", 8, &["--masters", "3"]);
+    fn power_loss_loses_no_acknowledged_write() {
+        assert_mix_passes("blackouts", 8, &["--masters", "3"]);
     }
 
     #[test]
     fn pushes_survive_power_loss_and_the_replacement_of_masters() {
-        holds("files", 9, &["--masters", "3"]);
+        assert_mix_passes("files", 9, &["--masters", "3"]);
     }
 
     #[test]
-    fn keys_are_what_was_decided_wherever_they_are_shown() {
-        holds("keys", 4, &[]);
+    fn keys_have_their_decided_state_at_every_master() {
+        assert_mix_passes("keys", 4, &[]);
     }
 
     #[test]
     fn members_come_and_go_while_leaders_die() {
-        holds("members", 5, &[]);
+        assert_mix_passes("members", 5, &[]);
     }
 
     #[test]
     fn what_broke_others_does_not_break_this() {
-        holds("nats", 6, &["--power"]);
+        assert_mix_passes("nats", 6, &["--power"]);
     }
 }

@@ -1,21 +1,26 @@
 //! Tests of the loss of masters. Without a majority no write is acknowledged, and clients get the
 //! reason.
 
-use saltern_jepsen::real::{Wish, World, said};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
 use saltern_wire::api::{ClusterStatus, KeyView};
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_of_three_masters_gone_writes_are_refused_reads_say_they_are_stale_and_one_back_heals()
+async fn without_a_quorum_writes_fail_and_reads_are_stale_until_a_master_returns()
 -> anyhow::Result<()> {
-    let mut world = World::masters_of(Wish { masters: 3, minions: 4, ..Wish::default() }).await?;
+    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 3,
+        minions: 4,
+        ..RealClusterOptions::default()
+    })
+    .await?;
 
     // Start four minions and accept three of their keys.
     let ca_fingerprint = world.cluster.ca_fingerprint.clone();
     for number in 0..4 {
-        world.cluster.fleet.write_minion(number, &ca_fingerprint)?;
+        world.cluster.fleet.write_minion_config(number, &ca_fingerprint)?;
         world.cluster.fleet.start_minion(number)?;
     }
 
@@ -24,7 +29,7 @@ async fn two_of_three_masters_gone_writes_are_refused_reads_say_they_are_stale_a
         .wait(0, "four pending keys", "/v1/keys", |keys: &Vec<KeyView>| keys.len() == 4)
         .await?;
     let accepted = world.saltern(&[0], &["key", "accept", "minion-[123]"])?;
-    assert_eq!(accepted.status.code(), Some(0), "{}", said(&accepted));
+    assert_eq!(accepted.status.code(), Some(0), "{}", describe_output(&accepted));
 
     world.cluster.wait_for_connected(0, 3).await?;
     let leader = world.leader(0).await?;
@@ -39,21 +44,21 @@ async fn two_of_three_masters_gone_writes_are_refused_reads_say_they_are_stale_a
     // Writes fail with exit code 75 (temporary failure).
     for arguments in [vec!["run", "*", "test.ping"], vec!["key", "accept", "minion-4"]] {
         let output = world.saltern(&[survivor], &arguments)?;
-        assert_eq!(output.status.code(), Some(75), "{arguments:?}: {}", said(&output));
+        assert_eq!(output.status.code(), Some(75), "{arguments:?}: {}", describe_output(&output));
         assert!(
             String::from_utf8_lossy(&output.stderr).contains("no quorum"),
             "{arguments:?}: {}",
-            said(&output)
+            describe_output(&output)
         );
     }
 
     // Reads succeed, with a warning.
     let listed = world.saltern(&[survivor], &["job", "list"])?;
-    assert_eq!(listed.status.code(), Some(0), "{}", said(&listed));
+    assert_eq!(listed.status.code(), Some(0), "{}", describe_output(&listed));
     assert!(
         String::from_utf8_lossy(&listed.stderr).contains("no quorum"),
         "reads say that they are stale: {}",
-        said(&listed)
+        describe_output(&listed)
     );
 
     // One restarted master restores the quorum, and jobs run again.
@@ -75,8 +80,13 @@ async fn two_of_three_masters_gone_writes_are_refused_reads_say_they_are_stale_a
 async fn a_master_that_missed_more_than_the_retained_log_catches_up_by_snapshot()
 -> anyhow::Result<()> {
     let master_extra = "snapshot_entries: 200\nlog_keep_entries: 20\n".to_owned();
-    let mut world =
-        World::of(Wish { masters: 3, minions: 1, master_extra, ..Wish::default() }).await?;
+    let mut world = RealCluster::start_with(RealClusterOptions {
+        masters: 3,
+        minions: 1,
+        master_extra,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let leader = world.leader(0).await?;
     let offline = (leader + 1) % 3;
     world.kill_master(offline)?;
@@ -114,14 +124,18 @@ async fn a_master_that_missed_more_than_the_retained_log_catches_up_by_snapshot(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_status_after_the_loss_of_a_master_shows_no_tolerance() -> anyhow::Result<()> {
-    let mut world = World::masters_of(Wish { masters: 3, ..Wish::default() }).await?;
+    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 3,
+        ..RealClusterOptions::default()
+    })
+    .await?;
 
     // Lose each master in turn, by killing or by pausing it.
     for (lost, freezes) in [(2, false), (1, true), (0, false)] {
         world.cluster.wait_for_voters(3).await?;
         let process = world.cluster.fleet.masters[lost].process.as_ref().expect("it runs");
         if freezes {
-            assert!(process.freeze_whole(Duration::from_secs(30)).await);
+            assert!(process.freeze_and_wait(Duration::from_secs(30)).await);
         } else {
             world.kill_master(lost)?;
         }

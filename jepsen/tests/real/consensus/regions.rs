@@ -3,10 +3,10 @@
 //! check that the forecast for the loss of a region is right, and that the preferred region gets
 //! the leadership back.
 
-use saltern_cli::demo::regions::foretold;
-use saltern_jepsen::real::{Wish, World, eventually, said};
+use saltern_cli::demo::regions::forecast_region_loss;
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
 use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::{Fleet, Plan, jobs};
+use saltern_lab::fleet::{Fleet, FleetPlan, jobs};
 use saltern_lab::probe::{WriteProbe, write};
 use saltern_lab::relay::Distances;
 use saltern_pubsub::clock::SystemClock;
@@ -27,30 +27,30 @@ const ROUND_TRIP: Duration = Duration::from_millis(100);
 ///
 /// `eu` is 100 ms from the other two, which are 220 ms from each other. At that distance, the
 /// handshakes for a new connection take longer than openraft waits for a heartbeat.
-async fn far_apart(master_extra: &str) -> anyhow::Result<World> {
+async fn start_in_three_regions(master_extra: &str) -> anyhow::Result<RealCluster> {
     let regions = ["eu", "us", "ap"].map(str::to_owned).to_vec();
     let mut distances = Distances::equal(ROUND_TRIP);
     distances.set("us", "ap", 2 * ROUND_TRIP + Duration::from_millis(20));
 
     let distances = Some(distances);
-    World::of(Wish {
+    RealCluster::start_with(RealClusterOptions {
         masters: 3,
         regions,
         distances,
         master_extra: master_extra.into(),
-        ..Wish::default()
+        ..RealClusterOptions::default()
     })
     .await
 }
 
-async fn status(world: &World, master: usize) -> anyhow::Result<ClusterStatus> {
+async fn status(world: &RealCluster, master: usize) -> anyhow::Result<ClusterStatus> {
     Ok(world.cluster.client(master).get::<ClusterStatus>("/v1/cluster/status", "").await?.value)
 }
 
 /// Polls the cluster status of `master` until it satisfies `condition`, and returns it. Failed
 /// requests are retried. `description` names the condition in the timeout error.
-async fn until(
-    world: &World,
+async fn wait_for_status(
+    world: &RealCluster,
     master: usize,
     description: &str,
     limit: Duration,
@@ -109,12 +109,12 @@ fn is_measured(status: &ClusterStatus) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result<()> {
+async fn a_cluster_over_three_regions_behaves_as_forecast() -> anyhow::Result<()> {
     let clock = SystemClock::new();
 
     // The configuration names no timing profile, so the first master starts with the one for a
     // single site. Once the latencies are measured, the masters restart one by one with `geo`.
-    let mut world = far_apart("preferred_region: eu\n").await?;
+    let mut world = start_in_three_regions("preferred_region: eu\n").await?;
     let relayed = world.cluster.fleet.relay.as_ref().map_or(0, |relay| relay.connections());
     assert!(
         relayed >= 6,
@@ -128,9 +128,14 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
 
     let wait_limit = Duration::from_secs(90);
     for master in 1..3 {
-        let with_geo =
-            until(&world, master, "every master to run with the profile geo", wait_limit, runs_geo)
-                .await?;
+        let with_geo = wait_for_status(
+            &world,
+            master,
+            "every master to run with the profile geo",
+            wait_limit,
+            runs_geo,
+        )
+        .await?;
         // Do not check the 99th percentile of the round trips. During start-up it reflects this
         // machine's load rather than the links.
         assert_eq!(voters(&with_geo), 3);
@@ -140,7 +145,8 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
     let settled =
         |status: &ClusterStatus| runs_geo(status) && is_measured(status) && leads_in(status, "eu");
     let before =
-        until(&world, 0, "every way to be measured, and eu to lead", wait_limit, settled).await?;
+        wait_for_status(&world, 0, "every way to be measured, and eu to lead", wait_limit, settled)
+            .await?;
 
     // The measured round trips are at least the relay's delay. There is no upper bound, because
     // that depends on this machine's load.
@@ -152,10 +158,14 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
     // An unsuitable profile is rejected with the measured latency and the profile that fits. With
     // two masters 220 ms apart, a busy machine may find that no profile fits.
     let refused = world.saltern(&[0], &["config", "set", "profile", "lan"])?;
-    assert_eq!(refused.status.code(), Some(64), "{}", said(&refused));
+    assert_eq!(refused.status.code(), Some(64), "{}", describe_output(&refused));
 
     let fitting = ["set the profile geo", "at most 250 ms is supported"];
-    assert!(fitting.iter().any(|fitting| said(&refused).contains(fitting)), "{}", said(&refused));
+    assert!(
+        fitting.iter().any(|fitting| describe_output(&refused).contains(fitting)),
+        "{}",
+        describe_output(&refused)
+    );
 
     // Under background load, a commit takes at least one round trip, and there is no election.
     let load = WriteProbe::start(world.cluster.client(0), clock.clone());
@@ -168,7 +178,7 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
     }
 
     commits.sort();
-    load.has_written(15).await?;
+    load.wait_for_writes(15).await?;
     load.end().await;
     assert!(commits[0] >= ROUND_TRIP, "a majority is a round trip away: {commits:?}");
 
@@ -180,7 +190,7 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
     );
 
     // Get the forecast for the loss of the leader's region.
-    let forecast = foretold(&world.cluster, "eu").await?;
+    let forecast = forecast_region_loss(&world.cluster, "eu").await?;
 
     // Only check that the predicted gap is plausible. The benchmarks measure its accuracy.
     let (least, most) = forecast.write_gap_ms.expect("two of three are a majority");
@@ -192,9 +202,9 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
 
     // Now really lose that region, and wait until writes succeed again.
     let probe = WriteProbe::start(world.cluster.client_of(&[1, 2]), clock.clone());
-    probe.has_written(3).await?;
+    probe.wait_for_writes(3).await?;
     world.kill_master(0)?;
-    probe.has_written(probe.written() + 10).await?;
+    probe.wait_for_writes(probe.written() + 10).await?;
     let gap = probe.end().await;
     println!(
         "write gap {gap:?}, foretold {:?} ms; commit p50 {:?}",
@@ -241,9 +251,12 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
     // a while, and then remain the leader.
     world.start_master(0)?;
     let back =
-        until(&world, 1, "eu to lead again", wait_limit, |status| leads_in(status, "eu")).await?;
+        wait_for_status(&world, 1, "eu to lead again", wait_limit, |status| leads_in(status, "eu"))
+            .await?;
     tokio::time::sleep(Duration::from_secs(4)).await;
-    let later = until(&world, 1, "a leader", wait_limit, |status| status.leader.is_some()).await?;
+    let later =
+        wait_for_status(&world, 1, "a leader", wait_limit, |status| status.leader.is_some())
+            .await?;
     assert_eq!((later.term, &later.leader), (back.term, &back.leader), "it does not flap");
     assert_eq!(
         Settings::default().preferred_region,
@@ -255,15 +268,15 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
 
 /// Starts a cluster with the `lan` timing profile, two masters in one region and a third 100 ms
 /// away. The third is too distant to vote under that profile.
-async fn with_a_far_master(dir: &std::path::Path) -> anyhow::Result<Cluster> {
-    let plan = Plan {
+async fn start_with_distant_master(dir: &std::path::Path) -> anyhow::Result<Cluster> {
+    let plan = FleetPlan {
         masters: 3,
         minions: 1,
         regions: ["eu", "eu", "ap"].map(str::to_owned).to_vec(),
         distances: Some(Distances::equal(ROUND_TRIP)),
         dir: dir.to_path_buf(),
         master_extra: "profile: lan\n".into(),
-        ..Plan::default()
+        ..FleetPlan::default()
     };
 
     let mut fleet = Fleet::lay_out(plan)?;
@@ -282,10 +295,9 @@ async fn with_a_far_master(dir: &std::path::Path) -> anyhow::Result<Cluster> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
--> anyhow::Result<()> {
+async fn a_distant_learner_accepts_minions_publishes_jobs_and_serves_reads() -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
-    let mut cluster = with_a_far_master(dir.path()).await?;
+    let mut cluster = start_with_distant_master(dir.path()).await?;
 
     let role = |status: &ClusterStatus, name: &str| {
         status
@@ -375,12 +387,12 @@ async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_that_has_to_be_current_fails_without_a_majority_and_others_say_their_age()
+async fn without_a_majority_consistent_reads_fail_and_other_reads_report_their_age()
 -> anyhow::Result<()> {
-    let mut world = World::calm(3, 0).await?;
-    let run_json = |arguments: &[&str], world: &World| -> anyhow::Result<Value> {
+    let mut world = RealCluster::start_with_slow_elections(3, 0).await?;
+    let run_json = |arguments: &[&str], world: &RealCluster| -> anyhow::Result<Value> {
         let output = world.saltern(&[2], arguments)?;
-        assert!(output.status.success(), "{}", said(&output));
+        assert!(output.status.success(), "{}", describe_output(&output));
         Ok(serde_json::from_slice(&output.stdout)?)
     };
 
@@ -394,16 +406,17 @@ async fn a_read_that_has_to_be_current_fails_without_a_majority_and_others_say_t
     for command in [&["key", "list"][..], &["job", "list"], &["minion", "list"], &["config", "get"]]
     {
         let output = world.saltern(&[2], &[&["--consistent"][..], command].concat())?;
-        assert!(output.status.success(), "{command:?}: {}", said(&output));
+        assert!(output.status.success(), "{command:?}: {}", describe_output(&output));
     }
 
     // Kill the two other masters.
     world.kill_master(0)?;
     world.kill_master(1)?;
-    let cut_off = until(&world, 2, "the loss to be noticed", Duration::from_secs(30), |status| {
-        !status.quorum
-    })
-    .await?;
+    let cut_off =
+        wait_for_status(&world, 2, "the loss to be noticed", Duration::from_secs(30), |status| {
+            !status.quorum
+        })
+        .await?;
     assert_eq!(cut_off.failure_tolerance, 0);
 
     // Consistent reads now exit with 75. Other reads succeed with a warning.
@@ -415,12 +428,12 @@ async fn a_read_that_has_to_be_current_fails_without_a_majority_and_others_say_t
         &["cluster", "status"],
     ] {
         let refused = world.saltern(&[2], &[&["--consistent"][..], command].concat())?;
-        assert_eq!(refused.status.code(), Some(75), "{command:?}: {}", said(&refused));
+        assert_eq!(refused.status.code(), Some(75), "{command:?}: {}", describe_output(&refused));
         let stale = world.saltern(&[2], command)?;
         assert!(
-            stale.status.success() && said(&stale).contains("WARNING: this answer is"),
+            stale.status.success() && describe_output(&stale).contains("WARNING: this answer is"),
             "{command:?}: {}",
-            said(&stale)
+            describe_output(&stale)
         );
     }
 
@@ -429,9 +442,10 @@ async fn a_read_that_has_to_be_current_fails_without_a_majority_and_others_say_t
     assert!(stale["stale_ms"].as_u64().is_some_and(|ms| ms > 0), "{stale}");
     let text_output = world.saltern(&[2], &["--as-of", "key", "list"])?;
     assert!(
-        said(&text_output).contains("as of 20") && said(&text_output).contains("by master-3"),
+        describe_output(&text_output).contains("as of 20")
+            && describe_output(&text_output).contains("by master-3"),
         "{}",
-        said(&text_output)
+        describe_output(&text_output)
     );
     Ok(())
 }

@@ -5,7 +5,7 @@ use crate::cli::api::{saltern, text};
 use crate::support::shell::Shell;
 use anyhow::ensure;
 use saltern_client::{Client, Server};
-use saltern_jepsen::real::{World, said};
+use saltern_jepsen::real::{RealCluster, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_wire::crypto::Identity;
@@ -19,7 +19,7 @@ const REUSED: &str = "this request id was already used for a different request";
 /// Sends one write to master `number` and returns the response or the error text. `line` is
 /// `METHOD PATH`. The request id consists of the byte `id`, repeated 16 times.
 async fn write(
-    world: &World,
+    world: &RealCluster,
     number: usize,
     id: u8,
     line: &str,
@@ -37,23 +37,23 @@ async fn write(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_caller_never_gets_the_answer_of_another() -> anyhow::Result<()> {
-    let world = World::up(1, 1).await?;
+async fn a_request_id_is_scoped_to_its_caller() -> anyhow::Result<()> {
+    let world = RealCluster::start(1, 1).await?;
     let shell = Shell::of(&world)?;
     let token =
         shell.run("saltern token create ci --role operator --function 'test.*' --target '*'")?;
     let id = "07".repeat(16);
 
     let first = saltern(&world, 0, &token, &["run", "minion-1", "test.ping", "--request-id", &id])?;
-    ensure!(text(&first).contains("True"), "{}", said(&first));
+    ensure!(text(&first).contains("True"), "{}", describe_output(&first));
 
     // Another caller can use the same id for its own job, but not for a second, different one.
-    shell.says(
+    shell.check_output(
         &format!("saltern run minion-1 test.echo root-ran --request-id {id}"),
         0,
         &["root-ran"],
     )?;
-    shell.says(
+    shell.check_output(
         &format!("saltern run minion-1 test.echo again --request-id {id} 2>&1"),
         1,
         &[REUSED],
@@ -62,16 +62,16 @@ async fn one_caller_never_gets_the_answer_of_another() -> anyhow::Result<()> {
     // Commands that send no retryable write reject the option.
     for command in ["key list", "secret list", "files update", "doctor"] {
         let line = format!("saltern {command} --request-id {id} 2>&1");
-        shell.says(&line, 64, &["this command sends no such write: leave it out"])?;
+        shell.check_output(&line, 64, &["this command sends no such write: leave it out"])?;
     }
 
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_write_finds_its_answer_at_another_master_and_refuses_a_different_request()
+async fn a_retry_at_another_master_gets_the_same_response_and_a_reused_id_is_rejected()
 -> anyhow::Result<()> {
-    let world = World::calm(3, 2).await?;
+    let world = RealCluster::start_with_slow_elections(3, 2).await?;
     let shell = Shell::of(&world)?;
     let sleeping_jid = shell
         .run("saltern run --async -b 1 '*' test.sleep 60 | grep -o '[0-9]\\{20\\}' | head -1")?;
@@ -150,8 +150,8 @@ async fn every_write_finds_its_answer_at_another_master_and_refuses_a_different_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_secret_with_another_value_is_not_answered_as_set() -> anyhow::Result<()> {
-    let world = World::up(1, 0).await?;
+async fn a_request_id_cannot_be_reused_for_a_different_secret_value() -> anyhow::Result<()> {
+    let world = RealCluster::start(1, 0).await?;
     let set = async |value: &str| {
         write(&world, 0, 7, "POST /v1/secrets", &json!({"name": "db", "value": value})).await
     };

@@ -2,7 +2,7 @@
 //! acknowledged job may be lost, no master may exit, and writes must continue.
 
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{SETTLE, World, said};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_wire::JobId;
 use std::path::PathBuf;
@@ -12,14 +12,14 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 /// The minimum age of the copied data directory when it is restored.
-const AGE: Duration = Duration::from_secs(12);
+const COPY_AGE: Duration = Duration::from_secs(12);
 
 /// The pause between two job submissions of a client.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// A cluster of three masters under load, with a saved copy of the second master's data directory.
 struct Fixture {
-    world: World,
+    world: RealCluster,
     /// The acknowledged jobs that the test submitted directly.
     acknowledged: Vec<JobId>,
     /// A background task that keeps submitting jobs through any master. It returns the acknowledged
@@ -32,7 +32,7 @@ impl Fixture {
     /// Starts three masters and the background load, and copies the second master's data directory
     /// while that master is stopped.
     async fn new() -> anyhow::Result<Self> {
-        let mut world = World::up(3, 1).await?;
+        let mut world = RealCluster::start(3, 1).await?;
         let mut client = world.cluster.client_of(&[0, 1, 2]);
         let stop = CancellationToken::new();
         let stopped = stop.clone();
@@ -49,8 +49,8 @@ impl Fixture {
         world.kill_master(1)?;
         let mut fixture = Self { world, acknowledged: Vec::new(), load, stop };
         let copied =
-            Command::new("cp").arg("-a").arg(fixture.data()).arg(fixture.copy()).output()?;
-        ensure!(copied.status.success(), "{}", said(&copied));
+            Command::new("cp").arg("-a").arg(fixture.data()).arg(fixture.copy_path()).output()?;
+        ensure!(copied.status.success(), "{}", describe_output(&copied));
 
         fixture.world.start_master(1)?;
         fixture.world.cluster.wait_for_voters(3).await?;
@@ -61,18 +61,18 @@ impl Fixture {
         self.world.cluster.fleet.masters[1].data()
     }
 
-    fn copy(&self) -> PathBuf {
+    fn copy_path(&self) -> PathBuf {
         self.world.dir.path().join("copy")
     }
 
     /// Waits for `age` and commits one more job. Then kills the second master and replaces its data
     /// with the old copy. The master stays stopped.
-    async fn put_back_after(&mut self, age: Duration) -> anyhow::Result<()> {
+    async fn roll_back_after(&mut self, age: Duration) -> anyhow::Result<()> {
         tokio::time::sleep(age).await;
         self.write(1).await?;
         self.world.kill_master(1)?;
         std::fs::remove_dir_all(self.data())?;
-        Ok(std::fs::rename(self.copy(), self.data())?)
+        Ok(std::fs::rename(self.copy_path(), self.data())?)
     }
 
     /// Submits a job to `master`, retrying until it is acknowledged, which means that this master
@@ -96,7 +96,7 @@ impl Fixture {
             }
         };
 
-        let written = tokio::time::timeout(SETTLE, submit).await;
+        let written = tokio::time::timeout(SETTLE_TIMEOUT, submit).await;
         self.acknowledged
             .push(written.with_context(|| format!("master {} takes no job", master + 1))??);
         Ok(())
@@ -104,13 +104,13 @@ impl Fixture {
 
     /// Stops the load, and checks that all three masters are voters and that each has every
     /// acknowledged job.
-    async fn nothing_is_lost(mut self) -> anyhow::Result<()> {
+    async fn check_nothing_is_lost(mut self) -> anyhow::Result<()> {
         self.world.cluster.wait_for_voters(3).await?;
         self.stop.cancel();
         self.acknowledged.extend(self.load.await?);
 
         for master in 0..3 {
-            self.world.cluster.wait_for_serving(master, SETTLE).await?;
+            self.world.cluster.wait_for_serving(master, SETTLE_TIMEOUT).await?;
             let mut client = self.world.cluster.client(master);
             for jid in &self.acknowledged {
                 let held = jobs::look_up(&mut client, *jid).await;
@@ -124,35 +124,35 @@ impl Fixture {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_older_copy_catches_up_while_the_others_go_on() -> anyhow::Result<()> {
+async fn a_rolled_back_master_catches_up_while_the_others_continue() -> anyhow::Result<()> {
     let mut fixture = Fixture::new().await?;
-    fixture.put_back_after(AGE).await?;
+    fixture.roll_back_after(COPY_AGE).await?;
     fixture.world.start_master(1)?;
     for master in 0..3 {
         fixture.write(master).await?;
     }
-    fixture.nothing_is_lost().await
+    fixture.check_nothing_is_lost().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_older_copy_and_one_healthy_master_take_writes_while_the_third_is_away()
+async fn a_rolled_back_master_and_a_healthy_one_accept_writes_without_the_third()
 -> anyhow::Result<()> {
     let mut fixture = Fixture::new().await?;
-    fixture.put_back_after(AGE).await?;
+    fixture.roll_back_after(COPY_AGE).await?;
     fixture.write(0).await?;
     fixture.world.kill_master(2)?;
     fixture.world.start_master(1)?;
     fixture.write(0).await?;
     fixture.write(1).await?;
     fixture.world.start_master(2)?;
-    fixture.nothing_is_lost().await
+    fixture.check_nothing_is_lost().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_older_copy_and_a_lagging_master_do_not_elect_each_other() -> anyhow::Result<()> {
+async fn a_rolled_back_master_and_a_lagging_one_do_not_elect_each_other() -> anyhow::Result<()> {
     let mut fixture = Fixture::new().await?;
     fixture.world.kill_master(2)?;
-    fixture.put_back_after(AGE).await?;
+    fixture.roll_back_after(COPY_AGE).await?;
 
     // Only the first master has all writes now. Restart it with a long election timeout, so that it
     // is no longer the leader and is the last to become a candidate.
@@ -173,21 +173,21 @@ async fn an_older_copy_and_a_lagging_master_do_not_elect_each_other() -> anyhow:
     fixture.world.start_master(1)?;
     fixture.world.start_master(2)?;
     fixture.write(1).await?;
-    fixture.nothing_is_lost().await
+    fixture.check_nothing_is_lost().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_from_before_a_change_of_voters_is_dealt_a_new_share_of_the_cas_key()
+async fn a_master_rolled_back_past_a_voter_change_gets_a_new_share_of_the_ca_key()
 -> anyhow::Result<()> {
     let mut fixture = Fixture::new().await?;
     for (change, voters) in [("demote", 2), ("promote", 3)] {
         let changed = fixture.world.saltern(&[0, 1], &["cluster", change, "master-3", "--yes"])?;
-        ensure!(changed.status.success(), "{}", said(&changed));
+        ensure!(changed.status.success(), "{}", describe_output(&changed));
         fixture.world.cluster.wait_for_voters(voters).await?;
     }
 
-    fixture.put_back_after(Duration::ZERO).await?;
+    fixture.roll_back_after(Duration::ZERO).await?;
     fixture.world.start_master(1)?;
-    crate::security::ca_key_shares::wait_for_key(&fixture.world, &[0, 1]).await?;
-    fixture.nothing_is_lost().await
+    crate::security::ca_key_shares::wait_for_ca_key_shares(&fixture.world, &[0, 1]).await?;
+    fixture.check_nothing_is_lost().await
 }

@@ -3,10 +3,10 @@
 //! detects that by itself.
 
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{CALM, Wish, World, said};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_store::kv::rocks::RocksEngine;
-use saltern_store::kv::{Batch, Direction, Engine, Kv, Span, Table};
+use saltern_store::kv::{Batch, Direction, Engine, KeyRange, Kv, Table};
 use saltern_wire::api::{ClusterStatus, JobView};
 use saltern_wire::target::TargetKind;
 use saltern_wire::{JobId, Value};
@@ -28,10 +28,10 @@ const LARGE_BYTES: usize = 4 * 1024 * 1024;
 const ARRIVED_BYTES: u64 = 3 * 1024 * 1024;
 
 /// The timeout for the slowest step of these tests. It allows for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns the value of the metric `name` from the `/metrics` page of `master`.
-fn figure(world: &World, master: usize, name: &str) -> anyhow::Result<f64> {
+fn read_metric(world: &RealCluster, master: usize, name: &str) -> anyhow::Result<f64> {
     let mut stream =
         std::os::unix::net::UnixStream::connect(world.cluster.fleet.masters[master].socket())?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
@@ -47,14 +47,19 @@ fn figure(world: &World, master: usize, name: &str) -> anyhow::Result<f64> {
 }
 
 /// Changes the cluster setting `name` through any of these `masters`.
-async fn set(world: &World, masters: &[usize], name: &str, value: u64) -> anyhow::Result<()> {
+async fn set_config(
+    world: &RealCluster,
+    masters: &[usize],
+    name: &str,
+    value: u64,
+) -> anyhow::Result<()> {
     let mut client = world.cluster.client_of(masters);
     client.put::<_, Value>(&format!("/v1/config/{name}"), &serde_json::json!(value)).await?;
     Ok(())
 }
 
 /// Polls `condition` until it is true. `description` names it in the timeout error.
-async fn until(
+async fn wait_until(
     description: &str,
     mut condition: impl FnMut() -> anyhow::Result<bool>,
 ) -> anyhow::Result<()> {
@@ -67,14 +72,14 @@ async fn until(
         }
     };
 
-    tokio::time::timeout(PATIENCE, poll)
+    tokio::time::timeout(TIMEOUT, poll)
         .await
         .with_context(|| format!("waited for {description} in vain"))?
 }
 
 /// Returns the number of bytes of an incoming snapshot that have arrived in the data directory
 /// `data`.
-fn arrived(data: &Path) -> u64 {
+fn received_snapshot_bytes(data: &Path) -> u64 {
     let entries_of = |dir: &Path| -> Vec<std::fs::DirEntry> {
         std::fs::read_dir(dir).map(|entries| entries.flatten().collect()).unwrap_or_default()
     };
@@ -88,27 +93,31 @@ fn arrived(data: &Path) -> u64 {
 }
 
 /// Returns the log of `master` since its last start.
-fn log_of(world: &World, master: usize) -> String {
+fn log_of(world: &RealCluster, master: usize) -> String {
     world.cluster.fleet.masters[master]
         .process
         .as_ref()
-        .map(|process| process.said())
+        .map(|process| process.read_log())
         .unwrap_or_default()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_while_writes_go_on()
--> anyhow::Result<()> {
+async fn an_interrupted_snapshot_transfer_resumes_while_writes_continue() -> anyhow::Result<()> {
     let master_extra =
-        format!("{CALM}snapshot_entries: 200\nlog_keep_entries: 20\nlog_level: info\n");
-    let mut world =
-        World::of(Wish { masters: 3, minions: 1, master_extra, ..Wish::default() }).await?;
+        format!("{SLOW_ELECTIONS}snapshot_entries: 200\nlog_keep_entries: 20\nlog_level: info\n");
+    let mut world = RealCluster::start_with(RealClusterOptions {
+        masters: 3,
+        minions: 1,
+        master_extra,
+        ..RealClusterOptions::default()
+    })
+    .await?;
 
     // Store large returns, so that the snapshot is large.
     for _ in 0..LARGE_RETURNS {
         let shell_command = format!("head -c {} /dev/urandom | base64 -w 0", LARGE_BYTES / 4 * 3);
         let job = jobs::job(TargetKind::Glob, "*", "cmd.run", &[shell_command.into()]);
-        let view = jobs::run(&mut world.cluster.client(0), &job, PATIENCE).await?;
+        let view = jobs::run(&mut world.cluster.client(0), &job, TIMEOUT).await?;
         ensure!(view.returns.len() == 1, "{:?}", view.missing);
     }
 
@@ -116,17 +125,17 @@ async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_whi
     let leader = world.leader(0).await?;
     let follower = (leader + 1) % 3;
     let others: Vec<usize> = (0..3).filter(|number| *number != follower).collect();
-    set(&world, &others, "snapshot_mib_per_second", 2).await?;
+    set_config(&world, &others, "snapshot_mib_per_second", 2).await?;
     world.kill_master(follower)?;
 
     // Write until the leader has made a snapshot and purged the entries that the follower lacks.
-    let applied = figure(&world, leader, "saltern_raft_applied_index")?;
+    let applied = read_metric(&world, leader, "saltern_raft_applied_index")?;
     for value in 1..=500 {
-        set(&world, &others, "job_ttl_ms", 60_000 + value).await?;
+        set_config(&world, &others, "job_ttl_ms", 60_000 + value).await?;
     }
 
-    until("a snapshot behind which the log is gone", || {
-        Ok(figure(&world, leader, "saltern_snapshot_index")? > applied + 100.0)
+    wait_until("a snapshot behind which the log is gone", || {
+        Ok(read_metric(&world, leader, "saltern_snapshot_index")? > applied + 100.0)
     })
     .await?;
     let before =
@@ -155,25 +164,26 @@ async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_whi
     // Start the follower, kill it in the middle of the transfer, and start it again.
     world.start_master(follower)?;
     let data = world.cluster.fleet.masters[follower].data();
-    until("a part of the snapshot", || Ok(arrived(&data) >= ARRIVED_BYTES)).await?;
+    wait_until("a part of the snapshot", || Ok(received_snapshot_bytes(&data) >= ARRIVED_BYTES))
+        .await?;
     world.kill_master(follower)?;
-    let partial = arrived(&data);
+    let partial = received_snapshot_bytes(&data);
     world.start_master(follower)?;
 
     // Heartbeats to an offline master go unanswered, so count only from here on.
-    let unanswered = figure(&world, leader, "saltern_heartbeats_unanswered_total")?;
-    until("the rest to be announced", || {
+    let unanswered = read_metric(&world, leader, "saltern_heartbeats_unanswered_total")?;
+    wait_until("the rest to be announced", || {
         Ok(log_of(&world, follower).contains("receiving a snapshot"))
     })
     .await?;
-    until("the snapshot to be installed", || {
+    wait_until("the snapshot to be installed", || {
         Ok(log_of(&world, follower).contains("installed a snapshot"))
     })
     .await?;
 
     // The resumed transfer must reuse at least half of the bytes that had arrived.
-    let reused = figure(&world, follower, "saltern_snapshot_reused_bytes_total")?;
-    let fetched = figure(&world, follower, "saltern_snapshot_received_bytes_total")?;
+    let reused = read_metric(&world, follower, "saltern_snapshot_reused_bytes_total")?;
+    let fetched = read_metric(&world, follower, "saltern_snapshot_received_bytes_total")?;
     println!(
         "{partial} bytes had come, {reused} of them did not travel again, {fetched} came then"
     );
@@ -195,9 +205,9 @@ async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_whi
     world.cluster.wait(follower, "the newest value", "/v1/config", newest).await?;
     let after =
         world.cluster.client(leader).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
-    let longest = figure(&world, leader, "saltern_heartbeat_max_seconds")?;
-    let limit = figure(&world, leader, "saltern_heartbeat_limit_seconds")?;
-    let late = figure(&world, leader, "saltern_heartbeats_unanswered_total")? - unanswered;
+    let longest = read_metric(&world, leader, "saltern_heartbeat_max_seconds")?;
+    let limit = read_metric(&world, leader, "saltern_heartbeat_limit_seconds")?;
+    let late = read_metric(&world, leader, "saltern_heartbeats_unanswered_total")? - unanswered;
     println!(
         "the longest heartbeat took {:.1} ms, {:.0} ms are allowed; {late} came late",
         longest * 1e3,
@@ -215,20 +225,26 @@ async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_whi
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_few_large_entries_do_not_fill_the_disk_before_a_snapshot_is_due() -> anyhow::Result<()> {
-    let master_extra = format!("{CALM}log_compact_mib: 2\nlog_keep_mib: 1\n");
-    let world = World::of(Wish { masters: 1, minions: 1, master_extra, ..Wish::default() }).await?;
+    let master_extra = format!("{SLOW_ELECTIONS}log_compact_mib: 2\nlog_keep_mib: 1\n");
+    let world = RealCluster::start_with(RealClusterOptions {
+        masters: 1,
+        minions: 1,
+        master_extra,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let shell_command = format!("head -c {} /dev/urandom | base64 -w 0", LARGE_BYTES / 4 * 3);
     let job = jobs::job(TargetKind::Glob, "*", "cmd.run", &[shell_command.into()]);
-    let view = jobs::run(&mut world.cluster.client(0), &job, PATIENCE).await?;
+    let view = jobs::run(&mut world.cluster.client(0), &job, TIMEOUT).await?;
     ensure!(view.returns.len() == 1, "{:?}", view.missing);
 
     // The number of entries is too low to trigger a snapshot, so only their size can.
-    let entries = figure(&world, 0, "saltern_raft_applied_index")?;
+    let entries = read_metric(&world, 0, "saltern_raft_applied_index")?;
     ensure!(entries < 1000.0, "{entries} entries would be enough for a snapshot by themselves");
 
-    until("a snapshot, and the log to be short", || {
-        let index = figure(&world, 0, "saltern_snapshot_index")?;
-        let log = figure(&world, 0, "saltern_raft_log_bytes")?;
+    wait_until("a snapshot, and the log to be short", || {
+        let index = read_metric(&world, 0, "saltern_snapshot_index")?;
+        let log = read_metric(&world, 0, "saltern_raft_log_bytes")?;
         Ok(index > 0.0 && log < 3.0 * 1024.0 * 1024.0)
     })
     .await?;
@@ -245,11 +261,11 @@ async fn a_few_large_entries_do_not_fill_the_disk_before_a_snapshot_is_due() -> 
 
 /// Changes the stored return of `jid` from "right" to "wrong" in the data directory `data`. The
 /// write goes through RocksDB but bypasses the state machine, so all checksums stay valid.
-fn bend(data: &Path, jid: JobId) -> anyhow::Result<()> {
+fn tamper_with_return(data: &Path, jid: JobId) -> anyhow::Result<()> {
     let current = std::fs::read_to_string(data.join("state/CURRENT"))?;
     let live = data.join("state").join(current.split(' ').next().context("a name")?);
     let kv: Arc<dyn Kv> = RocksEngine.open_state(&live)?;
-    let rows = kv.scan(Table::Returns, &Span::all(), Direction::Forward, 1000)?;
+    let rows = kv.scan(Table::Returns, &KeyRange::all(), Direction::Forward, 1000)?;
     let (key, mut row) = rows
         .into_iter()
         .find(|(key, _)| key[2..18] == jid.to_bytes())
@@ -264,32 +280,40 @@ fn bend(data: &Path, jid: JobId) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_whose_state_is_not_that_of_the_others_stops_and_comes_back() -> anyhow::Result<()>
-{
-    let master_extra = format!("{CALM}snapshot_entries: 40\nlog_keep_entries: 20\n");
-    let mut world =
-        World::of(Wish { masters: 3, minions: 1, master_extra, ..Wish::default() }).await?;
+async fn a_master_with_diverged_state_exits_and_can_rejoin() -> anyhow::Result<()> {
+    let master_extra = format!("{SLOW_ELECTIONS}snapshot_entries: 40\nlog_keep_entries: 20\n");
+    let mut world = RealCluster::start_with(RealClusterOptions {
+        masters: 3,
+        minions: 1,
+        master_extra,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let job = jobs::job(TargetKind::Glob, "*", "cmd.run", &["echo right".into()]);
-    let jid = jobs::run(&mut world.cluster.client(0), &job, PATIENCE).await?.summary.jid;
+    let jid = jobs::run(&mut world.cluster.client(0), &job, TIMEOUT).await?.summary.jid;
     let victim = (world.leader(0).await? + 1) % 3;
     let others: Vec<usize> = (0..3).filter(|number| *number != victim).collect();
 
     // Write until the victim has made a snapshot, which flushes its tables to disk.
-    let before = figure(&world, victim, "saltern_raft_applied_index")?;
+    let before = read_metric(&world, victim, "saltern_raft_applied_index")?;
     for value in 1..=100 {
-        set(&world, &[0, 1, 2], "job_ttl_ms", 60_000 + value).await?;
+        set_config(&world, &[0, 1, 2], "job_ttl_ms", 60_000 + value).await?;
     }
 
-    until("a snapshot at the one that is to be odd", || {
-        Ok(figure(&world, victim, "saltern_snapshot_index")? > before)
+    wait_until("a snapshot at the one that is to be odd", || {
+        Ok(read_metric(&world, victim, "saltern_snapshot_index")? > before)
     })
     .await?;
 
     // Change a stored return. The offline check cannot detect that.
     world.kill_master(victim)?;
-    bend(&world.cluster.fleet.masters[victim].data(), jid)?;
+    tamper_with_return(&world.cluster.fleet.masters[victim].data(), jid)?;
     let checked = command(&world, victim, &["check"])?;
-    ensure!(checked.status.code() == Some(0), "nothing by itself tells: {}", said(&checked));
+    ensure!(
+        checked.status.code() == Some(0),
+        "nothing by itself tells: {}",
+        describe_output(&checked)
+    );
 
     // Open a job for a dead minion. While a job waits for a return, the leader keeps committing
     // ticks, and the masters compare their states at every tick.
@@ -300,8 +324,8 @@ async fn a_master_whose_state_is_not_that_of_the_others_stops_and_comes_back() -
     world.start_master(victim)?;
     let process = world.cluster.fleet.masters[victim].process.as_mut().context("it was started")?;
     let exit =
-        process.wait(PATIENCE).await.context("a master with another state goes on running")?;
-    let log = exit.said.join("\n");
+        process.wait(TIMEOUT).await.context("a master with another state goes on running")?;
+    let log = exit.last_lines.join("\n");
     world.cluster.fleet.masters[victim].process = None;
     ensure!(exit.status.code() == Some(65), "it ended with {:?}: {log}", exit.status);
 
@@ -321,11 +345,11 @@ async fn a_master_whose_state_is_not_that_of_the_others_stops_and_comes_back() -
         ensure!(value.to_string().contains("right"), "master {} serves {value}", master + 1);
     }
 
-    set(&world, &others, "job_ttl_ms", 70_000).await?;
+    set_config(&world, &others, "job_ttl_ms", 70_000).await?;
 
     // After a rejoin, the victim has the correct return and the newest write.
     let rejoined = command(&world, victim, &["rejoin"])?;
-    ensure!(rejoined.status.code() == Some(0), "{}", said(&rejoined));
+    ensure!(rejoined.status.code() == Some(0), "{}", describe_output(&rejoined));
     world.start_master(victim)?;
     world.cluster.wait_for_voters(3).await?;
     let newest = |settings: &Value| settings["job_ttl_ms"] == serde_json::json!(70_000);
@@ -340,7 +364,11 @@ async fn a_master_whose_state_is_not_that_of_the_others_stops_and_comes_back() -
 }
 
 /// Runs `saltern-master ARGS…` with the configuration of a stopped master.
-fn command(world: &World, master: usize, args: &[&str]) -> anyhow::Result<std::process::Output> {
+fn command(
+    world: &RealCluster,
+    master: usize,
+    args: &[&str],
+) -> anyhow::Result<std::process::Output> {
     let mut command = Command::new(&world.cluster.fleet.binaries().master);
     command.args(args).arg("-c").arg(world.cluster.fleet.masters[master].config());
     Ok(command.output()?)

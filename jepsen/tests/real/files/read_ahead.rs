@@ -1,14 +1,14 @@
 //! A minion may request more of a file than its master would queue: the master reads each part only
 //! when it can be sent.
 
-use crate::security::misbehaving_minions::rogue;
+use crate::security::misbehaving_minions::open_rogue_session;
 use crate::support::shell::Shell;
 use anyhow::{Context, bail};
-use saltern_jepsen::real::World;
+use saltern_jepsen::real::RealCluster;
 use saltern_pubsub::call::Session;
-use saltern_wire::fetch::{FileAnswer, FileCall, ObjectName, Read};
+use saltern_wire::fetch::{FileRequest, FileResponse, ObjectName, ObjectReadRequest};
 use saltern_wire::limits::FETCH_PART_BYTES_MAX;
-use saltern_wire::session::{Answer, Call, ToMaster, ToMinion};
+use saltern_wire::session::{Call, CallResponse, ToMaster, ToMinion};
 use std::time::Duration;
 
 /// The number of parts that the test requests at once: three times as many as a session's send
@@ -16,7 +16,11 @@ use std::time::Duration;
 const READS: u64 = 48;
 
 /// Sends a file request on the session, without waiting for the reply.
-async fn ask(session: &mut Session, sequence: u64, call: FileCall) -> anyhow::Result<()> {
+async fn send_file_call(
+    session: &mut Session,
+    sequence: u64,
+    call: FileRequest,
+) -> anyhow::Result<()> {
     Ok(session
         .sender
         .send(&ToMaster::Call { sequence, deadline_ms: 60_000, call: Call::Files(call) })
@@ -26,10 +30,10 @@ async fn ask(session: &mut Session, sequence: u64, call: FileCall) -> anyhow::Re
 /// Waits for the next reply to a file request, skipping unrelated messages.
 ///
 /// Fails if the master sends any other reply or ends the session.
-async fn next_answer(session: &mut Session) -> anyhow::Result<FileAnswer> {
+async fn next_file_reply(session: &mut Session) -> anyhow::Result<FileResponse> {
     loop {
         let message = session.receiver.recv().await?;
-        if let ToMinion::Reply { result: Ok(Answer::Files(answer)), .. } = message {
+        if let ToMinion::Reply { result: Ok(CallResponse::Files(answer)), .. } = message {
             return Ok(answer);
         }
         if matches!(message, ToMinion::Reply { .. } | ToMinion::Bye { .. }) {
@@ -41,7 +45,7 @@ async fn next_answer(session: &mut Session) -> anyhow::Result<FileAnswer> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_wait_for_a_slow_minion_instead_of_overflowing_its_send_queue() -> anyhow::Result<()>
 {
-    let world = World::up(1, 0).await?;
+    let world = RealCluster::start(1, 0).await?;
     let shell = Shell::of(&world)?;
     shell.run(
         "mkdir $LAB/salt && head -c 1M /dev/urandom > $LAB/salt/file && \
@@ -49,12 +53,12 @@ async fn reads_wait_for_a_slow_minion_instead_of_overflowing_its_send_queue() ->
     )?;
 
     // Connect as a minion whose messages the test controls, and wait until it is admitted.
-    let mut session = rogue(&world, "reader").await?;
-    shell.until("saltern key accept reader")?;
+    let mut session = open_rogue_session(&world, "reader").await?;
+    shell.retry("saltern key accept reader")?;
     while !matches!(session.receiver.recv().await?, ToMinion::Grant(_)) {}
 
-    ask(&mut session, 0, FileCall::Revisions).await?;
-    let FileAnswer::Revisions(revisions) = next_answer(&mut session).await? else {
+    send_file_call(&mut session, 0, FileRequest::Revisions).await?;
+    let FileResponse::Revisions(revisions) = next_file_reply(&mut session).await? else {
         bail!("no revisions")
     };
 
@@ -63,15 +67,17 @@ async fn reads_wait_for_a_slow_minion_instead_of_overflowing_its_send_queue() ->
     // The pause gives a master that would read all parts at once the time to do so.
     for sequence in 1..=READS {
         let objects = vec![ObjectName::Path("file".into())];
-        let read = Read { revision, objects, offset: 0, length: FETCH_PART_BYTES_MAX };
-        ask(&mut session, sequence, FileCall::Read(read)).await?;
+        let read = ObjectReadRequest { revision, objects, offset: 0, length: FETCH_PART_BYTES_MAX };
+        send_file_call(&mut session, sequence, FileRequest::Read(read)).await?;
     }
 
     tokio::time::sleep(Duration::from_secs(2)).await;
 
     // Every part still arrives in full.
     for _ in 0..READS {
-        let FileAnswer::Parts(parts) = next_answer(&mut session).await? else { bail!("no parts") };
+        let FileResponse::Parts(parts) = next_file_reply(&mut session).await? else {
+            bail!("no parts")
+        };
         assert_eq!(parts[0].body.len(), FETCH_PART_BYTES_MAX);
     }
 

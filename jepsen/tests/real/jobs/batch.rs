@@ -7,7 +7,7 @@
 
 use anyhow::{Context, ensure};
 use saltern_history::overlap;
-use saltern_jepsen::real::{SETTLE, World, execution_log, said};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output, execution_log};
 use saltern_lab::fleet::jobs;
 use saltern_wire::JobId;
 use saltern_wire::api::{JobPage, JobView};
@@ -19,15 +19,15 @@ use std::time::Duration;
 const MINIONS: usize = 20;
 
 /// The number of minions that may run the job at the same time.
-const WIDTH: usize = MINIONS / 10;
+const BATCH_SIZE: usize = MINIONS / 10;
 
 /// Returns how many minions have started the command.
-fn started(log: &Path) -> anyhow::Result<usize> {
+fn started_count(log: &Path) -> anyhow::Result<usize> {
     Ok(execution_log::read(log)?.len())
 }
 
 /// Polls `condition` until it returns true. Fails after `SETTLE`, naming `what` in the error.
-async fn until(
+async fn wait_until(
     what: &str,
     mut condition: impl AsyncFnMut() -> anyhow::Result<bool>,
 ) -> anyhow::Result<()> {
@@ -37,25 +37,26 @@ async fn until(
         }
         anyhow::Ok(())
     };
-    tokio::time::timeout(SETTLE, poll).await.with_context(|| format!("waited for {what}"))?
+    tokio::time::timeout(SETTLE_TIMEOUT, poll)
+        .await
+        .with_context(|| format!("waited for {what}"))?
 }
 
 /// Returns the batch status of a job. Fails if the job is not a batch.
-fn stands(view: &JobView) -> anyhow::Result<saltern_wire::batch::BatchView> {
+fn batch_of(view: &JobView) -> anyhow::Result<saltern_wire::batch::BatchView> {
     view.summary.batch.context("it is a batch")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal()
--> anyhow::Result<()> {
-    let mut world = World::up(3, MINIONS).await?;
+async fn a_batch_completes_after_its_leader_and_its_cli_are_killed() -> anyhow::Result<()> {
+    let mut world = RealCluster::start(3, MINIONS).await?;
     let log = world.dir.path().join("marks");
 
     // The file `limit` holds the number of minions that may finish; later ones wait. This keeps the
     // batch in progress at each step below, however fast the machine is.
     let limit = world.dir.path().join("limit");
     let allow = |minions: usize| std::fs::write(&limit, minions.to_string());
-    allow(2 * WIDTH)?;
+    allow(2 * BATCH_SIZE)?;
     let marks = log.display();
     let allowed = limit.display();
     let wait = format!(
@@ -71,7 +72,7 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()?;
-    until("some to have run it", async || Ok(started(&log)? >= 2 * WIDTH)).await?;
+    wait_until("some to have run it", async || Ok(started_count(&log)? >= 2 * BATCH_SIZE)).await?;
     cli.kill()?;
     cli.wait()?;
 
@@ -79,41 +80,41 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
     let page = world.cluster.client(leader).get::<JobPage>("/v1/jobs", "active=true").await?.value;
     let jid: JobId = page.jobs.first().context("the job is open")?.jid;
     world.kill_master(leader)?;
-    let begun = started(&log)?;
+    let begun = started_count(&log)?;
     let survivors: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
     ensure!(begun < MINIONS, "it was over before its leader died");
 
     // The batch continues under the new leader, which also honours a pause.
     let mut client = world.cluster.client_of(&survivors);
-    allow(begun + WIDTH)?;
-    until("it to go on", async || Ok(started(&log)? >= begun + WIDTH)).await?;
+    allow(begun + BATCH_SIZE)?;
+    wait_until("it to go on", async || Ok(started_count(&log)? >= begun + BATCH_SIZE)).await?;
     let paused = world.saltern(&survivors, &["job", "pause", &jid.to_string()])?;
-    ensure!(paused.status.success(), "{}", said(&paused));
+    ensure!(paused.status.success(), "{}", describe_output(&paused));
 
     // Let the running minions finish. The paused batch must start no others.
     allow(MINIONS)?;
-    until("those who have it to be through", async || {
-        stands(&jobs::look_up(&mut client, jid).await?)
+    wait_until("those who have it to be through", async || {
+        batch_of(&jobs::look_up(&mut client, jid).await?)
             .map(|batch| batch.status.paused && batch.running == 0)
     })
     .await?;
     let view = jobs::look_up(&mut client, jid).await?;
-    let batch = stands(&view)?;
+    let batch = batch_of(&view)?;
     ensure!(batch.status.paused && batch.held > 0, "it was over before it was paused: {batch:?}");
 
-    let begun = started(&log)?;
+    let begun = started_count(&log)?;
     ensure!(begun + batch.held as usize == MINIONS, "{begun} began, {batch:?}");
     let resumed = world.saltern(&survivors, &["job", "resume", &jid.to_string()])?;
-    ensure!(resumed.status.success(), "{}", said(&resumed));
+    ensure!(resumed.status.success(), "{}", describe_output(&resumed));
 
     // After the resume, each minion has run the job once, within the batch size.
-    let view = jobs::wait(&mut client, jid, SETTLE).await?;
+    let view = jobs::wait(&mut client, jid, SETTLE_TIMEOUT).await?;
     ensure!(view.returns.len() == MINIONS && view.missing.is_empty(), "{:?}", view.missing);
     ensure!(view.returns.values().all(|returned| returned.success), "{:?}", view.returns);
 
-    let begun = started(&log)?;
+    let begun = started_count(&log)?;
     ensure!(begun == MINIONS, "it began {begun} times on {MINIONS} minions");
-    overlap::check(&jid.to_string(), WIDTH as u64, &execution_log::read(&log)?)?;
+    overlap::check(&jid.to_string(), BATCH_SIZE as u64, &execution_log::read(&log)?)?;
 
     // With `--failhard`, one failure skips the minions that have not started, and each of them is
     // reported with that reason.
@@ -121,11 +122,11 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
         &survivors,
         &["run", "*", "-b", "2", "--failhard", "cmd.run", "exit 3", "-o", "json"],
     )?;
-    ensure!(failing.status.code() == Some(1), "{}", said(&failing));
+    ensure!(failing.status.code() == Some(1), "{}", describe_output(&failing));
 
     let document: serde_json::Value = serde_json::from_slice(&failing.stdout)?;
     let missing = document["missing"].as_array().context("those who are missing")?;
-    ensure!(missing.len() >= MINIONS - 2 * WIDTH, "{document}");
+    ensure!(missing.len() >= MINIONS - 2 * BATCH_SIZE, "{document}");
     ensure!(missing.iter().all(|missing| missing["reason"] == "skipped: failhard"), "{document}");
     Ok(())
 }

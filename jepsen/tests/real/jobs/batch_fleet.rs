@@ -5,14 +5,16 @@
 //! start before the job begins, and an end before any master learns of it.
 
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{SETTLE, Wish, World, said, swarm};
+use saltern_jepsen::real::{
+    RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output, swarm,
+};
 use saltern_lab::fleet::jobs;
 use saltern_lab::fleet::swarm::Swarm;
 use saltern_wire::JobId;
 use saltern_wire::api::{JobPage, JobView};
 use saltern_wire::batch::{Batch, BatchView, EndReason};
 use saltern_wire::job::Progress;
-use saltern_wire::testing::swarm::Mark;
+use saltern_wire::testing::swarm::RunStats;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -20,31 +22,31 @@ use std::time::Duration;
 const MINIONS: usize = 300;
 
 /// The number of minions that may run a job with `-b 10%` at the same time.
-const WIDTH: u64 = MINIONS as u64 / 10;
+const BATCH_SIZE: u64 = MINIONS as u64 / 10;
 
 /// A test cluster of three masters with a swarm of simulated minions.
-struct Stage {
-    world: World,
+struct BatchFleet {
+    world: RealCluster,
     swarm: Swarm,
 }
 
-impl Stage {
+impl BatchFleet {
     /// Returns the minions' own statistics for a job: how many started it, when, and the most that
     /// ran it at the same time.
-    async fn mark(&mut self, jid: JobId) -> anyhow::Result<Mark> {
-        self.swarm.order(&format!("job {jid}")).await?.mark.context("it counts them")
+    async fn job_stats(&mut self, jid: JobId) -> anyhow::Result<RunStats> {
+        self.swarm.send_command(&format!("job {jid}")).await?.mark.context("it counts them")
     }
 
     /// Waits until at least `count` minions have started the job.
-    async fn begun(&mut self, jid: JobId, count: u64) -> anyhow::Result<()> {
+    async fn wait_for_starts(&mut self, jid: JobId, count: u64) -> anyhow::Result<()> {
         let poll = async {
-            while self.mark(jid).await?.count < count {
+            while self.job_stats(jid).await?.count < count {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
             anyhow::Ok(())
         };
 
-        tokio::time::timeout(SETTLE, poll)
+        tokio::time::timeout(SETTLE_TIMEOUT, poll)
             .await
             .with_context(|| format!("waited for {count} to begin {jid}"))?
     }
@@ -57,21 +59,21 @@ impl Stage {
     }
 
     /// Starts the master with index `number` again and waits until it serves requests.
-    async fn start(&mut self, number: usize) -> anyhow::Result<()> {
+    async fn restart_master(&mut self, number: usize) -> anyhow::Result<()> {
         self.world.start_master(number)?;
-        self.world.cluster.wait_for_serving(number, SETTLE).await?;
+        self.world.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
         Ok(())
     }
 
     /// Looks up the job at any master except the one with index `killed`.
-    async fn view(&self, killed: usize, jid: JobId) -> anyhow::Result<JobView> {
+    async fn look_up_job(&self, killed: usize, jid: JobId) -> anyhow::Result<JobView> {
         let survivors: Vec<usize> = (0..3).filter(|number| *number != killed).collect();
         Ok(jobs::look_up(&mut self.world.cluster.client_of(&survivors), jid).await?)
     }
 
     /// Polls the masters other than `killed` until the job's batch status satisfies `condition`,
     /// and returns that status. `what` describes the condition in the timeout error.
-    async fn stands(
+    async fn wait_for_batch(
         &self,
         killed: usize,
         jid: JobId,
@@ -81,7 +83,7 @@ impl Stage {
         let poll = async {
             loop {
                 // The request may fail during an election.
-                if let Ok(view) = self.view(killed, jid).await
+                if let Ok(view) = self.look_up_job(killed, jid).await
                     && let Some(batch) = view.summary.batch.filter(|batch| condition(batch))
                 {
                     return batch;
@@ -90,16 +92,16 @@ impl Stage {
             }
         };
 
-        tokio::time::timeout(SETTLE, poll)
+        tokio::time::timeout(SETTLE_TIMEOUT, poll)
             .await
             .with_context(|| format!("waited for {jid} to be {what}"))
     }
 
     /// Waits until the job has a final result for every minion, and returns the job. Queries a
     /// master other than `killed`.
-    async fn done(&self, killed: usize, jid: JobId) -> anyhow::Result<JobView> {
+    async fn wait_for_job(&self, killed: usize, jid: JobId) -> anyhow::Result<JobView> {
         let survivor = (killed + 1) % 3;
-        Ok(jobs::wait(&mut self.world.cluster.client(survivor), jid, SETTLE).await?)
+        Ok(jobs::wait(&mut self.world.cluster.client(survivor), jid, SETTLE_TIMEOUT).await?)
     }
 
     /// Runs `saltern` with `arguments` against the masters other than `killed`, and checks that it
@@ -107,7 +109,7 @@ impl Stage {
     fn saltern(&self, killed: usize, arguments: &[&str]) -> anyhow::Result<()> {
         let survivors: Vec<usize> = (0..3).filter(|number| *number != killed).collect();
         let output = self.world.saltern(&survivors, arguments)?;
-        ensure!(output.status.success(), "saltern {arguments:?}: {}", said(&output));
+        ensure!(output.status.success(), "saltern {arguments:?}: {}", describe_output(&output));
         Ok(())
     }
 }
@@ -116,14 +118,18 @@ impl Stage {
 const NONE_KILLED: usize = usize::MAX - 1;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn batches_over_three_hundred_minions_outlive_leaders_and_terminals() -> anyhow::Result<()> {
-    let world = World::masters_of(Wish { masters: 3, ..Wish::default() }).await?;
+async fn batches_on_300_minions_survive_killed_leaders_and_clis() -> anyhow::Result<()> {
+    let world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 3,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let swarm = swarm::attach(&world, MINIONS, "").await?;
-    let mut fleet = Stage { world, swarm };
+    let mut fleet = BatchFleet { world, swarm };
 
-    a_tenth_at_a_time_to_the_end(&mut fleet).await?;
-    places_rest_and_a_failure_ends_it(&mut fleet).await?;
-    what_operators_decide_outlives_the_leader(&mut fleet).await?;
+    a_batch_keeps_its_size_and_completes(&mut fleet).await?;
+    batch_wait_and_failhard_are_honoured(&mut fleet).await?;
+    pause_resume_and_kill_survive_the_leader(&mut fleet).await?;
 
     let figures = fleet.swarm.figures().await?;
     ensure!(figures.doubled == 0, "{} jobs began twice on a minion", figures.doubled);
@@ -134,7 +140,7 @@ async fn batches_over_three_hundred_minions_outlive_leaders_and_terminals() -> a
 
 /// Checks that a batch of 10% runs once on every minion and keeps to its size, although the CLI and
 /// the leader are killed.
-async fn a_tenth_at_a_time_to_the_end(fleet: &mut Stage) -> anyhow::Result<()> {
+async fn a_batch_keeps_its_size_and_completes(fleet: &mut BatchFleet) -> anyhow::Result<()> {
     let mut cli = Command::new(&fleet.world.cluster.fleet.binaries().cli)
         .args(["run", "*", "-b", "10%", "test.sleep", "0.3"])
         .env("SALTERN_SERVER", fleet.world.cluster.fleet.server_list())
@@ -159,24 +165,24 @@ async fn a_tenth_at_a_time_to_the_end(fleet: &mut Stage) -> anyhow::Result<()> {
         }
     };
 
-    let jid = tokio::time::timeout(SETTLE, find_job)
+    let jid = tokio::time::timeout(SETTLE_TIMEOUT, find_job)
         .await
         .context("waited for the job to be opened")??;
 
     // Kill the CLI and the leader once the batch is under way.
-    fleet.begun(jid, 2 * WIDTH).await?;
+    fleet.wait_for_starts(jid, 2 * BATCH_SIZE).await?;
     cli.kill()?;
     cli.wait()?;
     let killed = fleet.kill_leader().await?;
 
     // On a very busy machine all minions may have started by now. The test in `batch.rs` rules that
     // out by holding its minions back.
-    let begun = fleet.mark(jid).await?.count;
-    let view = fleet.done(killed, jid).await?;
+    let begun = fleet.job_stats(jid).await?.count;
+    let view = fleet.wait_for_job(killed, jid).await?;
     ensure!(view.returns.len() == MINIONS && view.missing.is_empty(), "{:?}", view.missing);
     ensure!(view.returns.values().all(|returned| returned.success));
 
-    let stats = fleet.mark(jid).await?;
+    let stats = fleet.job_stats(jid).await?;
     println!(
         "{} of {MINIONS} ran it in {:.1} s, {} at one time at most; \
          {begun} had begun when the leader died",
@@ -186,43 +192,47 @@ async fn a_tenth_at_a_time_to_the_end(fleet: &mut Stage) -> anyhow::Result<()> {
     );
 
     ensure!(stats.count == MINIONS as u64, "it began {} times on {MINIONS} minions", stats.count);
-    ensure!(stats.most <= WIDTH, "{} ran it at one time, {WIDTH} may", stats.most);
-    fleet.start(killed).await
+    ensure!(stats.most <= BATCH_SIZE, "{} ran it at one time, {BATCH_SIZE} may", stats.most);
+    fleet.restart_master(killed).await
 }
 
 /// Checks that `--batch-wait` delays the reuse of slots even across a change of leader, and that
 /// `--failhard` ends a job at its first failure.
-async fn places_rest_and_a_failure_ends_it(fleet: &mut Stage) -> anyhow::Result<()> {
-    const FEW: u32 = 60;
-    const REST: Duration = Duration::from_millis(1500);
+async fn batch_wait_and_failhard_are_honoured(fleet: &mut BatchFleet) -> anyhow::Result<()> {
+    const SUBSET_SIZE: u32 = 60;
+    const BATCH_WAIT: Duration = Duration::from_millis(1500);
 
     // Run four rounds of 15 minions, and kill the leader once the second round has started.
     let size = "15".parse()?;
-    let batch = Batch { size, wait_ms: u64::try_from(REST.as_millis())?, failhard: true };
+    let batch = Batch { size, wait_ms: u64::try_from(BATCH_WAIT.as_millis())?, failhard: true };
     let mut job = jobs::for_all("test.sleep", &[serde_json::json!(0.1)]);
     job.batch = Some(batch);
-    job.subset = Some(FEW);
+    job.subset = Some(SUBSET_SIZE);
     let jid = jobs::submit(&mut fleet.world.cluster.client(0), &job).await?.jid;
-    fleet.begun(jid, 16).await?;
+    fleet.wait_for_starts(jid, 16).await?;
     let killed = fleet.kill_leader().await?;
-    let view = fleet.done(killed, jid).await?;
-    ensure!(view.returns.len() == FEW as usize && view.missing.is_empty(), "{:?}", view.missing);
+    let view = fleet.wait_for_job(killed, jid).await?;
+    ensure!(
+        view.returns.len() == SUBSET_SIZE as usize && view.missing.is_empty(),
+        "{:?}",
+        view.missing
+    );
 
     // Three waits lie between the four rounds.
-    let stats = fleet.mark(jid).await?;
+    let stats = fleet.job_stats(jid).await?;
     let took = Duration::from_micros(stats.last_us - stats.first_us);
     println!(
-        "{FEW} in fours of 15, resting {REST:?} between them: {took:?}, {} at one time at most",
+        "{SUBSET_SIZE} in fours of 15, resting {BATCH_WAIT:?} between them: {took:?}, {} at one time at most",
         stats.most
     );
-    ensure!(stats.count == u64::from(FEW) && stats.most <= 15, "{stats:?}");
-    ensure!(took >= 3 * REST, "places did not rest: {took:?}");
-    fleet.start(killed).await?;
+    ensure!(stats.count == u64::from(SUBSET_SIZE) && stats.most <= 15, "{stats:?}");
+    ensure!(took >= 3 * BATCH_WAIT, "places did not rest: {took:?}");
+    fleet.restart_master(killed).await?;
 
     // With `failhard`, a failing job starts at most two rounds and skips all other minions.
     let mut job = jobs::for_all("test.fail", &[]);
     job.batch = Some(Batch { size, wait_ms: 0, failhard: true });
-    let view = jobs::run(&mut fleet.world.cluster.client(0), &job, SETTLE).await?;
+    let view = jobs::run(&mut fleet.world.cluster.client(0), &job, SETTLE_TIMEOUT).await?;
     let skipped = view.missing.iter().filter(|missing| missing.state == Progress::Skipped).count();
     ensure!(
         skipped == view.missing.len() && skipped + view.returns.len() == MINIONS,
@@ -238,38 +248,38 @@ async fn places_rest_and_a_failure_ends_it(fleet: &mut Stage) -> anyhow::Result<
 
 /// Checks that an acknowledged pause, resume or kill of a batch stays in effect after the leader is
 /// killed.
-async fn what_operators_decide_outlives_the_leader(fleet: &mut Stage) -> anyhow::Result<()> {
+async fn pause_resume_and_kill_survive_the_leader(fleet: &mut BatchFleet) -> anyhow::Result<()> {
     let mut job = jobs::for_all("test.sleep", &[serde_json::json!(0.4)]);
     job.batch = Some(Batch { size: "10%".parse()?, wait_ms: 0, failhard: false });
     let jid = jobs::submit(&mut fleet.world.cluster.client(0), &job).await?.jid;
     let name = jid.to_string();
-    fleet.begun(jid, WIDTH + 1).await?;
+    fleet.wait_for_starts(jid, BATCH_SIZE + 1).await?;
 
     // Pause: under the new leader, running minions finish and no others start.
     fleet.saltern(NONE_KILLED, &["job", "pause", &name])?;
     let killed = fleet.kill_leader().await?;
     let batch = fleet
-        .stands(killed, jid, "paused and at rest", |batch| {
+        .wait_for_batch(killed, jid, "paused and at rest", |batch| {
             batch.status.paused && batch.running == 0
         })
         .await?;
     ensure!(batch.status.paused && batch.held > 0, "it was over before it was paused: {batch:?}");
 
-    let begun = fleet.mark(jid).await?.count;
+    let begun = fleet.job_stats(jid).await?.count;
     ensure!(begun + u64::from(batch.held) == MINIONS as u64, "{begun} began, {batch:?}");
-    fleet.start(killed).await?;
-    ensure!(fleet.mark(jid).await?.count == begun, "a minion's turn came in a pause");
+    fleet.restart_master(killed).await?;
+    ensure!(fleet.job_stats(jid).await?.count == begun, "a minion's turn came in a pause");
 
     // Resume: under the new leader, more minions start.
     fleet.saltern(NONE_KILLED, &["job", "resume", &name])?;
     let killed = fleet.kill_leader().await?;
-    fleet.begun(jid, begun + 1).await?;
+    fleet.wait_for_starts(jid, begun + 1).await?;
 
     // Kill: under the new leader, the queued minions never run the job.
     fleet.saltern(killed, &["job", "kill", &name])?;
-    fleet.start(killed).await?;
+    fleet.restart_master(killed).await?;
     let killed = fleet.kill_leader().await?;
-    let view = fleet.done(killed, jid).await?;
+    let view = fleet.wait_for_job(killed, jid).await?;
     let spared = view.missing.iter().filter(|missing| missing.state == Progress::Killed).count();
     ensure!(
         spared == view.missing.len() && spared + view.returns.len() == MINIONS,
@@ -280,12 +290,12 @@ async fn what_operators_decide_outlives_the_leader(fleet: &mut Stage) -> anyhow:
         view.summary.batch.and_then(|batch| batch.status.end_reason) == Some(EndReason::Killed)
     );
 
-    let stats = fleet.mark(jid).await?;
+    let stats = fleet.job_stats(jid).await?;
     println!("ended after {} of {MINIONS}, {} at one time at most", stats.count, stats.most);
     ensure!(
-        spared > 0 && stats.count <= (MINIONS - spared) as u64 + WIDTH,
+        spared > 0 && stats.count <= (MINIONS - spared) as u64 + BATCH_SIZE,
         "{stats:?}, {spared} were spared"
     );
-    ensure!(stats.most <= WIDTH, "{stats:?}");
-    fleet.start(killed).await
+    ensure!(stats.most <= BATCH_SIZE, "{stats:?}");
+    fleet.restart_master(killed).await
 }

@@ -5,9 +5,11 @@ use crate::support::namespace;
 use crate::support::packet_filter;
 use anyhow::{Context, ensure};
 use saltern_history::overlap;
-use saltern_jepsen::real::{CALM, SETTLE, Wish, World, eventually, execution_log};
+use saltern_jepsen::real::{
+    RealCluster, RealClusterOptions, SETTLE_TIMEOUT, SLOW_ELECTIONS, eventually, execution_log,
+};
 use saltern_lab::fleet::jobs;
-use saltern_wire::api::Submit;
+use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::job::Progress;
 use std::path::Path;
@@ -27,20 +29,20 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
     }
 
     packet_filter::bring_up()?;
-    let wish = Wish {
+    let wish = RealClusterOptions {
         masters: 1,
         minions: 2,
-        master_extra: CALM.into(),
+        master_extra: SLOW_ELECTIONS.into(),
         minion_extra: PATIENT_MINIONS.into(),
-        ..Wish::default()
+        ..RealClusterOptions::default()
     };
 
-    let world = World::of(wish).await?;
+    let world = RealCluster::start_with(wish).await?;
     let mut client = world.cluster.client(0);
 
     // A first batch shows which minion gets the first slot.
     let probe = world.dir.path().join("probe");
-    jobs::run(&mut client, &batch_of_one(&probe, "true"), SETTLE).await?;
+    jobs::run(&mut client, &batch_of_one(&probe, "true"), SETTLE_TIMEOUT).await?;
     let order = execution_log::read(&probe)?;
     let [first, second] = &order[..] else {
         anyhow::bail!("expected two executions, found {order:?}")
@@ -57,10 +59,12 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
     std::fs::write(&hold, "")?;
     let script = format!("while [ -e '{}' ]; do sleep 0.1; done", hold.display());
     drop_outgoing_packets(cut_off.id(), world.cluster.fleet.ports().session)?;
-    let jid =
-        jobs::submit(&mut client, &Submit { ttl_ms: Some(5_000), ..batch_of_one(&log, &script) })
-            .await?
-            .jid;
+    let jid = jobs::submit(
+        &mut client,
+        &SubmitJobRequest { ttl_ms: Some(5_000), ..batch_of_one(&log, &script) },
+    )
+    .await?
+    .jid;
 
     // The first host's slot expires and goes to the second host. The two must not overlap.
     eventually(async || {
@@ -100,7 +104,7 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
     })
     .await?;
 
-    let view = jobs::wait(&mut client, jid, SETTLE).await?;
+    let view = jobs::wait(&mut client, jid, SETTLE_TIMEOUT).await?;
     let missing: Vec<_> =
         view.missing.iter().map(|missing| (missing.minion.as_str(), missing.state)).collect();
     assert_eq!(missing, [(first.minion.as_str(), Progress::Expired)]);
@@ -109,9 +113,9 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
 }
 
 /// Builds a job that runs `script` on one minion at a time and records that in `log`.
-fn batch_of_one(log: &Path, script: &str) -> Submit {
+fn batch_of_one(log: &Path, script: &str) -> SubmitJobRequest {
     let batch = Batch { size: BatchSize::Minions(1), wait_ms: 0, failhard: false };
-    Submit {
+    SubmitJobRequest {
         batch: Some(batch),
         ..jobs::for_all("cmd.run", &[execution_log::record(log, script).into()])
     }

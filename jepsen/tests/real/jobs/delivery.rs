@@ -1,6 +1,6 @@
 //! Jobs reach every minion through every master, and survive the death of any of them.
 
-use saltern_jepsen::real::{World, assert_exact};
+use saltern_jepsen::real::{RealCluster, assert_exact};
 use saltern_lab::fleet::jobs;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +12,7 @@ const MINIONS: usize = 12;
 const JOBS: usize = 14;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_job_taken_by_any_master_reaches_minions_of_each_and_is_the_same_at_all_three()
+async fn a_job_submitted_at_any_master_reaches_all_minions_and_reads_the_same_everywhere()
 -> anyhow::Result<()> {
     let world = spread_over_all_masters().await?;
     for submitted_at in 0..3 {
@@ -45,10 +45,10 @@ async fn a_job_taken_by_any_master_reaches_minions_of_each_and_is_the_same_at_al
 /// A minion chooses its master by a hash of its name and the master's address, and addresses differ
 /// between runs. About one attempt in forty leaves a master without a minion, so this function
 /// makes up to five attempts.
-async fn spread_over_all_masters() -> anyhow::Result<World> {
+async fn spread_over_all_masters() -> anyhow::Result<RealCluster> {
     let mut attached = BTreeSet::new();
     for _ in 0..5 {
-        let world = World::up(3, MINIONS).await?;
+        let world = RealCluster::start(3, MINIONS).await?;
         attached.clear();
         for minion in &world.cluster.fleet.minions {
             attached.insert(world.master_of(0, &minion.id).await?);
@@ -67,26 +67,27 @@ enum Victim {
     Leader,
     Follower,
     /// The master to which the client submits the jobs.
-    Taker,
+    SubmitTarget,
     /// The master that minion-1 is attached to.
     MasterOfAMinion,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whichever_master_dies_in_the_middle_no_return_is_lost_or_doubled() -> anyhow::Result<()> {
-    let mut world = World::calm(3, 8).await?;
-    for victim in [Victim::Leader, Victim::Follower, Victim::Taker, Victim::MasterOfAMinion] {
+    let mut world = RealCluster::start_with_slow_elections(3, 8).await?;
+    for victim in [Victim::Leader, Victim::Follower, Victim::SubmitTarget, Victim::MasterOfAMinion]
+    {
         let leader = world.leader(0).await?;
         let number = match victim {
             Victim::Leader => leader,
-            Victim::Follower | Victim::Taker => (leader + 1) % 3,
+            Victim::Follower | Victim::SubmitTarget => (leader + 1) % 3,
             Victim::MasterOfAMinion => world.master_of(0, "minion-1").await?,
         };
 
         let survivors: Vec<usize> = (0..3).filter(|other| *other != number).collect();
         let submit_to = match victim {
             // The client submits to the victim while that is alive, and then fails over by itself.
-            Victim::Taker => vec![number, survivors[0], survivors[1]],
+            Victim::SubmitTarget => vec![number, survivors[0], survivors[1]],
             Victim::Leader | Victim::Follower | Victim::MasterOfAMinion => survivors.clone(),
         };
 
@@ -117,7 +118,7 @@ async fn whichever_master_dies_in_the_middle_no_return_is_lost_or_doubled() -> a
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_all_masters_died_nothing_acknowledged_is_missing_and_the_jobs_complete()
 -> anyhow::Result<()> {
-    let mut world = World::up(3, 8).await?;
+    let mut world = RealCluster::start(3, 8).await?;
     let mut burst = world.burst("power", 0.5)?;
     let mut client = world.cluster.client_of(&[0, 1, 2]);
     for _ in 0..JOBS {

@@ -1,7 +1,7 @@
 //! Minions that are offline while jobs are submitted. On reconnecting, each minion gets the jobs
 //! that are still queued for it, and no others.
 
-use saltern_jepsen::real::{SETTLE, World, said};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_wire::api::{JobState, KeyView};
 use saltern_wire::job::Progress;
@@ -14,9 +14,8 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 /// Minion-2 runs it too, but not a second job that has expired. Minion-3 runs nothing, because its
 /// key was deleted meanwhile. The master that accepted the jobs is dead by then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn minions_that_were_away_get_what_is_queued_for_them_once_and_nothing_that_is_not()
--> anyhow::Result<()> {
-    let mut world = World::up(3, 3).await?;
+async fn offline_minions_run_queued_jobs_once_and_skip_expired_ones() -> anyhow::Result<()> {
+    let mut world = RealCluster::start(3, 3).await?;
     for minion in &mut world.cluster.fleet.minions {
         minion.process.take().ok_or_else(|| anyhow::anyhow!("{} runs", minion.id))?.kill();
     }
@@ -32,9 +31,9 @@ async fn minions_that_were_away_get_what_is_queued_for_them_once_and_nothing_tha
     let queued = jobs::submit(&mut client, &queued).await?.jid;
     let short = jobs::submit(&mut client, &short).await?.jid;
     let deleted = world.saltern(&[0], &["key", "delete", "minion-3", "-y"])?;
-    assert!(deleted.status.success(), "{}", said(&deleted));
+    assert!(deleted.status.success(), "{}", describe_output(&deleted));
 
-    let view = jobs::wait(&mut client, short, SETTLE).await?;
+    let view = jobs::wait(&mut client, short, SETTLE_TIMEOUT).await?;
     assert_eq!(
         view.missing.iter().map(|missing| missing.state).collect::<Vec<_>>(),
         [Progress::Expired]
@@ -48,7 +47,7 @@ async fn minions_that_were_away_get_what_is_queued_for_them_once_and_nothing_tha
         world.cluster.fleet.start_minion(number)?;
     }
 
-    let view = jobs::wait(&mut client, queued, SETTLE).await?;
+    let view = jobs::wait(&mut client, queued, SETTLE_TIMEOUT).await?;
     assert_eq!(view.summary.state, JobState::Done, "{view:?}");
     let returned: Vec<&str> = view.returns.keys().map(|minion| minion.as_str()).collect();
     assert_eq!(returned, ["minion-1", "minion-2"]);
@@ -63,7 +62,7 @@ async fn minions_that_were_away_get_what_is_queued_for_them_once_and_nothing_tha
     world.cluster.wait(1, "its key to be pending", "/v1/keys", pending).await?;
     world.cluster.accept_all(1).await?;
     world.cluster.wait_for_connected(1, 3).await?;
-    let ping = jobs::run(&mut client, &jobs::for_all("test.ping", &[]), SETTLE).await?;
+    let ping = jobs::run(&mut client, &jobs::for_all("test.ping", &[]), SETTLE_TIMEOUT).await?;
     assert_eq!(ping.returns.len(), 3, "{ping:?}");
 
     let starts = std::fs::read_to_string(&marks)?;

@@ -1,10 +1,10 @@
 //! The attacks that send hostile git commits to the masters. They take several minutes with a debug
 //! build.
 
-use crate::security::attack::withstands;
-use saltern_jepsen::attack::cost::entrances::Input;
+use crate::security::attack::assert_withstands;
+use saltern_jepsen::attack::cost::entrances::ExpensiveInput;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hostile_and_expensive_commits_end_no_master_and_lose_no_job() -> anyhow::Result<()> {
-    withstands(&[Input::Commit]).await
+async fn hostile_and_expensive_commits_crash_no_master_and_lose_no_job() -> anyhow::Result<()> {
+    assert_withstands(&[ExpensiveInput::Commit]).await
 }

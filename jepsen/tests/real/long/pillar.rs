@@ -1,15 +1,15 @@
 //! Tests of pillar data from real Vault, sops, gpg and HTTP sources, and of secrets across key
 //! rotation, removal of a master, recovery and restore.
 
-use crate::states::pillar::{Lab, ask};
-use crate::support::backup_steps::{master_command, restore};
+use crate::states::pillar::{PillarLab, call_until_rendered};
+use crate::support::backup_steps::{master_command, restore_backup};
 use anyhow::{Context, Result, ensure};
-use saltern_jepsen::real::{SETTLE, Wish, said};
+use saltern_jepsen::real::{RealClusterOptions, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::process::Process;
-use saltern_states::masters::{Masters, Socket};
+use saltern_states::masters::{Masters, SocketMasters};
 use saltern_wire::api::ClusterStatus;
 use saltern_wire::pillar::{PillarPart, PillarRequest};
-use saltern_wire::session::{Answer, Call};
+use saltern_wire::session::{Call, CallResponse};
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
@@ -49,7 +49,12 @@ mined: {{ salt.saltutil.runner('mine.get', tgt='*', fun='word') | json }}";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> Result<()> {
-    let mut lab = Lab::up(Wish { masters: 1, minions: 1, ..Wish::default() }).await?;
+    let mut lab = PillarLab::up(RealClusterOptions {
+        masters: 1,
+        minions: 1,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let path = lab
         .run(&format!("test -x {TOOLS}/vault && echo {TOOLS}:$PATH"))
         .context("run ops/setup --all")?;
@@ -87,7 +92,7 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     lab.write("prod/top.sls", "prod: {'*': [stage]}")?;
     lab.write("prod/stage.sls", "stage: from-prod")?;
     lab.write("inventory.json", r#"{"team": "blue"}"#)?;
-    lab.until(&format!(
+    lab.retry(&format!(
         "{tools}; curl -f http://{web} && vault kv put secret/minions/minion-1 second=from-kv2"
     ))?;
     lab.run(&format!("{tools}; {ENCRYPT}\n{FILL_VAULT}"))?;
@@ -95,10 +100,10 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     // Pillar from a watched directory and from sops works without `pillar_host_access`.
     lab.world.cluster.fleet.masters[0].environment.extend([("PATH".into(), path)]);
     configure(&mut lab, 0, "gpg_keydir: $LAB/keys\npillar_roots: {prod: [$LAB/prod]}\n").await?;
-    lab.until("saltern pillar show minion-1 | grep from-prod")
+    lab.retry("saltern pillar show minion-1 | grep from-prod")
         .context("the top file of a watched directory counts")?;
     lab.push("pillar", &[("top.sls", "base: {'*': [sops]}")])?;
-    lab.says("saltern pillar show minion-1", 0, &["from-sops"])
+    lab.check_output("saltern pillar show minion-1", 0, &["from-sops"])
         .context("without pillar_host_access")?;
 
     // With all sources configured, the minion's pillar has a value from each.
@@ -122,11 +127,11 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
         "from-kv1",
     ];
 
-    lab.says("salt minion-1 pillar.items unmask=True", 0, &expected_values)?;
-    lab.says("saltern pillar explain minion-1 nested:first", 0, &["ext_pillar 5 (vault)"])?;
+    lab.check_output("salt minion-1 pillar.items unmask=True", 0, &expected_values)?;
+    lab.check_output("saltern pillar explain minion-1 nested:first", 0, &["ext_pillar 5 (vault)"])?;
 
     // A value that changes in Vault is visible at once.
-    lab.says(
+    lab.check_output(
         &format!(
             "{tools}; vault kv put old/blue first=newer; \
              salt minion-1 pillar.get nested unmask=True"
@@ -137,21 +142,21 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
 
     // Oversized data and a crash of the renderer are reported as errors.
     lab.push("pillar", &[("plain.sls", "a: &a {{ 'x' * 1000000 }}\nb: [{{ '*a, ' * 17 }}]")])?;
-    lab.says("! salt minion-1 pillar.ls", 0, &[": serve large data as files"])?;
+    lab.check_output("! salt minion-1 pillar.ls", 0, &[": serve large data as files"])?;
     lab.push("pillar", &[("plain.sls", "a: {{ 'x'.ljust(2 ** 63 + 1) }}")])?;
-    lab.says("! salt minion-1 pillar.ls", 0, &["the renderer has crashed"])?;
+    lab.check_output("! salt minion-1 pillar.ls", 0, &["the renderer has crashed"])?;
     lab.push("pillar", &[("plain.sls", "")])?;
 
     // Break the sources from last to first, so that the one just broken is always the first to
     // fail. `fails` runs the shell command `sabotage`, then checks that a state run is refused and
     // that the error names `location` and `reason`.
     let fails = |sabotage: &str, location: &str, reason: &str| {
-        lab.says(
+        lab.check_output(
             &format!("{tools}; cd $LAB; {sabotage}; ! salt minion-1 state.single test.nop x"),
             0,
             &["Pillar failed to render", location],
         )?;
-        lab.says("! saltern pillar show minion-1", 0, &[location, reason]).map(drop)
+        lab.check_output("! saltern pillar show minion-1", 0, &[location, reason]).map(drop)
     };
 
     fails(
@@ -165,7 +170,7 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     fails("rm www/Linux/minion-1", "ext_pillar 3", "status 404")?;
     fails("echo [] > inventory.json", "ext_pillar 2", "not a map")?;
     fails("ln -sf /dev/zero inventory.json", "ext_pillar 2", "it writes more than")?;
-    lab.says(
+    lab.check_output(
         "cd $LAB; rm inventory.json; mkfifo inventory.json; ! salt minion-1 pillar.ls",
         0,
         &["ext_pillar 2"],
@@ -184,11 +189,16 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
 }
 
 /// A number of minions that exceeds the number of pillar workers on a master.
-const CROWD: usize = 10;
+const MANY_MINIONS: usize = 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_source_holds_up_no_other_minion_and_a_request_gets_one_rendering() -> Result<()> {
-    let mut lab = Lab::up(Wish { masters: 1, minions: CROWD, ..Wish::default() }).await?;
+    let mut lab = PillarLab::up(RealClusterOptions {
+        masters: 1,
+        minions: MANY_MINIONS,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     configure(
         &mut lab,
         0,
@@ -199,33 +209,38 @@ async fn a_slow_source_holds_up_no_other_minion_and_a_request_gets_one_rendering
     // The source returns only once it is running for all minions at the same time.
     lab.write(
         "source",
-        &format!("touch in-$id; until test $(ls -d in-* | wc -l) = {CROWD}; do sleep .3; done"),
+        &format!(
+            "touch in-$id; until test $(ls -d in-* | wc -l) = {MANY_MINIONS}; do sleep .3; done"
+        ),
     )?;
     lab.run("salt '*' test.ping && salt '*' saltutil.refresh_pillar")?;
 
     // The source prints its process id, so equal results mean that it ran only once. Repeating a
     // request must not render again.
-    let minion = Socket::of(&lab.world.cluster.fleet.minions[0].data());
+    let minion = SocketMasters::new(&lab.world.cluster.fleet.minions[0].data());
     let request =
         |request_id| Call::Pillar(PillarRequest { asked: request_id, ..PillarRequest::default() });
     lab.write("source", "echo process: $$")?;
-    let [first, second, again] = [1, 2, 1].map(|request_id| ask(&minion, &request(request_id)));
+    let [first, second, again] =
+        [1, 2, 1].map(|request_id| call_until_rendered(&minion, &request(request_id)));
     ensure!(first.is_ok() && first != second && first == again, "{first:?} {second:?} {again:?}");
 
     // A slow rendering is reported as pending. Polling again returns its failure without running
     // the source a second time.
     lab.write("source", "echo asked >> calls; until test -e go; do sleep .1; done; false")?;
-    ensure!(minion.ask(request(3)) == Ok(Answer::Pillar(PillarPart::PENDING)));
+    ensure!(minion.send_and_wait(request(3)) == Ok(CallResponse::Pillar(PillarPart::PENDING)));
     lab.write("go", "")?;
     ensure!(
-        ask(&minion, &request(3)).is_err_and(|cause| cause.contains("ext_pillar 1"))
+        call_until_rendered(&minion, &request(3))
+            .is_err_and(|cause| cause.contains("ext_pillar 1"))
             && lab.run("cat $LAB/calls")? == "asked"
     );
 
     // The error output of a source is shortened, and secrets in it are masked.
     lab.run("echo Zebra7Quartz9 | saltern secret set a --minion minion-1")?;
     lab.write("source", "yes Zebra7Quartz9 | head -300 >&2; false")?;
-    let printed = lab.says("! saltern pillar show minion-1 2>&1", 0, &["(secret) (secret)"])?;
+    let printed =
+        lab.check_output("! saltern pillar show minion-1 2>&1", 0, &["(secret) (secret)"])?;
     ensure!(printed.len() < 1500 && !printed.contains(['Z', '9']), "{printed}");
 
     // A template that never finishes is stopped by the timeout.
@@ -237,22 +252,23 @@ async fn a_slow_source_holds_up_no_other_minion_and_a_request_gets_one_rendering
     )?;
 
     // Retry, because on a busy machine even the syntax check of the push may time out.
-    lab.until("saltern files push --pillar $LAB/pillar")?;
-    lab.says("! salt minion-1 pillar.ls", 0, &["the templates have not ended after 2 s"]).map(drop)
+    lab.retry("saltern files push --pillar $LAB/pillar")?;
+    lab.check_output("! salt minion-1 pillar.ls", 0, &["the templates have not ended after 2 s"])
+        .map(drop)
 }
 
 /// Appends `lines` to a master's configuration file and restarts that master.
-async fn configure(lab: &mut Lab, master: usize, lines: &str) -> Result<()> {
+async fn configure(lab: &mut PillarLab, master: usize, lines: &str) -> Result<()> {
     let config = lab.world.cluster.fleet.masters[master].config();
     lab.write(&config.to_string_lossy(), &(fs::read_to_string(&config)? + lines))?;
     lab.world.kill_master(master)?;
-    start(lab, master).await
+    start_and_wait(lab, master).await
 }
 
 /// Starts a stopped master and waits until it serves requests.
-async fn start(lab: &mut Lab, master: usize) -> Result<()> {
+async fn start_and_wait(lab: &mut PillarLab, master: usize) -> Result<()> {
     lab.world.start_master(master)?;
-    lab.world.cluster.wait_for_serving(master, SETTLE).await?;
+    lab.world.cluster.wait_for_serving(master, SETTLE_TIMEOUT).await?;
     Ok(())
 }
 
@@ -266,13 +282,18 @@ large:
 
 /// An SLS file whose first state waits until the file `go` exists. The template of the second state
 /// is rendered only after that.
-const RUN: &str = "touch $LAB/waits; until test -e $LAB/go; do sleep .1; done: cmd.run
+const WAITING_SLS: &str = "touch $LAB/waits; until test -e $LAB/go; do sleep .1; done: cmd.run
 $LAB/out: {file.managed: [source: 'salt://out.jinja', template: jinja]}";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_its_pillar()
 -> Result<()> {
-    let mut lab = Lab::up(Wish { masters: 3, minions: 1, ..Wish::default() }).await?;
+    let mut lab = PillarLab::up(RealClusterOptions {
+        masters: 3,
+        minions: 1,
+        ..RealClusterOptions::default()
+    })
+    .await?;
 
     // Set one secret before a key rotation and one after it.
     lab.run(
@@ -285,24 +306,27 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     lab.push("pillar", &[("top.sls", "base: {'*': [all]}"), ("all.sls", LARGE)])?;
     lab.push(
         "salt",
-        &[("run.sls", RUN), ("out.jinja", "{{ pillar.both }} {{ pillar.large | join | length }}")],
+        &[
+            ("run.sls", WAITING_SLS),
+            ("out.jinja", "{{ pillar.both }} {{ pillar.large | join | length }}"),
+        ],
     )?;
 
     // Change secret `b` in the middle of a run, then restart the minion and its master. The resumed
     // run must still use the old value.
-    lab.start("minion-1 state.apply run")?;
-    lab.until("test -e $LAB/waits && echo value-of-b | saltern secret set b")?;
+    lab.start_job("minion-1 state.apply run")?;
+    lab.retry("test -e $LAB/waits && echo value-of-b | saltern secret set b")?;
     let minion_master = lab.world.master_of(0, "minion-1").await?;
     lab.world.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
     configure(&mut lab, minion_master, "pillar_merge_lists: true\n").await?;
     lab.world.cluster.fleet.start_minion(0)?;
-    lab.until("touch $LAB/go; grep -x 'value-of-a former-of-b 1500000' $LAB/out")?;
-    lab.until("saltern doctor --no-local | grep 'its settings differ'")?;
+    lab.retry("touch $LAB/go; grep -x 'value-of-a former-of-b 1500000' $LAB/out")?;
+    lab.retry("saltern doctor --no-local | grep 'its settings differ'")?;
 
     // New runs get the new value, also after a master is removed.
     let check_secrets_arrive = "rm $LAB/out; salt minion-1 state.apply run queue=True && \
                   grep -x 'value-of-a value-of-b 1500000' $LAB/out";
-    lab.says(
+    lab.check_output(
         "saltern cluster remove master-3 --yes",
         0,
         &["it could read these secrets; give them new values afterwards: a, b"],
@@ -321,14 +345,14 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
         .cluster;
     (0..3).try_for_each(|master| lab.world.kill_master(master))?;
     let cluster = cluster.to_string();
-    let root_key = lab.world.cluster.fleet.root_key();
+    let root_key = lab.world.cluster.fleet.root_key_arguments();
     let arguments =
         [["recover", "apply", "--confirm", &cluster], root_key.each_ref().map(String::as_str)]
             .concat();
     let recovered = master_command(&lab.world, 0, &arguments)?;
-    ensure!(recovered.status.success(), "{}", said(&recovered));
+    ensure!(recovered.status.success(), "{}", describe_output(&recovered));
 
-    start(&mut lab, 0).await?;
+    start_and_wait(&mut lab, 0).await?;
     lab.run(check_secrets_arrive)?;
 
     // They also survive a restore from the backup.
@@ -336,10 +360,10 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     let data = lab.world.cluster.fleet.masters[0].data();
     lab.world.kill_master(0)?;
     fs::remove_dir_all(&data)?;
-    restore(&lab.world, 0, &archive)?;
-    start(&mut lab, 0).await?;
+    restore_backup(&lab.world, 0, &archive)?;
+    start_and_wait(&mut lab, 0).await?;
     lab.run(check_secrets_arrive)?;
-    lab.says(
+    lab.check_output(
         "saltern secret delete b --yes; ! salt minion-1 state.apply run",
         0,
         &["all.sls:1: no secret 'b'"],
@@ -350,10 +374,10 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     fs::remove_dir_all(&data)?;
     let stolen =
         master_command(&lab.world, 0, &["restore", &archive.to_string_lossy(), "--practice"])?;
-    ensure!(stolen.status.success(), "{}", said(&stolen));
-    start(&mut lab, 0).await?;
+    ensure!(stolen.status.success(), "{}", describe_output(&stolen));
+    start_and_wait(&mut lab, 0).await?;
 
-    lab.says(
+    lab.check_output(
         "saltern doctor --no-local",
         1,
         &["the secret a does not open", "the secret b does not open"],
@@ -362,23 +386,28 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_mine_that_does_not_answer_starts_no_run() -> Result<()> {
-    let mut lab = Lab::up(Wish { masters: 1, minions: 1, ..Wish::default() }).await?;
+async fn a_run_does_not_start_if_the_mine_is_unreachable() -> Result<()> {
+    let mut lab = PillarLab::up(RealClusterOptions {
+        masters: 1,
+        minions: 1,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let sls =
         "{% do salt['cmd.shell']('touch $LAB/waits; until test -e $LAB/go; do sleep .1; done') %}
 touch $LAB/started{{ salt['mine.get']('*', 'word') | join }}: cmd.run";
     lab.push("salt", &[("peers.sls", sls)])?;
-    let jid = lab.start("minion-1 state.apply peers")?;
-    lab.until("test -e $LAB/waits")?;
+    let jid = lab.start_job("minion-1 state.apply peers")?;
+    lab.retry("test -e $LAB/waits")?;
 
     // Kill the master while the template waits, so that its `mine.get` gets no reply.
     lab.world.kill_master(0)?;
-    lab.until(&format!(
+    lab.retry(&format!(
         "touch $LAB/go; ls {}/outbox | grep {jid}",
         lab.world.cluster.fleet.minions[0].data().display()
     ))?;
-    start(&mut lab, 0).await?;
-    lab.until(&format!(
+    start_and_wait(&mut lab, 0).await?;
+    lab.retry(&format!(
         "saltern job show {jid} | grep 'peers.sls:2: mine.get: .*no master answered'"
     ))?;
     lab.run("! test -e $LAB/started").map(drop)

@@ -2,7 +2,7 @@
 //! those are usable. The tests cover requisites, managed directories and edits of files.
 
 use crate::support::shell::Shell;
-use saltern_jepsen::real::World;
+use saltern_jepsen::real::RealCluster;
 
 /// A shell script that creates a state tree, a pillar tree and a secret, and pushes the trees to
 /// the environments `base` and `dev`.
@@ -28,10 +28,10 @@ saltern files push pillar --pillar --env dev
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
-    let world = World::up(1, 1).await?;
+    let world = RealCluster::start(1, 1).await?;
     let shell = Shell::of(&world)?;
     let expect_output = |line: &str, code, parts: &[&str]| {
-        shell.says(&format!("set -e; cd $LAB; {line}"), code, parts)
+        shell.check_output(&format!("set -e; cd $LAB; {line}"), code, parts)
     };
     let run = |line: &str| expect_output(line, 0, &[]);
 
@@ -90,7 +90,7 @@ async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_minion_has_one_small_job_of_startup_states_at_a_time() -> anyhow::Result<()> {
-    let mut world = World::up(1, 1).await?;
+    let mut world = RealCluster::start(1, 1).await?;
     let shell = Shell::of(&world)?;
     shell.run(r#"cd $LAB; mkdir salt; echo "echo began >> $LAB/log; while test -d $LAB; do sleep 1; done: cmd.run" > salt/slow.sls"#)?;
     shell.run("saltern files push $LAB/salt")?;
@@ -111,7 +111,7 @@ async fn a_minion_has_one_small_job_of_startup_states_at_a_time() -> anyhow::Res
         minion.environment.insert("SALTERN_MINION_STARTUP_STATES".into(), "sls".into());
         minion.environment.insert("SALTERN_MINION_SLS_LIST".into(), names);
         world.cluster.fleet.start_minion(0)?;
-        shell.until(&format!("grep '{expected}' $LAB/{file}"))?;
+        shell.retry(&format!("grep '{expected}' $LAB/{file}"))?;
     }
 
     assert_eq!(shell.run("saltern job list -o ndjson | grep -c startup_states")?, "1");
@@ -119,15 +119,15 @@ async fn a_minion_has_one_small_job_of_startup_states_at_a_time() -> anyhow::Res
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_absent_minion_gets_each_deployment_with_other_arguments() -> anyhow::Result<()> {
-    let mut world = World::up(1, 1).await?;
+async fn an_offline_minion_gets_every_deployment_that_differs_in_arguments() -> anyhow::Result<()> {
+    let mut world = RealCluster::start(1, 1).await?;
     let shell = Shell::of(&world)?;
     shell.run(r#"cd $LAB; mkdir salt; echo "echo {{ pillar.user }} >> $LAB/log: cmd.run" > salt/offboard.sls"#)?;
     shell.run("saltern files push $LAB/salt")?;
     world.cluster.fleet.minions[0].process.take().expect("it runs").kill();
 
     for user in ["alice", "bob"] {
-        shell.says(
+        shell.check_output(
             &format!("saltern deploy -t 1 '*' offboard 'pillar={{user: {user}}}'"),
             3,
             &[],
@@ -135,7 +135,7 @@ async fn an_absent_minion_gets_each_deployment_with_other_arguments() -> anyhow:
     }
 
     world.cluster.fleet.start_minion(0)?;
-    shell.until("grep bob $LAB/log")?;
+    shell.retry("grep bob $LAB/log")?;
     assert_eq!(shell.run("xargs < $LAB/log")?, "alice bob");
     Ok(())
 }

@@ -2,13 +2,16 @@
 //! of a large git pack, or the only copy of a revision is corrupted.
 
 use crate::files::revisions::steps::{
-    block, damage, everywhere, figure, has, noise, packs, push, repositories, says, try_push,
-    unblock,
+    block_repositories, corrupt_packs, files_metric, has_revision, incompressible_text, pack_files,
+    push, repositories_dir, try_push, unblock_repositories, wait_for_cli_output,
+    wait_until_replicated,
 };
-use crate::support::backup_steps::{restore, save};
+use crate::support::backup_steps::{restore_backup, save_backup};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{SETTLE, Wish, World, eventually, said};
+use saltern_jepsen::real::{
+    RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output, eventually,
+};
 use saltern_wire::api::ClusterStatus;
 use std::fs;
 
@@ -17,7 +20,7 @@ const LARGE_BYTES: usize = 12 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_master_is_replaced_and_none_votes_without_the_revisions() -> anyhow::Result<()> {
-    let mut world = World::up(3, 0).await?;
+    let mut world = RealCluster::start(3, 0).await?;
     let mut revisions = vec![push(&world, 0, "of the first masters")?];
     for old in 0..3 {
         let other = (old + 1) % 3;
@@ -26,7 +29,7 @@ async fn every_master_is_replaced_and_none_votes_without_the_revisions() -> anyh
         // Remove the master and wipe its disk, then push a revision without it.
         eventually(async || {
             let removed = world.saltern(&[other], &["cluster", "remove", &name, "--yes"])?;
-            ensure!(removed.status.success(), "{}", said(&removed));
+            ensure!(removed.status.success(), "{}", describe_output(&removed));
             Ok(())
         })
         .await?;
@@ -38,16 +41,17 @@ async fn every_master_is_replaced_and_none_votes_without_the_revisions() -> anyh
         // fetching revisions.
         let token = String::from_utf8(world.saltern(&[other], &["cluster", "join-token"])?.stdout)?;
         world.cluster.fleet.join(old, token.trim())?;
-        fs::write(repositories(&world, old), "")?;
+        fs::write(repositories_dir(&world, old), "")?;
         world.start_master(old)?;
 
         // The leader marks a learner as active only after deciding not to promote it, so this
         // status proves that the promotion was withheld.
-        says(&world, other, "cluster status -o table", "learner, lags in files").await?;
-        unblock(&world, old)?;
+        wait_for_cli_output(&world, other, "cluster status -o table", "learner, lags in files")
+            .await?;
+        unblock_repositories(&world, old)?;
         world.cluster.wait_for_voters(3).await?;
         ensure!(
-            revisions.iter().all(|revision| has(&world, old, revision)),
+            revisions.iter().all(|revision| has_revision(&world, old, revision)),
             "{name} votes without them"
         );
     }
@@ -60,28 +64,28 @@ async fn every_master_is_replaced_and_none_votes_without_the_revisions() -> anyh
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pack_goes_on_where_its_link_broke() -> anyhow::Result<()> {
-    let world = World::up(2, 0).await?;
-    let revision = push(&world, 0, &noise(LARGE_BYTES))?;
-    let fetched = async || figure(&world, 1, "fetched_bytes_total").await;
+async fn a_pack_transfer_resumes_where_its_link_broke() -> anyhow::Result<()> {
+    let world = RealCluster::start(2, 0).await?;
+    let revision = push(&world, 0, &incompressible_text(LARGE_BYTES))?;
+    let fetched = async || files_metric(&world, 1, "fetched_bytes_total").await;
     let size = fetched().await?;
     let sender = world.cluster.fleet.masters[0].process.as_ref().context("it runs")?;
 
     // Delete the second master's repositories, so that it has to fetch the pack again.
-    block(&world, 1)?;
-    unblock(&world, 1)?;
+    block_repositories(&world, 1)?;
+    unblock_repositories(&world, 1)?;
 
     // Let the sender run only in short slices, so that the transfer cannot finish between two
     // polls. The sender stays frozen once the first bytes have arrived.
     let fetch_started = async {
-        while sender.freeze_whole(SETTLE).await && fetched().await? == size {
+        while sender.freeze_and_wait(SETTLE_TIMEOUT).await && fetched().await? == size {
             sender.thaw();
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
         anyhow::Ok(())
     };
 
-    tokio::time::timeout(SETTLE, fetch_started)
+    tokio::time::timeout(SETTLE_TIMEOUT, fetch_started)
         .await
         .context("the loss of the repository went unnoticed")??;
 
@@ -93,67 +97,73 @@ async fn a_pack_goes_on_where_its_link_broke() -> anyhow::Result<()> {
     })
     .await?;
     sender.thaw();
-    everywhere(&world, &revision).await?;
+    wait_until_replicated(&world, &revision).await?;
     let refetched = fetched().await? - size;
     ensure!(refetched.abs_diff(size) < 4096, "{refetched} bytes came for a pack of {size}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_only_copy_is_not_thrown_away_and_a_push_mends_its_loss() -> anyhow::Result<()> {
+async fn a_corrupt_only_copy_is_kept_and_a_push_repairs_its_loss() -> anyhow::Result<()> {
     let backups = tempfile::tempdir()?;
     let master_extra = format!(
         "backup_dir: {}\nbackup_every_seconds: 1\nbackup_keep: 1\n",
         backups.path().display()
     );
-    let mut world =
-        World::of(Wish { masters: 1, minions: 0, master_extra, ..Wish::default() }).await?;
+    let mut world = RealCluster::start_with(RealClusterOptions {
+        masters: 1,
+        minions: 0,
+        master_extra,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let shell = Shell::of(&world)?;
     let in_backups =
-        |line: &str| shell.until(&format!("cd {} && {line}", backups.path().display()));
+        |line: &str| shell.retry(&format!("cd {} && {line}", backups.path().display()));
 
     // Corrupt the only copy of a revision, after a scheduled backup has included it.
     let revision = push(&world, 0, "the only copy")?;
     in_backups("grep -l files.pack *.archive")?;
     world.kill_master(0)?;
-    damage(packs(&world, 0)?)?;
+    corrupt_packs(pack_files(&world, 0)?)?;
     world.start_master(0)?;
-    says(&world, 0, "doctor", "move it away and push again").await?;
+    wait_for_cli_output(&world, 0, "doctor", "move it away and push again").await?;
 
     let archive = world.dir.path().join("archive");
-    says(
+    wait_for_cli_output(
         &world,
         0,
         &format!("snapshot save {}.corrupt", archive.display()),
         "Saved without the files",
     )
     .await?;
-    says(&world, 0, "cluster status", "written without the files of an environment").await?;
+    wait_for_cli_output(&world, 0, "cluster status", "written without the files of an environment")
+        .await?;
 
     // Backups without the files replace each other, but the last backup with the files is retained.
     let lacking = in_backups("ls *-lacks-1.archive | grep -m1 .")?;
     in_backups(&format!("saltern config set file_recv_bytes_max $RANDOM && test ! -e {lacking}"))?;
     in_backups("grep -l files.pack *.archive")?;
-    ensure!(!packs(&world, 0)?.is_empty(), "the master threw it away");
+    ensure!(!pack_files(&world, 0)?.is_empty(), "the master threw it away");
 
     // Now lose the repositories altogether.
-    fs::remove_dir_all(repositories(&world, 0))?;
-    says(&world, 0, "doctor", "no master that answers has").await?;
+    fs::remove_dir_all(repositories_dir(&world, 0))?;
+    wait_for_cli_output(&world, 0, "doctor", "no master that answers has").await?;
 
     // Keys and jobs are still backed up.
-    let partial = save(&world, &[0], &archive)
+    let partial = save_backup(&world, &[0], &archive)
         .err()
         .context("a backup without its files passes for a whole one")?;
     ensure!(partial.to_string().contains("Saved without the files"), "{partial}");
 
     // Pushing the same content again brings back the same commit.
     ensure!(push(&world, 0, &revision.text)?.commit == revision.commit);
-    says(&world, 0, "doctor", "has every revision").await?;
+    wait_for_cli_output(&world, 0, "doctor", "has every revision").await?;
 
     // Restoring the partial backup tells the operator to push again.
     world.kill_master(0)?;
     fs::remove_dir_all(world.cluster.fleet.masters[0].data())?;
-    let restored = restore(&world, 0, &archive)?;
+    let restored = restore_backup(&world, 0, &archive)?;
     ensure!(restored.contains("and all earlier ones: push again"), "{restored}");
     Ok(())
 }
@@ -161,38 +171,44 @@ async fn the_only_copy_is_not_thrown_away_and_a_push_mends_its_loss() -> anyhow:
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_with_the_last_copy_stays_until_the_files_are_pushed_again() -> anyhow::Result<()>
 {
-    let mut world = World::up(3, 0).await?;
-    everywhere(&world, &push(&world, 0, "on all")?).await?;
+    let mut world = RealCluster::start(3, 0).await?;
+    wait_until_replicated(&world, &push(&world, 0, "on all")?).await?;
 
     // Leave the only copy of the revision on master-1, which is then killed.
-    block(&world, 1)?;
-    block(&world, 2)?;
+    block_repositories(&world, 1)?;
+    block_repositories(&world, 2)?;
     world.kill_master(0)?;
-    unblock(&world, 1)?;
-    unblock(&world, 2)?;
+    unblock_repositories(&world, 1)?;
+    unblock_repositories(&world, 2)?;
     let remove = "cluster remove master-1 --yes";
-    says(&world, 1, remove, "may have the last copy of the current revision of files/base").await?;
-    ensure!(figure(&world, 1, "revisions_missing").await? == 1);
+    wait_for_cli_output(
+        &world,
+        1,
+        remove,
+        "may have the last copy of the current revision of files/base",
+    )
+    .await?;
+    ensure!(files_metric(&world, 1, "revisions_missing").await? == 1);
 
     // A new push replaces the current revision. The lost earlier one raises no alarm, but removing
     // master-1 still warns about it.
     push(&world, 1, "other files")?;
-    says(&world, 1, "doctor", "has every revision").await?;
+    wait_for_cli_output(&world, 1, "doctor", "has every revision").await?;
 
     eventually(async || {
         ensure!(
-            figure(&world, 1, "revisions_missing").await? == 0,
+            files_metric(&world, 1, "revisions_missing").await? == 0,
             "an earlier revision that is lost alarms"
         );
         Ok(())
     })
     .await?;
-    says(&world, 1, remove, "may have the last copy of 1 earlier revisions").await
+    wait_for_cli_output(&world, 1, remove, "may have the last copy of 1 earlier revisions").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_push_does_not_wait_for_a_master_that_fails_slowly() -> anyhow::Result<()> {
-    let mut world = World::up(2, 0).await?;
+    let mut world = RealCluster::start(2, 0).await?;
     let path = Shell::of(&world)?.run(
         r#"mkdir $LAB/slow && cd $LAB/slow && cat > git <<END && chmod +x git && echo $PWD:$PATH
 #!/bin/sh
@@ -204,10 +220,10 @@ END"#,
     world.kill_master(1)?;
     world.cluster.fleet.masters[1].environment.insert("PATH".into(), path);
     world.start_master(1)?;
-    world.cluster.wait_for_serving(1, SETTLE).await?;
+    world.cluster.wait_for_serving(1, SETTLE_TIMEOUT).await?;
 
     eventually(async || {
-        let refusal = said(&try_push(&world, 0, "doomed")?);
+        let refusal = describe_output(&try_push(&world, 0, "doomed")?);
         ensure!(refusal.contains("master-2: fetching from master-1 failed"), "{refusal}");
         Ok(())
     })

@@ -1,9 +1,9 @@
 //! Pushes of files at the size limits, and file sources on a master that runs under its systemd
 //! unit.
 
-use crate::files::sources::{HERE, Site};
+use crate::files::sources::{TRANSCRIPTS_DIR, TranscriptRunner};
 use anyhow::ensure;
-use saltern_jepsen::real::said;
+use saltern_jepsen::real::describe_output;
 use saltern_lab::fleet::binaries::Binaries;
 use std::process::Command;
 
@@ -11,15 +11,14 @@ const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn twenty_thousand_files_and_one_of_a_gigabyte_are_pushed() -> anyhow::Result<()> {
-    Site::up().await?.tell("large.txt")
+    TranscriptRunner::start().await?.run_transcript("large.txt")
 }
 
 mod machine {
     use super::*;
 
     #[test]
-    fn under_the_shipped_unit_directories_ssh_and_pushes_work_or_name_their_remedy()
-    -> anyhow::Result<()> {
+    fn file_sources_work_under_the_shipped_unit_or_report_the_fix() -> anyhow::Result<()> {
         let Binaries { master, minion, cli, .. } = Binaries::find()?;
 
         // Prepare a throwaway machine: `-p` installs a package, and `-m` mounts a path.
@@ -31,7 +30,7 @@ mod machine {
         ]);
         machine.args([
             format!("-m{REPOSITORY}/ops/deploy/systemd:/opt/units"),
-            format!("-m{HERE}:/opt/test"),
+            format!("-m{TRANSCRIPTS_DIR}:/opt/test"),
         ]);
         machine.args([
             "-pgpg",
@@ -45,7 +44,7 @@ mod machine {
         let rocksdb = linked.split_whitespace().find_map(|word| word.split_once("/librocksdb"));
         machine.args(rocksdb.map(|(dir, _)| format!("-m{dir}:/opt/libraries")));
         let output = machine.arg("/opt/test/unit.sh").output()?;
-        ensure!(output.status.success(), "{}", said(&output));
+        ensure!(output.status.success(), "{}", describe_output(&output));
         Ok(())
     }
 }

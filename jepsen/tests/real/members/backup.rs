@@ -7,10 +7,11 @@
 use crate::support::backup_steps;
 
 use crate::support::backup_steps::{
-    Acknowledged, Writer, job_of, master_command, minions_obey_only, restore, save,
+    AcknowledgedWrites, WriteLoad, check_former_masters_are_refused, master_command,
+    restore_backup, save_backup, shell_job,
 };
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{SETTLE, Wish, World, said};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_wire::api::{ClusterStatus, JobPage, JobView, KeyView};
 use saltern_wire::job::Progress;
@@ -23,7 +24,7 @@ use std::time::Duration;
 /// The parts of the replicated state that operators read, for comparison before and after a
 /// restore.
 #[derive(Debug, PartialEq)]
-struct Seen {
+struct VisibleState {
     /// The minion id, state and fingerprint of each key.
     keys: Vec<(String, String, String)>,
     /// The function and the returns of each job.
@@ -32,10 +33,10 @@ struct Seen {
     mine: Vec<(String, String, Value)>,
 }
 
-impl Seen {
+impl VisibleState {
     /// Reads all keys, all jobs and the mine values named `fact` from the master with index
     /// `master`.
-    async fn at(world: &World, master: usize) -> anyhow::Result<Self> {
+    async fn read_from(world: &RealCluster, master: usize) -> anyhow::Result<Self> {
         let mut client = world.cluster.client(master);
         let keys = client.get::<Vec<KeyView>>("/v1/keys", "").await?.value;
         let mut visible = Self { keys: Vec::new(), jobs: BTreeMap::new(), mine: Vec::new() };
@@ -95,7 +96,12 @@ fn returns_of(view: &JobView) -> Value {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_follow()
 -> anyhow::Result<()> {
-    let mut world = World::of(Wish { masters: 3, minions: 2, ..Wish::default() }).await?;
+    let mut world = RealCluster::start_with(RealClusterOptions {
+        masters: 3,
+        minions: 2,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let mut client = world.cluster.client(0);
 
     // Put a value into the mine, so that the backup has one.
@@ -112,22 +118,22 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
         send
     };
 
-    jobs::run(&mut client, &send, SETTLE).await?;
+    jobs::run(&mut client, &send, SETTLE_TIMEOUT).await?;
 
     // Leave a job open that its minion has not received. It must not run after the restore.
     world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
     let mark = world.dir.path().join("mark");
     let open = jobs::submit(
         &mut client,
-        &job_of("minion-2", &format!("echo ran >> {}", mark.display()), 600_000),
+        &shell_job("minion-2", &format!("echo ran >> {}", mark.display()), 600_000),
     )
     .await?;
 
     // Take the backup while settings and jobs are being written through all masters.
-    let writer = Writer::start(&world, &[0, 1, 2]);
+    let writer = WriteLoad::start(&world, &[0, 1, 2]);
     writer.wait_for(20).await?;
     let archive = world.dir.path().join("backup.archive");
-    let revision = save(&world, &[1], &archive)?;
+    let revision = save_backup(&world, &[1], &archive)?;
     writer.wait_for(20).await?;
     let acknowledged = writer.stop().await?;
     ensure!(
@@ -135,7 +141,7 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
         "the load went on after the backup"
     );
     ensure!(acknowledged.jobs.iter().any(|write| write.upto <= revision), "and was there before");
-    let before = Seen::at(&world, 0).await?;
+    let before = VisibleState::read_from(&world, 0).await?;
 
     // Build a new cluster on empty data directories: restore the first master and join the others.
     for number in 0..3 {
@@ -144,10 +150,10 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
         std::fs::rename(&data, data.with_file_name("former"))?;
     }
 
-    let restored = restore(&world, 0, &archive)?;
+    let restored = restore_backup(&world, 0, &archive)?;
     ensure!(!restored.contains("cancelled       0 jobs"), "{restored}");
     world.start_master(0)?;
-    world.cluster.wait_for_serving(0, SETTLE).await?;
+    world.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
     let token = world.cluster.join_token(2).await?;
     for number in 1..3 {
         world.cluster.fleet.join(number, &token)?;
@@ -166,11 +172,12 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
     }
 
     let view =
-        jobs::run(&mut world.cluster.client(2), &jobs::for_all("test.ping", &[]), SETTLE).await?;
+        jobs::run(&mut world.cluster.client(2), &jobs::for_all("test.ping", &[]), SETTLE_TIMEOUT)
+            .await?;
     ensure!(view.returns.len() == 2, "{view:?}");
     ensure!(!mark.exists(), "a job that was open when the backup was taken ran again");
 
-    minions_obey_only(&mut world, 2).await?;
+    check_former_masters_are_refused(&mut world, 2).await?;
     ensure!(!mark.exists(), "the former masters made it run");
     Ok(())
 }
@@ -181,11 +188,11 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
 /// `before` is the state of the former cluster after the load ended. `open` is a job that was open
 /// in the backup and must now be cancelled.
 async fn check_restored(
-    world: &World,
+    world: &RealCluster,
     master: usize,
-    acknowledged: &Acknowledged,
+    acknowledged: &AcknowledgedWrites,
     revision: u64,
-    before: &Seen,
+    before: &VisibleState,
     open: JobId,
 ) -> anyhow::Result<()> {
     let mut client = world.cluster.client(master);
@@ -195,20 +202,20 @@ async fn check_restored(
     let value = settings["job_ttl_ms"].as_u64().context("a number")?;
     for write in &acknowledged.settings {
         ensure!(
-            write.upto > revision || write.what <= value,
+            write.upto > revision || write.value <= value,
             "{write:?} is lost at {revision}: {value}"
         );
         ensure!(
-            write.after < revision || write.what > value,
+            write.after < revision || write.value > value,
             "{write:?} came after {revision}: {value}"
         );
     }
 
     // Keys and mine are unchanged, and exactly the jobs from before the backup exist.
-    let after = Seen::at(world, master).await?;
+    let after = VisibleState::read_from(world, master).await?;
     ensure!(after.keys == before.keys && after.mine == before.mine, "{after:?} is not {before:?}");
     for write in &acknowledged.jobs {
-        let restored = after.jobs.contains_key(&write.what);
+        let restored = after.jobs.contains_key(&write.value);
         ensure!(restored || write.upto > revision, "{write:?} is lost at {revision}");
         ensure!(!restored || write.after < revision, "{write:?} came after {revision}");
     }
@@ -237,27 +244,37 @@ async fn check_restored(
 }
 
 /// Checks that a refused restore did not create the data directory.
-fn untouched(data: &Path) -> anyhow::Result<()> {
+fn ensure_not_created(data: &Path) -> anyhow::Result<()> {
     ensure!(!data.exists(), "{} exists", data.display());
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::Result<()> {
+async fn an_invalid_or_truncated_backup_is_refused_before_anything_is_written() -> anyhow::Result<()>
+{
     let dir = tempfile::tempdir()?;
     let backups = dir.path().join("scheduled");
     let master_extra =
         format!("backup_dir: {}\nbackup_every_seconds: 1\nbackup_keep: 2\n", backups.display());
-    let mut world = World::masters_of(Wish { masters: 1, master_extra, ..Wish::default() }).await?;
+    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 1,
+        master_extra,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let archive = dir.path().join("archive");
-    let revision = save(&world, &[0], &archive)?;
+    let revision = save_backup(&world, &[0], &archive)?;
     ensure!(revision > 0);
 
     let again = world.saltern(&[0], &["snapshot", "save", &archive.display().to_string()])?;
-    ensure!(again.status.code() == Some(64), "an archive is not overwritten: {}", said(&again));
+    ensure!(
+        again.status.code() == Some(64),
+        "an archive is not overwritten: {}",
+        describe_output(&again)
+    );
 
     // Of the scheduled backups the newest two are retained, and the status shows their age.
-    let writer = Writer::settings_only(&world, &[0]);
+    let writer = WriteLoad::settings_only(&world, &[0]);
 
     let rotated = |status: &ClusterStatus| {
         status.backup.as_ref().is_some_and(|backup| {
@@ -278,7 +295,7 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
     // The schedule may have deleted the file by now. If the file still exists it must be intact,
     // because a backup gets its final name only when it is complete.
     let verified = verified?;
-    ensure!(verified.status.success() || !newest.exists(), "{}", said(&verified));
+    ensure!(verified.status.success() || !newest.exists(), "{}", describe_output(&verified));
 
     world.kill_master(0)?;
     let data = world.cluster.fleet.masters[0].data();
@@ -303,19 +320,23 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
         std::fs::write(&damaged_file, bytes)?;
         let verified =
             world.saltern(&[0], &["snapshot", "verify", &damaged_file.display().to_string()])?;
-        ensure!(verified.status.code() == Some(65), "{what}: {}", said(&verified));
+        ensure!(verified.status.code() == Some(65), "{what}: {}", describe_output(&verified));
         let output = backup_steps::try_restore(&world, 0, &damaged_file, None, None)?;
-        ensure!(output.status.code() == Some(65), "{what}: {}", said(&output));
-        ensure!(said(&output).contains("nothing was written"), "{what}: {}", said(&output));
-        untouched(&data)?;
+        ensure!(output.status.code() == Some(65), "{what}: {}", describe_output(&output));
+        ensure!(
+            describe_output(&output).contains("nothing was written"),
+            "{what}: {}",
+            describe_output(&output)
+        );
+        ensure_not_created(&data)?;
     }
 
     // A root key that cannot be decrypted is refused, too.
-    let text = std::fs::read_to_string(&world.cluster.fleet.root_key()[1])?;
+    let text = std::fs::read_to_string(&world.cluster.fleet.root_key_arguments()[1])?;
     std::fs::write(&damaged_file, text.replace("\"salt\":\"", "\"salt\":\"00"))?;
     let output = backup_steps::try_restore(&world, 0, &archive, Some(&damaged_file), None)?;
-    ensure!(output.status.code() == Some(77), "{}", said(&output));
-    untouched(&data)?;
+    ensure!(output.status.code() == Some(77), "{}", describe_output(&output));
+    ensure_not_created(&data)?;
 
     // A restore refuses a directory that is not empty, unless the marker file `restoring` shows
     // that an interrupted restore left the files there.
@@ -323,9 +344,9 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
     std::fs::write(data.join("state").join("CURRENT"), "torn")?;
     let output = backup_steps::try_restore(&world, 0, &archive, None, None)?;
     ensure!(
-        output.status.code() == Some(78) && said(&output).contains("not empty"),
+        output.status.code() == Some(78) && describe_output(&output).contains("not empty"),
         "{}",
-        said(&output)
+        describe_output(&output)
     );
     std::fs::write(data.join("restoring"), "interrupted")?;
 
@@ -337,17 +358,21 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
         "mark.write.after=abort@1",
     ] {
         let died = backup_steps::try_restore(&world, 0, &archive, None, Some(spec))?;
-        ensure!(died.status.code().is_none(), "{spec}: it did not die: {}", said(&died));
+        ensure!(died.status.code().is_none(), "{spec}: it did not die: {}", describe_output(&died));
         ensure!(!data.join("master.json").exists(), "{spec}: it counts as a master's directory");
     }
 
     // A complete restore then succeeds, and cannot be repeated over its own result.
-    restore(&world, 0, &archive)?;
+    restore_backup(&world, 0, &archive)?;
     let again = backup_steps::try_restore(&world, 0, &archive, None, None)?;
-    ensure!(again.status.code() == Some(78), "over a master's directory: {}", said(&again));
+    ensure!(
+        again.status.code() == Some(78),
+        "over a master's directory: {}",
+        describe_output(&again)
+    );
 
     let checked = master_command(&world, 0, &["check"])?;
-    ensure!(checked.status.success(), "{}", said(&checked));
+    ensure!(checked.status.success(), "{}", describe_output(&checked));
     world.start_master(0)?;
     world.cluster.wait_for_serving(0, Duration::from_secs(60)).await?;
     Ok(())

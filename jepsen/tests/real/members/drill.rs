@@ -7,18 +7,18 @@
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_client::server::Server;
-use saltern_drill::clients::Clients;
-use saltern_drill::probe::notes_file;
+use saltern_drill::clients::MasterClients;
+use saltern_drill::probe::execution_log_path;
 use saltern_drill::scenario::{SHIPPED, Scenario, parse};
 use saltern_drill::undo;
-use saltern_jepsen::real::{Wish, World, faults, said};
-use saltern_lab::fleet::Plan;
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, faults};
+use saltern_lab::fleet::FleetPlan;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_wire::Value;
-use saltern_wire::api::drill::{DrillRequest, DrillView, Undo, UndoList};
+use saltern_wire::api::drill::{DrillRequest, DrillView, UndoList, UndoStep};
 use saltern_wire::api::member::{
-    MemberAnswer, MemberChange, MemberRequest, TransferAnswer, TransferRequest,
+    MemberChange, MemberRequest, MemberResponse, TransferRequest, TransferResponse,
 };
 use saltern_wire::api::{AuditPage, ClusterStatus, KeyView};
 use saltern_wire::key::KeyState;
@@ -35,13 +35,13 @@ const FAULT_MS: u64 = 2_500;
 const GAP_MS: u64 = 120_000;
 
 /// The timeout for each wait in these tests.
-const PATIENCE: Duration = Duration::from_secs(90);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The name of every shipped scenario, with a note on what its shortened form leaves out.
 ///
 /// Faults, targets, order, probes and checks are as shipped. The cluster must be healthy for 1 s
 /// instead of 5 s before and after the faults, and the timing objectives are relaxed.
-const SHORT: [(&str, &str); 17] = [
+const SHORTENED_DRILLS: [(&str, &str); 17] = [
     ("leader-crash", "down for 2.5 s instead of 20 s"),
     ("leader-freeze", "stands still for 2.5 s instead of 30 s: an election takes less"),
     ("follower-crash-slow-link", "slow for 2.5 s instead of 25 s, the crash after 1.25 s"),
@@ -62,7 +62,7 @@ const SHORT: [(&str, &str); 17] = [
 ];
 
 /// Returns the shipped scenario `name` with shortened faults and relaxed objectives.
-fn short(name: &str) -> anyhow::Result<Scenario> {
+fn shortened_scenario(name: &str) -> anyhow::Result<Scenario> {
     let (_, text) = SHIPPED
         .iter()
         .find(|(found, _)| *found == name)
@@ -74,13 +74,13 @@ fn short(name: &str) -> anyhow::Result<Scenario> {
         action.at_ms = action.at_ms.map(|ms| ms.min(FAULT_MS / 2));
     }
 
-    patient(&mut scenario);
+    relax_objectives(&mut scenario);
     Ok(scenario)
 }
 
 /// Relaxes the scenario's timing objectives and abort conditions, so that it passes on a busy
 /// machine.
-fn patient(scenario: &mut Scenario) {
+fn relax_objectives(scenario: &mut Scenario) {
     scenario.objectives.write_gap_ms = GAP_MS;
     scenario.objectives.minion_gap_p99_ms = scenario.objectives.minion_gap_p99_ms.map(|_| GAP_MS);
     scenario.objectives.revoked_ms = scenario.objectives.revoked_ms.map(|_| GAP_MS);
@@ -92,7 +92,7 @@ fn patient(scenario: &mut Scenario) {
 
 /// Sets `drills_allowed`, waits until all three masters have the setting, and returns the cluster's
 /// id.
-async fn allowed(world: &mut World) -> anyhow::Result<String> {
+async fn allow_drills(world: &mut RealCluster) -> anyhow::Result<String> {
     let mut client = world.cluster.client(0);
     client.put::<_, Value>("/v1/config/drills_allowed", &serde_json::json!(true)).await?;
     for number in 0..3 {
@@ -106,8 +106,8 @@ async fn allowed(world: &mut World) -> anyhow::Result<String> {
 
 /// Writes the scenario to a file and builds the `saltern drill run` command for it. `cluster` is
 /// the cluster id to pass to `--confirm`.
-fn command(
-    world: &World,
+fn drill_command(
+    world: &RealCluster,
     scenario: &Scenario,
     cluster: &str,
     extra_arguments: &[&str],
@@ -129,21 +129,21 @@ fn command(
 
 /// Runs a drill to completion. Returns the command's output and its JSON report, which is `Null` if
 /// the command printed none.
-fn drill(
-    world: &World,
+fn run_drill(
+    world: &RealCluster,
     scenario: &Scenario,
     cluster: &str,
     extra_arguments: &[&str],
 ) -> anyhow::Result<(Output, Value)> {
-    let output = command(world, scenario, cluster, extra_arguments)?.output()?;
+    let output = drill_command(world, scenario, cluster, extra_arguments)?.output()?;
     let report = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
     Ok((output, report))
 }
 
 /// Asserts that a drill passed, and that its canaries (probe writes and probe jobs) did some work.
 #[track_caller]
-fn passed((output, report): &(Output, Value)) {
-    assert_eq!(output.status.code(), Some(0), "{}", said(output));
+fn assert_passed((output, report): &(Output, Value)) {
+    assert_eq!(output.status.code(), Some(0), "{}", describe_output(output));
     assert_eq!(report["findings"]["verdict"], "pass", "{report:#}");
     assert!(
         report["findings"]["counts"]["writes"].as_u64() > Some(0),
@@ -156,31 +156,38 @@ fn passed((output, report): &(Output, Value)) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn shipped_drills_pass_on_a_sound_cluster_leave_nothing_behind_and_are_on_record()
--> anyhow::Result<()> {
+async fn shipped_drills_pass_on_a_healthy_cluster_clean_up_and_are_recorded() -> anyhow::Result<()>
+{
     let regions = ["eu", "us", "ap"].map(str::to_owned).to_vec();
-    let mut world = World::of(Wish { masters: 3, minions: 4, regions, ..Wish::default() }).await?;
-    let cluster = nothing_begins_that_may_not(&mut world).await?;
+    let mut world = RealCluster::start_with(RealClusterOptions {
+        masters: 3,
+        minions: 4,
+        regions,
+        ..RealClusterOptions::default()
+    })
+    .await?;
+    let cluster = check_refusals_and_allow_drills(&mut world).await?;
     assert_eq!(
-        SHORT.map(|(name, _)| name).to_vec(),
+        SHORTENED_DRILLS.map(|(name, _)| name).to_vec(),
         SHIPPED.iter().map(|(name, _)| *name).collect::<Vec<_>>()
     );
 
     // Run each drill, with extra checks of the report for some of them.
-    for (name, leaves_out) in SHORT {
+    for (name, leaves_out) in SHORTENED_DRILLS {
         world.cluster.wait_for_voters(3).await?;
-        let outcome = drill(&world, &short(name)?, &cluster, &["--sacrifice", "minion-4"])?;
+        let outcome =
+            run_drill(&world, &shortened_scenario(name)?, &cluster, &["--sacrifice", "minion-4"])?;
         let report = &outcome.1;
         let findings = &outcome.1["findings"];
         println!(
             "{name}: {}, {} ms; left out: {leaves_out}",
             findings["verdict"], report["took_ms"]
         );
-        assert_eq!(outcome.0.status.code(), Some(0), "{name}: {}", said(&outcome.0));
-        passed(&outcome);
+        assert_eq!(outcome.0.status.code(), Some(0), "{name}: {}", describe_output(&outcome.0));
+        assert_passed(&outcome);
 
         match name {
-            "leader-crash" => the_leader_crashed(&world, report)?,
+            "leader-crash" => check_leader_crash_report(&world, report)?,
             "key-compromised" | "revoke-in-partition" => {
                 assert!(findings["revoked_ms"].is_u64(), "{report:#}")
             }
@@ -204,32 +211,36 @@ async fn shipped_drills_pass_on_a_sound_cluster_leave_nothing_behind_and_are_on_
 
     // The minion that the drills were allowed to sacrifice is connected again.
     world.cluster.wait_for_connected(0, 4).await?;
-    reports_are_kept(&world).await?;
+    check_reports_are_stored(&world).await?;
     the_audit_log_names_each_drill_once(&world).await
 }
 
 /// Checks that a drill is refused while drills are not allowed, and when it is confirmed with the
 /// wrong cluster id. Leaves drills allowed and returns the cluster's id.
-async fn nothing_begins_that_may_not(world: &mut World) -> anyhow::Result<String> {
+async fn check_refusals_and_allow_drills(world: &mut RealCluster) -> anyhow::Result<String> {
     let status =
         world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     let cluster = status.cluster.to_string();
-    let crash = short("leader-crash")?;
-    let (refused, _) = drill(world, &crash, &cluster, &[])?;
-    assert_eq!(refused.status.code(), Some(2), "{}", said(&refused));
+    let crash = shortened_scenario("leader-crash")?;
+    let (refused, _) = run_drill(world, &crash, &cluster, &[])?;
+    assert_eq!(refused.status.code(), Some(2), "{}", describe_output(&refused));
     for expected in ["drills_allowed true", "the drill is not begun: see above"] {
-        assert!(String::from_utf8_lossy(&refused.stderr).contains(expected), "{}", said(&refused));
+        assert!(
+            String::from_utf8_lossy(&refused.stderr).contains(expected),
+            "{}",
+            describe_output(&refused)
+        );
     }
 
-    allowed(world).await?;
-    let (wrong, _) = drill(world, &crash, "00000000", &[])?;
-    assert_eq!(wrong.status.code(), Some(64), "another cluster's id: {}", said(&wrong));
+    allow_drills(world).await?;
+    let (wrong, _) = run_drill(world, &crash, "00000000", &[])?;
+    assert_eq!(wrong.status.code(), Some(64), "another cluster's id: {}", describe_output(&wrong));
     Ok(cluster)
 }
 
 /// Checks that the `leader-crash` drill took its target master down, and that the report has an
 /// election time and a forecast.
-fn the_leader_crashed(world: &World, report: &Value) -> anyhow::Result<()> {
+fn check_leader_crash_report(world: &RealCluster, report: &Value) -> anyhow::Result<()> {
     let target = &report["plan"]["steps"][0]["masters"][0];
     let master = world.cluster.fleet.masters.iter().find(|master| *target == master.name.as_str());
     let master = master.with_context(|| format!("{report:#}"))?;
@@ -242,17 +253,17 @@ fn the_leader_crashed(world: &World, report: &Value) -> anyhow::Result<()> {
 }
 
 /// Checks that the masters store a report of each drill, and that the CLI wrote all report files.
-async fn reports_are_kept(world: &World) -> anyhow::Result<()> {
+async fn check_reports_are_stored(world: &RealCluster) -> anyhow::Result<()> {
     let shown = world.cluster.client(1).get::<Value>("/v1/drills", "").await?.value;
     assert_eq!(
         shown.as_array().map(Vec::len),
-        Some(SHORT.len()),
+        Some(SHORTENED_DRILLS.len()),
         "masters keep the reports: {shown}"
     );
     assert_eq!(shown[0]["verdict"], "pass", "{shown}");
 
     let runs: Vec<_> = std::fs::read_dir(world.dir.path().join("reports"))?.flatten().collect();
-    assert_eq!(runs.len(), SHORT.len(), "{runs:?}");
+    assert_eq!(runs.len(), SHORTENED_DRILLS.len(), "{runs:?}");
     for run in runs {
         for file in ["report.html", "report.json", "junit.xml", "notes.ndjson"] {
             assert!(run.path().join(file).exists(), "{file} in {}", run.path().display());
@@ -264,14 +275,14 @@ async fn reports_are_kept(world: &World) -> anyhow::Result<()> {
 
 /// Checks that the audit log records the start and the verdict of each drill once, and none of the
 /// thousands of probe writes that drills make.
-async fn the_audit_log_names_each_drill_once(world: &World) -> anyhow::Result<()> {
+async fn the_audit_log_names_each_drill_once(world: &RealCluster) -> anyhow::Result<()> {
     let query = |action: &str| format!("limit=1000&action={action}");
     let mut client = world.cluster.client(0);
     for (action, expected) in
         [("drill.begin", "The leader crashes ("), ("drill.end", "-leader-crash-")]
     {
         let entries = client.get::<AuditPage>("/v1/audit", &query(action)).await?.value.entries;
-        assert_eq!(entries.len(), SHORT.len(), "{action}: {entries:#?}");
+        assert_eq!(entries.len(), SHORTENED_DRILLS.len(), "{action}: {entries:#?}");
         assert_eq!(
             entries.iter().filter(|entry| entry.target.contains(expected)).count(),
             1,
@@ -293,18 +304,24 @@ async fn the_audit_log_names_each_drill_once(world: &World) -> anyhow::Result<()
 }
 
 /// Starts three masters that have the planted bug `bug` switched on, and `minions` minions.
-async fn planted(bug: &str, minions: usize) -> anyhow::Result<World> {
+async fn cluster_with_planted_bug(bug: &str, minions: usize) -> anyhow::Result<RealCluster> {
     let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
     let mut environment = faults::environment();
     environment.insert("SALTERN_PLANTED".into(), bug.into());
-    let plan = Plan { masters: 3, minions, dir: dir.path().into(), environment, ..Plan::default() };
+    let plan = FleetPlan {
+        masters: 3,
+        minions,
+        dir: dir.path().into(),
+        environment,
+        ..FleetPlan::default()
+    };
     let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
-    Ok(World { cluster, dir })
+    Ok(RealCluster { cluster, dir })
 }
 
 /// Transfers leadership to the master that `minion-1` is attached to, and returns that master's
 /// index. With only three minions, the current leader may well have none attached.
-async fn lead_where_a_minion_is(world: &World) -> anyhow::Result<usize> {
+async fn move_leadership_to_minions_master(world: &RealCluster) -> anyhow::Result<usize> {
     let number = world.master_of(0, "minion-1").await?;
     if world.leader(0).await? != number {
         let to = Some(world.cluster.fleet.masters[number].name.clone());
@@ -312,7 +329,7 @@ async fn lead_where_a_minion_is(world: &World) -> anyhow::Result<usize> {
         let answer = world
             .cluster
             .client(0)
-            .post::<_, TransferAnswer>("/v1/cluster/transfer-leader", &request)
+            .post::<_, TransferResponse>("/v1/cluster/transfer-leader", &request)
             .await?;
         ensure!(answer.value.changed, "{:?}", answer.value);
     }
@@ -320,7 +337,7 @@ async fn lead_where_a_minion_is(world: &World) -> anyhow::Result<usize> {
 }
 
 /// Returns whether the log of the master with index `number` shows that the planted bug is on.
-fn has(world: &World, number: usize, bug: &str) -> anyhow::Result<bool> {
+fn has_planted_bug(world: &RealCluster, number: usize, bug: &str) -> anyhow::Result<bool> {
     let log = std::fs::read_to_string(world.cluster.fleet.masters[number].dir.join("log"))?;
     Ok(log.contains(&format!("planted on purpose: {bug}")))
 }
@@ -328,26 +345,26 @@ fn has(world: &World, number: usize, bug: &str) -> anyhow::Result<bool> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drill_fails_on_masters_that_drop_returns() -> anyhow::Result<()> {
     let bug = "return-acked-before-commit";
-    let mut world = planted(bug, 3).await?;
-    let cluster = allowed(&mut world).await?;
+    let mut world = cluster_with_planted_bug(bug, 3).await?;
+    let cluster = allow_drills(&mut world).await?;
 
     // With this bug, a master that is cut off acknowledges returns that it cannot commit. Crashing
     // that master then loses them.
-    let leader = lead_where_a_minion_is(&world).await?;
-    ensure!(has(&world, leader, bug)?, "the bug is there");
+    let leader = move_leadership_to_minions_master(&world).await?;
+    ensure!(has_planted_bug(&world, leader, bug)?, "the bug is there");
 
     // Combine two scenarios: isolate the leader, and crash it while it is isolated.
-    let mut lossy = short("minority-isolated")?;
+    let mut lossy = shortened_scenario("minority-isolated")?;
     lossy.id = "returns-dropped".into();
     lossy.probes.mark_every_ms = 50;
     lossy.probes.mark_runs_ms = 700;
-    lossy.actions.extend(short("leader-crash")?.actions);
+    lossy.actions.extend(shortened_scenario("leader-crash")?.actions);
     lossy.actions[0].for_ms = Some(1_500);
     lossy.actions[1].at_ms = Some(1_200);
     lossy.actions[1].for_ms = Some(500);
 
-    let (output, report) = drill(&world, &lossy, &cluster, &[])?;
-    assert_eq!(output.status.code(), Some(1), "{}", said(&output));
+    let (output, report) = run_drill(&world, &lossy, &cluster, &[])?;
+    assert_eq!(output.status.code(), Some(1), "{}", describe_output(&output));
     assert_eq!(report["findings"]["verdict"], "missed", "{report:#}");
     assert!(report["findings"]["lost"][0].as_u64() > Some(0), "{report:#}");
     assert!(
@@ -363,14 +380,14 @@ async fn a_drill_fails_on_masters_that_drop_returns() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drill_fails_on_masters_that_serve_a_rejected_key() -> anyhow::Result<()> {
     let bug = "rejected-key-served";
-    let mut world = planted(bug, 2).await?;
-    let cluster = allowed(&mut world).await?;
-    ensure!(has(&world, 0, bug)?, "the bug is there");
+    let mut world = cluster_with_planted_bug(bug, 2).await?;
+    let cluster = allow_drills(&mut world).await?;
+    ensure!(has_planted_bug(&world, 0, bug)?, "the bug is there");
 
-    let mut compromised = short("key-compromised")?;
+    let mut compromised = shortened_scenario("key-compromised")?;
     compromised.objectives.revoked_ms = Some(1_000);
-    let (output, report) = drill(&world, &compromised, &cluster, &["--sacrifice", "minion-2"])?;
-    assert_eq!(output.status.code(), Some(1), "{}", said(&output));
+    let (output, report) = run_drill(&world, &compromised, &cluster, &["--sacrifice", "minion-2"])?;
+    assert_eq!(output.status.code(), Some(1), "{}", describe_output(&output));
     assert_eq!(report["findings"]["verdict"], "missed", "{report:#}");
     assert!(report["findings"]["revoked_ms"].as_u64() > Some(1_000), "{report:#}");
 
@@ -385,19 +402,19 @@ async fn a_drill_fails_on_masters_that_serve_a_rejected_key() -> anyhow::Result<
 
 /// Starts a drill that rejects the key of `minion-2` for ten minutes, and waits until the key is
 /// rejected. Returns the running `saltern drill run` process and the key.
-async fn rejecting(
-    world: &World,
+async fn start_key_rejection_drill(
+    world: &RealCluster,
     cluster: &str,
 ) -> anyhow::Result<(tokio::process::Child, KeyView)> {
-    let mut endless = short("key-compromised")?;
+    let mut endless = shortened_scenario("key-compromised")?;
     endless.actions[0].for_ms = Some(600_000);
-    let command = command(world, &endless, cluster, &["--sacrifice", "minion-2"])?;
+    let command = drill_command(world, &endless, cluster, &["--sacrifice", "minion-2"])?;
     let child = tokio::process::Command::from(command).kill_on_drop(true).spawn()?;
-    Ok((child, key_becomes(world, KeyState::Rejected).await?))
+    Ok((child, wait_for_key_state(world, KeyState::Rejected).await?))
 }
 
 /// Waits until the key of `minion-2` is in `state`, and returns the key.
-async fn key_becomes(world: &World, state: KeyState) -> anyhow::Result<KeyView> {
+async fn wait_for_key_state(world: &RealCluster, state: KeyState) -> anyhow::Result<KeyView> {
     let poll = async {
         loop {
             let keys = world.cluster.client(0).get::<Vec<KeyView>>("/v1/keys", "").await?.value;
@@ -410,46 +427,46 @@ async fn key_becomes(world: &World, state: KeyState) -> anyhow::Result<KeyView> 
         }
     };
 
-    tokio::time::timeout(PATIENCE, poll)
+    tokio::time::timeout(WAIT_TIMEOUT, poll)
         .await
         .with_context(|| format!("the key does not become {state:?}"))?
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<()> {
-    let mut world = World::up(3, 2).await?;
-    let cluster = allowed(&mut world).await?;
+async fn however_the_coordinator_exits_all_its_faults_are_undone() -> anyhow::Result<()> {
+    let mut world = RealCluster::start(3, 2).await?;
+    let cluster = allow_drills(&mut world).await?;
 
     // Simulate a closed terminal: stderr loses its reader and the coordinator gets SIGHUP. The
     // coordinator must undo the fault itself.
-    let (mut child, key) = rejecting(&world, &cluster).await?;
+    let (mut child, key) = start_key_rejection_drill(&world, &cluster).await?;
     drop(child.stderr.take());
     let id = i32::try_from(child.id().context("it runs")?)?;
     kill_process(Pid::from_raw(id).context("a process")?, Signal::HUP)?;
-    let output = tokio::time::timeout(PATIENCE, child.wait_with_output())
+    let output = tokio::time::timeout(WAIT_TIMEOUT, child.wait_with_output())
         .await
         .context("it does not end")??;
-    assert_eq!(output.status.code(), Some(2), "broken off in order: {}", said(&output));
+    assert_eq!(output.status.code(), Some(2), "broken off in order: {}", describe_output(&output));
 
     let report: Value = serde_json::from_slice(&output.stdout)?;
     assert_eq!(report["aborted"], "the operator broke it off", "{report:#}");
-    key_becomes(&world, KeyState::Accepted).await?;
+    wait_for_key_state(&world, KeyState::Accepted).await?;
 
     // Repeating an undo succeeds, because the reply to the first attempt may have been lost. An
     // undo that is impossible fails.
     let servers =
         world.cluster.fleet.masters.iter().map(|master| Server::Unix(master.socket())).collect();
-    let clients = Clients::discover(servers, None, Arc::new(SystemEntropy)).await?.clients;
-    let accept = Undo::Accept { minion: key.minion, fingerprint: key.fingerprint };
+    let clients = MasterClients::discover(servers, None, Arc::new(SystemEntropy)).await?.clients;
+    let accept = UndoStep::Accept { minion: key.minion, fingerprint: key.fingerprint };
     undo::perform(&accept, &clients, Duration::from_secs(20)).await?;
-    let unknown = Undo::Undrain { master: "absent".into() };
+    let unknown = UndoStep::Undrain { master: "absent".into() };
     assert!(
         undo::perform(&unknown, &clients, Duration::from_secs(2)).await.is_err(),
         "there is no such master"
     );
 
     // Now kill the coordinator with SIGKILL, so that the masters have to undo the faults.
-    let (mut child, _) = rejecting(&world, &cluster).await?;
+    let (mut child, _) = start_key_rejection_drill(&world, &cluster).await?;
     let mut client = world.cluster.client(0);
     let view = client.get::<DrillView>("/v1/drill", "").await?.value;
     assert_eq!(view.pending_undos, [accept.clone()], "masters know what to undo");
@@ -458,9 +475,9 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
 
     // In the coordinator's place, renew its lease for two seconds and register a second undo.
     let drill = view.lease.context("it has a lease")?.drill;
-    let undos = vec![accept, Undo::Undrain { master: "master-3".into() }];
+    let undos = vec![accept, UndoStep::Undrain { master: "master-3".into() }];
     let undo_list = UndoList { version: 100, undos };
-    let notes = notes_file(&drill, "minion-1");
+    let notes = execution_log_path(&drill, "minion-1");
     let last_renewal =
         DrillRequest::Renew { drill, title: "its last word".into(), lease_ms: 2_000, undo_list };
     for number in 0..3 {
@@ -471,8 +488,8 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
     let change = MemberChange::Drain;
     let master = "master-3".to_owned();
     let request = MemberRequest { change, master, master_list: None, dry_run: false };
-    client.post::<_, MemberAnswer>("/v1/cluster/members", &request).await?;
-    key_becomes(&world, KeyState::Accepted).await?;
+    client.post::<_, MemberResponse>("/v1/cluster/members", &request).await?;
+    wait_for_key_state(&world, KeyState::Accepted).await?;
     let undrained = |status: &Value| {
         status["members"]
             .as_array()
@@ -490,7 +507,7 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
 }
 
 #[test]
-fn the_units_of_a_game_day_are_what_systemd_takes() -> anyhow::Result<()> {
+fn scheduling_a_drill_writes_valid_systemd_units() -> anyhow::Result<()> {
     let cli = saltern_lab::fleet::binaries::Binaries::find()?.cli;
     let dir = tempfile::tempdir()?;
     let units_dir = dir.path().display().to_string();
@@ -510,9 +527,9 @@ fn the_units_of_a_game_day_are_what_systemd_takes() -> anyhow::Result<()> {
         .args(arguments)
         .args(["--write", &units_dir, "--program", &program])
         .output()?;
-    ensure!(written.status.success(), "{}", said(&written));
+    ensure!(written.status.success(), "{}", describe_output(&written));
     for unit in ["saltern-drill-leader-crash.service", "saltern-drill-leader-crash.timer"] {
-        ensure!(Path::new(&units_dir).join(unit).exists(), "{unit}: {}", said(&written));
+        ensure!(Path::new(&units_dir).join(unit).exists(), "{unit}: {}", describe_output(&written));
     }
 
     // Have systemd verify the units, if it is installed.

@@ -8,13 +8,15 @@
 
 use anyhow::{Context, ensure};
 use saltern_client::{Client, ClientError};
-use saltern_jepsen::real::{CALM, SETTLE, World, assert_exact, eventually, said};
+use saltern_jepsen::real::{
+    RealCluster, SETTLE_TIMEOUT, SLOW_ELECTIONS, assert_exact, describe_output, eventually,
+};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::burst::Burst;
-use saltern_lab::fleet::process::Ending;
-use saltern_lab::fleet::{Fleet, Plan, jobs};
+use saltern_lab::fleet::process::ProcessExit;
+use saltern_lab::fleet::{Fleet, FleetPlan, jobs};
 use saltern_wire::JobId;
-use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest, SecretsView};
+use saltern_wire::api::member::{MemberChange, MemberRequest, MemberResponse, SecretsView};
 use saltern_wire::api::{ApiErrorCode, ClusterStatus, KeyView, MinionList, Presence};
 use saltern_wire::master::MasterState;
 use std::sync::Arc;
@@ -28,38 +30,38 @@ const MASTERS: usize = 5;
 const MINIONS: usize = 2;
 
 /// The time that a removed or drained master may take to exit.
-const END: Duration = Duration::from_secs(30);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause between two writes of the background load. It is short enough for writes to coincide
 /// with many elections, and long enough for a busy machine to keep up.
 const WRITE_EVERY: Duration = Duration::from_millis(40);
 
 /// A test cluster whose masters join and leave.
-struct Fixture {
-    world: World,
+struct ElasticCluster {
+    world: RealCluster,
     /// The indexes of the masters that are running members of the cluster.
     members: Vec<usize>,
 }
 
-impl Fixture {
+impl ElasticCluster {
     /// Starts a cluster of one master, and prepares the directories of four more.
     async fn begin() -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
-        let plan = Plan {
+        let plan = FleetPlan {
             masters: MASTERS,
             minions: MINIONS,
             dir: dir.path().to_path_buf(),
-            master_extra: CALM.into(),
+            master_extra: SLOW_ELECTIONS.into(),
             environment: saltern_jepsen::real::faults::environment(),
-            ..Plan::default()
+            ..FleetPlan::default()
         };
 
         let mut fleet = Fleet::lay_out(plan)?;
         let ca_fingerprint = fleet.init()?;
         fleet.start_master(0)?;
         let cluster = Cluster { fleet, ca_fingerprint };
-        let mut fixture = Self { world: World { cluster, dir }, members: vec![0] };
-        fixture.voters(1).await?;
+        let mut fixture = Self { world: RealCluster { cluster, dir }, members: vec![0] };
+        fixture.wait_for_voters(1).await?;
         Ok(fixture)
     }
 
@@ -67,7 +69,7 @@ impl Fixture {
     async fn add_minions(&mut self) -> anyhow::Result<()> {
         let cluster = &mut self.world.cluster;
         for number in 0..MINIONS {
-            cluster.fleet.write_minion(number, &cluster.ca_fingerprint)?;
+            cluster.fleet.write_minion_config(number, &cluster.ca_fingerprint)?;
             cluster.fleet.start_minion(number)?;
         }
 
@@ -82,10 +84,10 @@ impl Fixture {
     }
 
     /// Returns the logs of all minions, for use in error messages.
-    fn told_by_minions(&self) -> String {
+    fn minion_logs(&self) -> String {
         let processes =
             self.world.cluster.fleet.minions.iter().filter_map(|minion| minion.process.as_ref());
-        processes.map(|process| process.said()).collect::<Vec<_>>().join("\n---\n")
+        processes.map(|process| process.read_log()).collect::<Vec<_>>().join("\n---\n")
     }
 
     /// Returns an API client that may use any current member.
@@ -101,11 +103,11 @@ impl Fixture {
             self.world.start_master(*number)?;
             self.members.push(*number);
         }
-        self.voters(self.members.len()).await
+        self.wait_for_voters(self.members.len()).await
     }
 
     /// Waits until every member reports a quorum and exactly `count` reachable voters.
-    async fn voters(&mut self, count: usize) -> anyhow::Result<()> {
+    async fn wait_for_voters(&mut self, count: usize) -> anyhow::Result<()> {
         let votes = move |status: &ClusterStatus| {
             let voters = status
                 .members
@@ -123,10 +125,14 @@ impl Fixture {
 
     /// Runs `saltern cluster <arguments>` against the current members and returns its standard
     /// output. Fails unless the command exits with 0.
-    fn cluster(&self, arguments: &[&str]) -> anyhow::Result<String> {
+    fn run_cluster_command(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let command_line: Vec<&str> = ["cluster"].iter().chain(arguments).copied().collect();
         let output = self.world.saltern(&self.members, &command_line)?;
-        ensure!(output.status.code() == Some(0), "saltern {command_line:?}: {}", said(&output));
+        ensure!(
+            output.status.code() == Some(0),
+            "saltern {command_line:?}: {}",
+            describe_output(&output)
+        );
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
@@ -140,11 +146,11 @@ impl Fixture {
 
     /// Waits for the master with index `number` to exit by itself, and returns its exit status and
     /// output.
-    async fn ends(&mut self, number: usize) -> anyhow::Result<Ending> {
+    async fn wait_for_exit(&mut self, number: usize) -> anyhow::Result<ProcessExit> {
         let process =
             self.world.cluster.fleet.masters[number].process.as_mut().context("it was started")?;
         let ending = process
-            .wait(END)
+            .wait(EXIT_TIMEOUT)
             .await
             .with_context(|| format!("master {} goes on running", number + 1))?;
         self.world.cluster.fleet.masters[number].process = None;
@@ -156,23 +162,23 @@ impl Fixture {
     async fn remove_running(&mut self, number: usize) -> anyhow::Result<()> {
         let name = self.name(number);
         self.members.retain(|member| *member != number);
-        self.cluster(&["remove", &name, "--yes"])?;
-        let ending = self.ends(number).await?;
+        self.run_cluster_command(&["remove", &name, "--yes"])?;
+        let ending = self.wait_for_exit(number).await?;
         require_removed(&ending)?;
         self.world.start_master(number)?;
-        let again = self.ends(number).await?;
+        let again = self.wait_for_exit(number).await?;
         require_removed(&again)?;
 
         // Repeating the removal succeeds and changes nothing.
-        let output = self.cluster(&["remove", &name, "--yes"])?;
+        let output = self.run_cluster_command(&["remove", &name, "--yes"])?;
         ensure!(output.contains("nothing to do"), "{output}");
-        self.voters(self.members.len()).await
+        self.wait_for_voters(self.members.len()).await
     }
 }
 
 /// Checks that a master exited with 77, reporting that it was removed and how to join again.
-fn require_removed(ending: &Ending) -> anyhow::Result<()> {
-    let output = ending.said.join("\n");
+fn require_removed(ending: &ProcessExit) -> anyhow::Result<()> {
+    let output = ending.last_lines.join("\n");
     ensure!(ending.status.code() == Some(77), "it ended with {:?}: {output}", ending.status);
     ensure!(
         output.contains("was removed from its cluster") && output.contains("saltern-master join"),
@@ -190,7 +196,7 @@ struct Load {
 
 impl Load {
     /// Starts submitting jobs through any master that responds, including masters that join later.
-    fn start(world: &World) -> Self {
+    fn start(world: &RealCluster) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let mut client = world.cluster.client_of(&[0, 1, 2, 3, 4]);
         let stopped = Arc::clone(&stop);
@@ -213,7 +219,7 @@ impl Load {
     }
 
     /// Stops the load and returns the ids of all acknowledged jobs.
-    async fn end(self) -> anyhow::Result<Vec<JobId>> {
+    async fn finish(self) -> anyhow::Result<Vec<JobId>> {
         self.stop.store(true, Ordering::Relaxed);
         Ok(self.task.await?)
     }
@@ -221,7 +227,7 @@ impl Load {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> anyhow::Result<()> {
-    let mut fixture = Fixture::begin().await?;
+    let mut fixture = ElasticCluster::begin().await?;
     fixture.add_minions().await.context("minions at the only master")?;
     let load = Load::start(&fixture.world);
 
@@ -239,16 +245,16 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
     fixture.remove_running(leader).await.context("the leader is removed: from two to one")?;
 
     // Every acknowledged job exists on the last master, with all its returns.
-    let acknowledged = load.end().await?;
+    let acknowledged = load.finish().await?;
     ensure!(acknowledged.len() > 20, "the load wrote {} times only", acknowledged.len());
 
     let last = fixture.members[0];
     let mut client = fixture.world.cluster.client(last);
     for jid in &acknowledged {
-        let view = jobs::wait(&mut client, *jid, SETTLE)
+        let view = jobs::wait(&mut client, *jid, SETTLE_TIMEOUT)
             .await
             .with_context(|| format!("{jid} was acknowledged"))?;
-        ensure!(view.returns.len() == MINIONS, "{jid}: {view:?}\n{}", fixture.told_by_minions());
+        ensure!(view.returns.len() == MINIONS, "{jid}: {view:?}\n{}", fixture.minion_logs());
     }
 
     // The last master cannot be removed.
@@ -256,9 +262,9 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
     let refused =
         fixture.world.saltern(&fixture.members, &["cluster", "remove", &name, "--yes"])?;
     ensure!(
-        refused.status.code() == Some(1) && said(&refused).contains("only master"),
+        refused.status.code() == Some(1) && describe_output(&refused).contains("only master"),
         "{}",
-        said(&refused)
+        describe_output(&refused)
     );
 
     // Each removal must have rotated the state secret.
@@ -280,12 +286,12 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
 
 /// Checks that of two concurrent demotions, planned against the same master list, one succeeds and
 /// the other fails with a conflict and changes nothing.
-async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
+async fn two_operators_at_once(fixture: &mut ElasticCluster) -> anyhow::Result<()> {
     let leader = fixture.leader().await?;
     let others: Vec<usize> =
         fixture.members.iter().copied().filter(|number| *number != leader).collect();
 
-    let request = |fixture: &Fixture, number: usize, master_list, dry_run| MemberRequest {
+    let request = |fixture: &ElasticCluster, number: usize, master_list, dry_run| MemberRequest {
         change: MemberChange::Demote,
         master: fixture.name(number),
         master_list,
@@ -307,7 +313,8 @@ async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
     let mut planned = Vec::new();
     for number in &others {
         let body = request(fixture, *number, None, true);
-        let answer = fixture.client().post::<_, MemberAnswer>("/v1/cluster/members", &body).await?;
+        let answer =
+            fixture.client().post::<_, MemberResponse>("/v1/cluster/members", &body).await?;
         planned.push(answer.value.plan.master_list);
     }
 
@@ -320,7 +327,7 @@ async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
             .world
             .cluster
             .client(others[index])
-            .post::<_, MemberAnswer>("/v1/cluster/members", &body)
+            .post::<_, MemberResponse>("/v1/cluster/members", &body)
             .await
     };
 
@@ -357,14 +364,14 @@ async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
 
     // Go back to three voters.
     let name = fixture.name(others[winner]);
-    fixture.cluster(&["demote", &name, "--yes"]).context("repeating it is harmless")?;
-    fixture.cluster(&["promote", &name, "--yes"])?;
-    fixture.voters(3).await
+    fixture.run_cluster_command(&["demote", &name, "--yes"]).context("repeating it is harmless")?;
+    fixture.run_cluster_command(&["promote", &name, "--yes"])?;
+    fixture.wait_for_voters(3).await
 }
 
 /// Checks a master that restarts with nothing left but its credentials. It must exit without voting
 /// or disturbing the leader, and must be able to rejoin under a new id.
-async fn wiped_under_its_old_id(fixture: &mut Fixture, number: usize) -> anyhow::Result<()> {
+async fn wiped_under_its_old_id(fixture: &mut ElasticCluster, number: usize) -> anyhow::Result<()> {
     fixture.world.kill_master(number)?;
     let data = fixture.world.cluster.fleet.masters[number].data();
     for name in ["log", "state", "snapshots"] {
@@ -376,8 +383,8 @@ async fn wiped_under_its_old_id(fixture: &mut Fixture, number: usize) -> anyhow:
     }
 
     fixture.world.start_master(number)?;
-    let ending = fixture.ends(number).await?;
-    let words = ending.said.join("\n");
+    let ending = fixture.wait_for_exit(number).await?;
+    let words = ending.last_lines.join("\n");
     ensure!(
         ending.status.code() == Some(65) && words.contains("and nothing else"),
         "{:?}: {words}",
@@ -387,24 +394,24 @@ async fn wiped_under_its_old_id(fixture: &mut Fixture, number: usize) -> anyhow:
     let mut rejoin = std::process::Command::new(&fixture.world.cluster.fleet.binaries().master);
     let config = fixture.world.cluster.fleet.masters[number].config();
     let output = rejoin.arg("rejoin").arg("-c").arg(config).output()?;
-    ensure!(output.status.code() == Some(0), "{}", said(&output));
+    ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
     fixture.world.start_master(number)?;
-    fixture.voters(fixture.members.len()).await
+    fixture.wait_for_voters(fixture.members.len()).await
 }
 
 /// Checks a master that was removed while it was down. On restart it must learn of its removal from
 /// the other masters and exit, without becoming a member or raising the Raft term.
-async fn removed_while_dead(fixture: &mut Fixture, number: usize) -> anyhow::Result<()> {
+async fn removed_while_dead(fixture: &mut ElasticCluster, number: usize) -> anyhow::Result<()> {
     fixture.world.kill_master(number)?;
     fixture.members.retain(|member| *member != number);
     let name = fixture.name(number);
-    fixture.cluster(&["remove", &name, "--yes"])?;
-    fixture.voters(fixture.members.len()).await?;
+    fixture.run_cluster_command(&["remove", &name, "--yes"])?;
+    fixture.wait_for_voters(fixture.members.len()).await?;
 
     let term = fixture.client().get::<ClusterStatus>("/v1/cluster/status", "").await?.value.term;
     fixture.world.start_master(number)?;
-    let ending = fixture.ends(number).await?;
+    let ending = fixture.wait_for_exit(number).await?;
     require_removed(&ending)?;
 
     let status = fixture.client().get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
@@ -415,13 +422,16 @@ async fn removed_while_dead(fixture: &mut Fixture, number: usize) -> anyhow::Res
 
 /// Checks that a master demoted by an operator keeps serving requests as a learner, and is not
 /// promoted again automatically.
-async fn demoted_stays_a_learner(fixture: &mut Fixture, number: usize) -> anyhow::Result<()> {
+async fn demoted_stays_a_learner(
+    fixture: &mut ElasticCluster,
+    number: usize,
+) -> anyhow::Result<()> {
     let name = fixture.name(number);
-    fixture.cluster(&["demote", &name, "--yes"])?;
+    fixture.run_cluster_command(&["demote", &name, "--yes"])?;
 
     // Wait for four of the leader's periodic checks, which would have promoted the master by then.
     tokio::time::sleep(4 * saltern_consensus::period::IDLE).await;
-    let status = fixture.world.cluster.wait_for_serving(number, SETTLE).await?;
+    let status = fixture.world.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
     let member =
         status.members.iter().find(|member| member.name == name).context("it is listed")?;
     ensure!(member.role == "learner", "{member:?}");
@@ -430,7 +440,7 @@ async fn demoted_stays_a_learner(fixture: &mut Fixture, number: usize) -> anyhow
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow::Result<()> {
-    let mut world = World::calm(3, 6).await?;
+    let mut world = RealCluster::start_with_slow_elections(3, 6).await?;
     let queried_master = 0;
     let spread = serde_json::json!(1_000);
     world
@@ -445,10 +455,10 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
     let survivors: Vec<usize> = (0..3).filter(|number| *number != drained).collect();
     let mut client = world.cluster.client_of(&survivors);
     burst.submit(&mut client).await?;
-    started(&burst, 6).await?;
+    wait_for_starts(&burst, 6).await?;
     let name = world.cluster.fleet.masters[drained].name.clone();
     let output = world.saltern(&survivors, &["cluster", "drain", &name, "--yes"])?;
-    ensure!(output.status.code() == Some(0), "{}", said(&output));
+    ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
     // Its minions move to other masters, and it is not the leader.
     let elsewhere = |name: String| {
@@ -473,12 +483,17 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
 
     // Undrain it, and stop the leader with SIGTERM while the same job is still running.
     let output = world.saltern(&survivors, &["cluster", "undrain", &name, "--yes"])?;
-    ensure!(output.status.code() == Some(0), "{}", said(&output));
+    ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
     let process = world.cluster.fleet.masters[leader].process.as_mut().context("it runs")?;
     process.terminate();
-    let ending = process.wait(END).await.context("it does not end")?;
-    ensure!(ending.status.code() == Some(0), "{:?}: {}", ending.status, ending.said.join("\n"));
+    let ending = process.wait(EXIT_TIMEOUT).await.context("it does not end")?;
+    ensure!(
+        ending.status.code() == Some(0),
+        "{:?}: {}",
+        ending.status,
+        ending.last_lines.join("\n")
+    );
 
     world.cluster.fleet.masters[leader].process = None;
     let survivors: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
@@ -497,21 +512,25 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
         .arg("-c")
         .arg(&config)
         .output()?;
-    ensure!(output.status.code() == Some(0), "{}", said(&output));
+    ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
-    let ending =
-        world.cluster.fleet.masters[leader].process.as_mut().context("it ran")?.wait(END).await;
+    let ending = world.cluster.fleet.masters[leader]
+        .process
+        .as_mut()
+        .context("it ran")?
+        .wait(EXIT_TIMEOUT)
+        .await;
     ensure!(ending.is_some_and(|ending| ending.status.code() == Some(0)), "it ends with 0");
     Ok(())
 }
 
 /// Waits until at least `minions` minions have started the newest job of the burst.
-async fn started(burst: &Burst, minions: usize) -> anyhow::Result<()> {
+async fn wait_for_starts(burst: &Burst, minions: usize) -> anyhow::Result<()> {
     let newest = burst.submitted.len() - 1;
     let all = async {
         while burst.starts().keys().filter(|(job, _)| *job == newest).count() < minions {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(SETTLE, all).await.context("the job does not start everywhere")
+    tokio::time::timeout(SETTLE_TIMEOUT, all).await.context("the job does not start everywhere")
 }

@@ -1,7 +1,7 @@
 //! The metrics, logs and systemd notifications of real master and minion processes.
 
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{Wish, World, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
 use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
 use saltern_wire::api::drill::{DrillRequest, DrillView, Fault};
@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::net::UnixDatagram;
 
 /// The timeout for each wait in these tests.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The maximum size of a master's `/metrics` response, in bytes.
 const METRICS_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -23,37 +23,47 @@ const LABELS: [&str; 10] =
 
 /// Suffixes that a metric's name must not have, because Prometheus conventions call for base units
 /// (seconds, bytes and ratios).
-const NO_UNITS: [&str; 9] =
+const FORBIDDEN_UNITS: [&str; 9] =
     ["ms", "milliseconds", "us", "micros", "minutes", "hours", "kib", "mib", "percent"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn metrics_logs_and_signs_of_life_are_what_they_are_said_to_be() -> anyhow::Result<()> {
+async fn metrics_logs_and_systemd_notifications_match_their_documentation() -> anyhow::Result<()> {
     let backups = tempfile::tempdir()?;
     let master_extra = format!("log_format: json\nbackup_dir: {}\n", backups.path().display());
     let minion_extra = "log_format: json\nlog_level: debug\n".to_owned();
-    let wish = Wish { masters: 2, minions: 1, master_extra, minion_extra, ..Wish::default() };
-    let mut world = World::of(wish).await?;
+    let wish = RealClusterOptions {
+        masters: 2,
+        minions: 1,
+        master_extra,
+        minion_extra,
+        ..RealClusterOptions::default()
+    };
+    let mut world = RealCluster::start_with(wish).await?;
     let view =
-        jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), PATIENCE).await?;
+        jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), WAIT_TIMEOUT)
+            .await?;
     metrics_are_named_by_the_conventions(&world, backups.path()).await?;
     let jid = view.summary.jid.to_string();
-    logs_are_objects(&world, &jid)?;
-    systemd_hears(&mut world).await
+    logs_are_structured_json(&world, &jid)?;
+    systemd_is_notified(&mut world).await
 }
 
 /// Checks that a master's metrics follow the Prometheus naming conventions and match the list in
 /// `ops/deploy/prometheus/metrics.txt`. Also checks that `/readyz` passes.
-async fn metrics_are_named_by_the_conventions(world: &World, backups: &Path) -> anyhow::Result<()> {
+async fn metrics_are_named_by_the_conventions(
+    world: &RealCluster,
+    backups: &Path,
+) -> anyhow::Result<()> {
     // The backup metrics need a backup. The first one is made soon after the start.
     let first_backup = async {
         while std::fs::read_dir(backups).map(Iterator::count).unwrap_or(0) == 0 {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, first_backup).await.context("no backup was made")?;
+    tokio::time::timeout(WAIT_TIMEOUT, first_backup).await.context("no backup was made")?;
 
     // Collect each metric's type, under the name that a query would use.
-    let text = metrics(world).await?;
+    let text = wait_for_all_metrics(world).await?;
     let mut found = BTreeMap::new();
     for line in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
         let (name, kind) = line.split_once(' ').with_context(|| line.to_owned())?;
@@ -66,7 +76,7 @@ async fn metrics_are_named_by_the_conventions(world: &World, backups: &Path) -> 
         ensure!((kind == "counter") == name.ends_with("_total"), "{name} is a {kind}");
         let last = name.trim_end_matches("_total").rsplit('_').next().unwrap_or_default();
         ensure!(
-            !NO_UNITS.contains(&last),
+            !FORBIDDEN_UNITS.contains(&last),
             "{name}: times are in seconds, sizes in bytes, parts are ratios"
         );
         ensure!(
@@ -99,7 +109,7 @@ async fn metrics_are_named_by_the_conventions(world: &World, backups: &Path) -> 
     );
 
     eventually(async || {
-        let ready = read(world, "/readyz?verbose").await?;
+        let ready = get_text(world, "/readyz?verbose").await?;
         for check in ["quorum", "caught_up", "not_draining", "disk_space"] {
             ensure!(ready.contains(&format!("[+] {check} ok\n")), "{ready}");
         }
@@ -110,10 +120,10 @@ async fn metrics_are_named_by_the_conventions(world: &World, backups: &Path) -> 
 
 /// Polls `/metrics` until the metrics that appear late (peer latency and backup age) are present,
 /// and returns the response.
-async fn metrics(world: &World) -> anyhow::Result<String> {
+async fn wait_for_all_metrics(world: &RealCluster) -> anyhow::Result<String> {
     let measured = async {
         loop {
-            let text = read(world, "/metrics").await?;
+            let text = get_text(world, "/metrics").await?;
             let awaited = ["saltern_peer_round_trip_p99_seconds{", "saltern_backup_age_seconds "];
             if awaited.iter().all(|name| text.contains(name)) {
                 return anyhow::Ok(text);
@@ -121,14 +131,14 @@ async fn metrics(world: &World) -> anyhow::Result<String> {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, measured).await.context("something was not measured")?
+    tokio::time::timeout(WAIT_TIMEOUT, measured).await.context("something was not measured")?
 }
 
 /// Returns the body of an HTTP GET of `path` from the first master.
-async fn read(world: &World, path: &str) -> anyhow::Result<String> {
+async fn get_text(world: &RealCluster, path: &str) -> anyhow::Result<String> {
     let reply = world.cluster.client(0).download(path).await?;
     let bytes = reply
-        .bytes(METRICS_BYTES_MAX, PATIENCE)
+        .bytes(METRICS_BYTES_MAX, WAIT_TIMEOUT)
         .await
         .map_err(|error| anyhow::anyhow!("{error:?}"))?;
     Ok(String::from_utf8(bytes.to_vec())?)
@@ -137,7 +147,7 @@ async fn read(world: &World, path: &str) -> anyhow::Result<String> {
 /// Checks that every log line of a master and a minion is a JSON object with a timestamp, a level
 /// and a message. The line about an election must have the term, and a line of the minion must have
 /// the job id `jid`.
-fn logs_are_objects(world: &World, jid: &str) -> anyhow::Result<()> {
+fn logs_are_structured_json(world: &RealCluster, jid: &str) -> anyhow::Result<()> {
     let fleet = &world.cluster.fleet;
     let read = |dir: &Path| -> anyhow::Result<Vec<Value>> {
         let text = std::fs::read_to_string(dir.join("log"))?;
@@ -171,7 +181,7 @@ fn logs_are_objects(world: &World, jid: &str) -> anyhow::Result<()> {
 
 /// Checks that both the master and the minion notify systemd of their readiness, their status and
 /// their shutdown, and send repeated watchdog pings.
-async fn systemd_hears(world: &mut World) -> anyhow::Result<()> {
+async fn systemd_is_notified(world: &mut RealCluster) -> anyhow::Result<()> {
     let dirs =
         [world.cluster.fleet.masters[0].dir.clone(), world.cluster.fleet.minions[0].dir.clone()];
     let mut sockets = Vec::new();
@@ -191,17 +201,23 @@ async fn systemd_hears(world: &mut World) -> anyhow::Result<()> {
     let minion = fleet.minions[0].process.take().context("it runs")?;
     for mut process in [master, minion] {
         process.terminate();
-        ensure!(process.wait(PATIENCE).await.is_some(), "it did not end: {}", process.said());
+        ensure!(
+            process.wait(WAIT_TIMEOUT).await.is_some(),
+            "it did not end: {}",
+            process.read_log()
+        );
     }
 
     fleet.start_master(0)?;
     fleet.start_minion(0)?;
     let startup_messages = ["READY=1", "WATCHDOG=1", "WATCHDOG=1", "WATCHDOG=1"];
-    hear(&sockets[0], &startup_messages, &["leads in term", "follows master"])
+    expect_notifications(&sockets[0], &startup_messages, &["leads in term", "follows master"])
         .await
         .context("the master")?;
-    hear(&sockets[1], &startup_messages, &["works through master-"]).await.context("the minion")?;
-    a_freeze_is_borne(world, &sockets[0]).await.context("a drill")?;
+    expect_notifications(&sockets[1], &startup_messages, &["works through master-"])
+        .await
+        .context("the minion")?;
+    a_freeze_extends_the_watchdog(world, &sockets[0]).await.context("a drill")?;
 
     // Both announce their shutdown.
     let fleet = &world.cluster.fleet;
@@ -209,13 +225,16 @@ async fn systemd_hears(world: &mut World) -> anyhow::Result<()> {
         process.as_ref().context("it runs")?.terminate();
     }
 
-    hear(&sockets[0], &["STOPPING=1"], &[]).await.context("the master")?;
-    hear(&sockets[1], &["STOPPING=1"], &[]).await.context("the minion")
+    expect_notifications(&sockets[0], &["STOPPING=1"], &[]).await.context("the master")?;
+    expect_notifications(&sockets[1], &["STOPPING=1"], &[]).await.context("the minion")
 }
 
 /// Checks that a master extends its systemd watchdog timeout by the length of a drill's freeze
 /// beforehand, and restores the timeout afterwards.
-async fn a_freeze_is_borne(world: &World, socket: &UnixDatagram) -> anyhow::Result<()> {
+async fn a_freeze_extends_the_watchdog(
+    world: &RealCluster,
+    socket: &UnixDatagram,
+) -> anyhow::Result<()> {
     let mut client = world.cluster.client(0);
     client.put::<_, Value>("/v1/config/drills_allowed", &serde_json::json!(true)).await?;
     let begin =
@@ -224,12 +243,21 @@ async fn a_freeze_is_borne(world: &World, socket: &UnixDatagram) -> anyhow::Resu
     let fault = Fault::Freeze { duration_ms: 1_500 };
     let inject = DrillRequest::Inject { drill: "d".into(), fault, duration_ms: 1_500 };
     client.post::<_, DrillView>("/v1/drill", &inject).await?;
-    hear(socket, &["WATCHDOG_USEC=2500000", "WATCHDOG_USEC=1000000", "WATCHDOG=1"], &[]).await
+    expect_notifications(
+        socket,
+        &["WATCHDOG_USEC=2500000", "WATCHDOG_USEC=1000000", "WATCHDOG=1"],
+        &[],
+    )
+    .await
 }
 
 /// Reads systemd notifications from `socket` until all `expected` lines have arrived in that order.
 /// Unless `statuses` is empty, also waits for a `STATUS=` line that contains one of them.
-async fn hear(socket: &UnixDatagram, expected: &[&str], statuses: &[&str]) -> anyhow::Result<()> {
+async fn expect_notifications(
+    socket: &UnixDatagram,
+    expected: &[&str],
+    statuses: &[&str],
+) -> anyhow::Result<()> {
     let mut received = Vec::new();
     let mut remaining = expected.iter().peekable();
     let mut status_seen = statuses.is_empty();
@@ -247,7 +275,7 @@ async fn hear(socket: &UnixDatagram, expected: &[&str], statuses: &[&str]) -> an
         anyhow::Ok(())
     };
 
-    match tokio::time::timeout(PATIENCE, listen).await {
+    match tokio::time::timeout(WAIT_TIMEOUT, listen).await {
         Ok(result) => result,
         Err(_) => {
             anyhow::bail!("{expected:?} and one of {statuses:?} were not said, but {received:?}")

@@ -4,10 +4,10 @@
 //! continues alone with every entry that it held, and the minions reconnect. A lost master that
 //! returns is refused.
 
-use crate::support::backup_steps::{Writer, job_of, master_command};
+use crate::support::backup_steps::{WriteLoad, master_command, shell_job};
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::faults::FAULTS;
-use saltern_jepsen::real::{SETTLE, World, said};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
 use saltern_wire::api::{ClusterStatus, KeyView};
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// The fault points at which `recover apply` is made to crash: once before it starts to write, and
 /// before and after each of its two writes.
-const DIES_AT: [&str; 5] = [
+const CRASH_POINTS: [&str; 5] = [
     "log.append.before=abort@1",
     "log.sync.after=abort@1",
     "log.sync.before=abort@2",
@@ -27,20 +27,20 @@ const DIES_AT: [&str; 5] = [
 
 /// Extracts the machine-readable report from the output of `recover plan`. Returns the report as
 /// text and as parsed JSON.
-fn report_of(plan: &str) -> anyhow::Result<(String, Value)> {
+fn parse_report(plan: &str) -> anyhow::Result<(String, Value)> {
     let line =
         plan.lines().find_map(|line| line.strip_prefix("report ")).context("there is a report")?;
     Ok((line.to_owned(), serde_json::from_str(line)?))
 }
 
 /// Copies a directory recursively.
-fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
+fn copy_dir(from: &Path, to: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
         let target = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
-            copy(&entry.path(), &target)?
+            copy_dir(&entry.path(), &target)?
         } else {
             _ = std::fs::copy(entry.path(), target)?
         }
@@ -50,24 +50,24 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
 
 /// Returns the arguments of `saltern-master recover apply` for the cluster with id `cluster`,
 /// including those that supply the root key.
-fn apply_words(world: &World, cluster: &str) -> Vec<String> {
+fn apply_arguments(world: &RealCluster, cluster: &str) -> Vec<String> {
     let arguments = ["recover", "apply", "--confirm", cluster].map(str::to_owned);
-    arguments.into_iter().chain(world.cluster.fleet.root_key()).collect()
+    arguments.into_iter().chain(world.cluster.fleet.root_key_arguments()).collect()
 }
 
 /// Checks that `recover apply` can be repeated with the same result after it has crashed at the
 /// fault point `spec`. Works on a copy of the survivor's data directory.
-fn dies_and_is_repeated(
-    world: &World,
+fn check_apply_survives_crash(
+    world: &RealCluster,
     survivor: usize,
     spec: &str,
     cluster: &str,
 ) -> anyhow::Result<()> {
     let data = world.cluster.fleet.masters[survivor].data();
     let twin = data.with_file_name("twin");
-    copy(&data, &twin)?;
+    copy_dir(&data, &twin)?;
     let dir = twin.display().to_string();
-    let mut apply = apply_words(world, cluster);
+    let mut apply = apply_arguments(world, cluster);
     apply.extend(["--data-dir".into(), dir.clone()]);
     let apply: Vec<&str> = apply.iter().map(String::as_str).collect();
 
@@ -79,17 +79,17 @@ fn dies_and_is_repeated(
         .arg(world.cluster.fleet.masters[survivor].config())
         .env(FAULTS, spec);
     let died = dying.output()?;
-    ensure!(died.status.code().is_none(), "{spec}: it did not die: {}", said(&died));
+    ensure!(died.status.code().is_none(), "{spec}: it did not die: {}", describe_output(&died));
 
     // The directory must still be consistent, and a second attempt must succeed.
     let checked = master_command(world, survivor, &["check", "--data-dir", &dir])?;
-    ensure!(checked.status.success(), "{spec}: {}", said(&checked));
+    ensure!(checked.status.success(), "{spec}: {}", describe_output(&checked));
     let again = master_command(world, survivor, &apply)?;
-    ensure!(again.status.success(), "{spec}: {}", said(&again));
+    ensure!(again.status.success(), "{spec}: {}", describe_output(&again));
     ensure!(
         String::from_utf8_lossy(&again.stdout).contains("generation 2"),
         "{spec}: {}",
-        said(&again)
+        describe_output(&again)
     );
     Ok(std::fs::remove_dir_all(&twin)?)
 }
@@ -97,8 +97,8 @@ fn dies_and_is_repeated(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() -> anyhow::Result<()>
 {
-    let mut world = World::calm(3, 2).await?;
-    let writer = Writer::start(&world, &[0, 1, 2]);
+    let mut world = RealCluster::start_with_slow_elections(3, 2).await?;
+    let writer = WriteLoad::start(&world, &[0, 1, 2]);
     writer.wait_for(30).await?;
     let acknowledged = writer.stop().await?;
     let survivor = world.leader(0).await?;
@@ -109,7 +109,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     // outcome.
     for number in &lost {
         let process = world.cluster.fleet.masters[*number].process.as_ref().context("it runs")?;
-        ensure!(process.freeze_whole(SETTLE).await, "it does not stop");
+        ensure!(process.freeze_and_wait(SETTLE_TIMEOUT).await, "it does not stop");
     }
 
     let last = serde_json::json!(99_999);
@@ -130,14 +130,14 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     // `recover plan` is refused while the master runs. Once the master is stopped, the plan lists
     // the entries that it holds, those that recovery brings back, and what it cannot know.
     let running = master_command(&world, survivor, &["recover", "plan"])?;
-    ensure!(running.status.code() == Some(75), "{}", said(&running));
+    ensure!(running.status.code() == Some(75), "{}", describe_output(&running));
 
     world.kill_master(survivor)?;
     let planned = master_command(&world, survivor, &["recover", "plan"])?;
-    ensure!(planned.status.success(), "{}", said(&planned));
+    ensure!(planned.status.success(), "{}", describe_output(&planned));
 
     let plan = String::from_utf8(planned.stdout)?;
-    let (line, report) = report_of(&plan)?;
+    let (line, report) = parse_report(&plan)?;
     let last_index = report["last"].as_u64().context("last")?;
     let committed = report["committed"].as_u64().context("committed")?;
     ensure!(last_index > committed, "the unanswered write is on its disk: {report}");
@@ -164,36 +164,44 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     other["last"] = (last_index - 1).into();
     let both =
         master_command(&world, survivor, &["recover", "plan", "--report", &other.to_string()])?;
-    ensure!(String::from_utf8_lossy(&both.stdout).contains("not needed"), "{} {line}", said(&both));
+    ensure!(
+        String::from_utf8_lossy(&both.stdout).contains("not needed"),
+        "{} {line}",
+        describe_output(&both)
+    );
 
     // `recover apply` requires the right cluster id. It is safe to kill at any time and to repeat.
     let cluster = report["cluster"].as_str().context("its id")?.to_owned();
     let apply = |cluster: &str| {
-        let arguments = apply_words(&world, cluster);
+        let arguments = apply_arguments(&world, cluster);
         master_command(&world, survivor, &arguments.iter().map(String::as_str).collect::<Vec<_>>())
     };
     let wrong = apply(&"0".repeat(cluster.len()))?;
-    ensure!(wrong.status.code() == Some(64) && said(&wrong).contains(&cluster), "{}", said(&wrong));
-    for spec in DIES_AT {
-        dies_and_is_repeated(&world, survivor, spec, &cluster)?;
+    ensure!(
+        wrong.status.code() == Some(64) && describe_output(&wrong).contains(&cluster),
+        "{}",
+        describe_output(&wrong)
+    );
+    for spec in CRASH_POINTS {
+        check_apply_survives_crash(&world, survivor, spec, &cluster)?;
     }
 
     let applied = apply(&cluster)?;
-    ensure!(applied.status.code() == Some(0), "{}", said(&applied));
+    ensure!(applied.status.code() == Some(0), "{}", describe_output(&applied));
     let again = apply(&cluster)?;
     ensure!(
-        again.status.code() == Some(64) && said(&again).contains("the only voter"),
+        again.status.code() == Some(64) && describe_output(&again).contains("the only voter"),
         "{}",
-        said(&again)
+        describe_output(&again)
     );
 
     let checked = master_command(&world, survivor, &["check"])?;
-    ensure!(checked.status.success(), "{}", said(&checked));
+    ensure!(checked.status.success(), "{}", describe_output(&checked));
 
     // The survivor serves every entry that it held, including the unacknowledged write, and the
     // minions reconnect.
     world.start_master(survivor)?;
-    let status = world.cluster.wait_for_serving(survivor, SETTLE).await?;
+    let status = world.cluster.wait_for_serving(survivor, SETTLE_TIMEOUT).await?;
     ensure!(status.master_list == (2, 1) && status.members.len() == 1, "{status:?}");
     ensure!(
         status.cluster.to_string() == cluster
@@ -204,7 +212,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     let settings = client.get::<Value>("/v1/config", "").await?.value;
     ensure!(settings["job_ttl_ms"] == last, "the unacknowledged write is gone: {settings}");
     for write in &acknowledged.jobs {
-        jobs::look_up(&mut client, write.what)
+        jobs::look_up(&mut client, write.value)
             .await
             .with_context(|| format!("{write:?} is lost"))?;
     }
@@ -212,10 +220,10 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     let after = client.get::<Vec<KeyView>>("/v1/keys", "").await?.value;
     ensure!(after == keys, "{after:?}");
     world.cluster.wait_for_connected(survivor, 2).await?;
-    let view = jobs::run(&mut client, &jobs::for_all("test.ping", &[]), SETTLE).await?;
+    let view = jobs::run(&mut client, &jobs::for_all("test.ping", &[]), SETTLE_TIMEOUT).await?;
     ensure!(view.returns.len() == 2, "{view:?}");
 
-    returns_in_vain(&mut world, survivor, &lost).await?;
+    check_lost_masters_are_refused(&mut world, survivor, &lost).await?;
 
     // New masters can join, and get new ids.
     let known =
@@ -242,17 +250,21 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
 /// A lost master cannot rejoin under its old name. Even if the lost masters form a majority of the
 /// old cluster, minions that have connected to the survivor do not obey them. They exit as soon as
 /// they reach the survivor.
-async fn returns_in_vain(world: &mut World, survivor: usize, lost: &[usize]) -> anyhow::Result<()> {
+async fn check_lost_masters_are_refused(
+    world: &mut RealCluster,
+    survivor: usize,
+    lost: &[usize],
+) -> anyhow::Result<()> {
     for number in lost {
         let data = world.cluster.fleet.masters[*number].data();
-        copy(&data.with_file_name("returns"), &data)?;
+        copy_dir(&data.with_file_name("returns"), &data)?;
     }
 
     let rejoined = master_command(world, lost[0], &["rejoin", "--force"])?;
-    ensure!(!rejoined.status.success(), "{}", said(&rejoined));
+    ensure!(!rejoined.status.success(), "{}", describe_output(&rejoined));
     let data = world.cluster.fleet.masters[lost[0]].data();
     std::fs::remove_dir_all(&data)?;
-    copy(&data.with_file_name("returns"), &data)?;
+    copy_dir(&data.with_file_name("returns"), &data)?;
 
     // Freeze the survivor, so that no master informs the lost ones that they are outdated. Only the
     // minions know of the newer generation then.
@@ -263,12 +275,12 @@ async fn returns_in_vain(world: &mut World, survivor: usize, lost: &[usize]) -> 
 
     world
         .cluster
-        .wait_for_serving(lost[0], SETTLE)
+        .wait_for_serving(lost[0], SETTLE_TIMEOUT)
         .await
         .context("the lost ones are a quorum of the past")?;
     let mark = world.dir.path().join("mark");
-    let command = job_of("*", &format!("echo ran >> {}", mark.display()), 1_000);
-    let view = jobs::run(&mut world.cluster.client(lost[0]), &command, SETTLE).await?;
+    let command = shell_job("*", &format!("echo ran >> {}", mark.display()), 1_000);
+    let view = jobs::run(&mut world.cluster.client(lost[0]), &command, SETTLE_TIMEOUT).await?;
     ensure!(
         view.returns.is_empty() && view.missing.len() == 2,
         "minions obeyed lost masters: {view:?}"
@@ -282,8 +294,8 @@ async fn returns_in_vain(world: &mut World, survivor: usize, lost: &[usize]) -> 
     for number in lost {
         let process =
             world.cluster.fleet.masters[*number].process.as_mut().context("it was started")?;
-        let ending = process.wait(SETTLE).await.context("a lost master goes on")?;
-        ensure!(ending.status.code() == Some(77), "{:?}: {:?}", ending.status, ending.said);
+        let ending = process.wait(SETTLE_TIMEOUT).await.context("a lost master goes on")?;
+        ensure!(ending.status.code() == Some(77), "{:?}: {:?}", ending.status, ending.last_lines);
         world.cluster.fleet.masters[*number].process = None;
     }
 
@@ -294,9 +306,12 @@ async fn returns_in_vain(world: &mut World, survivor: usize, lost: &[usize]) -> 
         std::fs::remove_dir_all(world.cluster.fleet.masters[*number].data())?;
     }
 
-    let view =
-        jobs::run(&mut world.cluster.client(survivor), &jobs::for_all("test.ping", &[]), SETTLE)
-            .await?;
+    let view = jobs::run(
+        &mut world.cluster.client(survivor),
+        &jobs::for_all("test.ping", &[]),
+        SETTLE_TIMEOUT,
+    )
+    .await?;
     ensure!(view.returns.len() == 2, "{view:?}");
     Ok(())
 }

@@ -2,13 +2,17 @@
 
 use crate::support::shell::Shell;
 use anyhow::Context;
-use saltern_jepsen::real::{CALM, Wish, World};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS};
 use saltern_lab::fleet::process::Process;
 use std::fs;
 use std::path::Path;
 
 /// Restarts master `number` with one more line in its configuration.
-fn add_line(world: &mut World, number: usize, line: &str) -> anyhow::Result<()> {
+fn restart_with_config_line(
+    world: &mut RealCluster,
+    number: usize,
+    line: &str,
+) -> anyhow::Result<()> {
     world.kill_master(number)?;
     let path = world.cluster.fleet.masters[number].config();
     fs::write(&path, fs::read_to_string(&path)? + line + "\n")?;
@@ -18,12 +22,12 @@ fn add_line(world: &mut World, number: usize, line: &str) -> anyhow::Result<()> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn directories_of_a_lost_master_are_reported_until_another_master_takes_them_over()
 -> anyhow::Result<()> {
-    let mut world = World::calm(3, 0).await?;
+    let mut world = RealCluster::start_with_slow_elections(3, 0).await?;
     let shell = Shell::of(&world)?;
     let file_roots = format!("file_roots: {{base: [{}/salt]}}", world.dir.path().display());
     shell.run("mkdir $LAB/salt && echo first > $LAB/salt/motd")?;
-    add_line(&mut world, 2, &file_roots)?;
-    shell.until("saltern files show motd | grep first")?;
+    restart_with_config_line(&mut world, 2, &file_roots)?;
+    shell.retry("saltern files show motd | grep first")?;
 
     world.kill_master(2)?;
     shell.run("echo second > $LAB/salt/motd")?;
@@ -31,24 +35,28 @@ async fn directories_of_a_lost_master_are_reported_until_another_master_takes_th
     // While master-3 is down, the commands report that edits are not published.
     let offline =
         "file_roots of base: edits are not published, because the master master-3 does not answer";
-    shell.until("saltern doctor --no-local | grep 'members of master-3: it does not answer'")?;
-    shell.says("saltern doctor --no-local", 1, &[offline, "saltern cluster remove master-3"])?;
+    shell.retry("saltern doctor --no-local | grep 'members of master-3: it does not answer'")?;
+    shell.check_output(
+        "saltern doctor --no-local",
+        1,
+        &[offline, "saltern cluster remove master-3"],
+    )?;
     shell
-        .until(&format!("! saltern files update 2> $LAB/errors && grep '{offline}' $LAB/errors"))?;
+        .retry(&format!("! saltern files update 2> $LAB/errors && grep '{offline}' $LAB/errors"))?;
 
-    shell.until("saltern cluster remove master-3 --yes")?;
-    shell.until("saltern doctor --no-local | grep 'master-3 is no longer in the cluster'")?;
+    shell.retry("saltern cluster remove master-3 --yes")?;
+    shell.retry("saltern doctor --no-local | grep 'master-3 is no longer in the cluster'")?;
 
     // Configuring the directory on another master publishes the edit.
-    add_line(&mut world, 1, &file_roots)?;
-    shell.until("saltern files show motd | grep second")?;
-    shell.until("saltern files update")?;
+    restart_with_config_line(&mut world, 1, &file_roots)?;
+    shell.retry("saltern files show motd | grep second")?;
+    shell.retry("saltern files update")?;
     Ok(())
 }
 
 /// Starts Prometheus on `address` with the shipped configuration, changing only the scrape targets
 /// and the interval.
-fn start_prometheus(world: &World, shell: &Shell, address: &str) -> anyhow::Result<Process> {
+fn start_prometheus(world: &RealCluster, shell: &Shell, address: &str) -> anyhow::Result<Process> {
     let lab = world.dir.path();
     let fleet = &world.cluster.fleet;
     let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/deploy/prometheus");
@@ -67,7 +75,7 @@ fn start_prometheus(world: &World, shell: &Shell, address: &str) -> anyhow::Resu
     }
 
     fs::copy(fleet.masters[0].data().join("ca.pem"), lab.join("saltern-ca.pem"))?;
-    shell.until("saltern token create prometheus --role viewer > $LAB/saltern.token")?;
+    shell.retry("saltern token create prometheus --role viewer > $LAB/saltern.token")?;
 
     let arguments = [
         format!("--config.file={}/scrape.yaml", lab.display()),
@@ -82,16 +90,19 @@ fn start_prometheus(world: &World, shell: &Shell, address: &str) -> anyhow::Resu
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn prometheus_with_the_shipped_configuration_scrapes_a_master_that_got_a_new_id()
 -> anyhow::Result<()> {
-    let mut world =
-        World::masters_of(Wish { masters: 3, master_extra: CALM.into(), ..Wish::default() })
-            .await?;
+    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 3,
+        master_extra: SLOW_ELECTIONS.into(),
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let shell = Shell::of(&world)?;
 
     // Give the third master a new id by rejoining it.
     world.kill_master(2)?;
     let program = world.cluster.fleet.binaries().master.clone();
     let config = world.cluster.fleet.masters[2].config();
-    shell.until(&format!("{} rejoin --force -c {}", program.display(), config.display()))?;
+    shell.retry(&format!("{} rejoin --force -c {}", program.display(), config.display()))?;
     world.start_master(2)?;
     world.cluster.wait_for_voters(3).await?;
 
@@ -102,6 +113,6 @@ async fn prometheus_with_the_shipped_configuration_scrapes_a_master_that_got_a_n
         "curl -sS --noproxy '*' http://{address}/api/v1/query --data-urlencode \
          'query=sum(up{{job=\"saltern\"}})'"
     );
-    shell.until(&format!("{query} | grep -F '\"3\"]'"))?;
+    shell.retry(&format!("{query} | grep -F '\"3\"]'"))?;
     Ok(())
 }

@@ -6,12 +6,14 @@
 //! real processes, whose jobs record each start on disk.
 
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{SETTLE, Wish, World, assert_exact, said};
+use saltern_jepsen::real::{
+    RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact, describe_output,
+};
 use saltern_lab::fleet::burst::Burst;
 use saltern_lab::fleet::jobs;
 use saltern_lab::fleet::swarm::{Swarm, SwarmPlan};
 use saltern_pubsub::clock::SystemClock;
-use saltern_wire::api::{ClusterStatus, MinionList, Presence, Submitted};
+use saltern_wire::api::{ClusterStatus, MinionList, Presence, SubmittedJob};
 use saltern_wire::io::Clock;
 use std::path::PathBuf;
 use std::process::{Command, Output};
@@ -20,42 +22,49 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// The number of simulated minions.
-const SWARM: usize = 60;
+const SWARM_MINIONS: usize = 60;
 
 /// The number of minions that are real processes.
-const REAL: usize = 3;
+const REAL_MINIONS: usize = 3;
 
 /// The pause between two jobs of a stream. One job is always in progress at this rate, and a debug
 /// build on two cores keeps up.
-const EVERY: Duration = Duration::from_secs(1);
+const JOB_INTERVAL: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_master_is_restarted_in_turn_and_no_job_of_a_constant_stream_notices()
--> anyhow::Result<()> {
+async fn a_rolling_restart_disturbs_no_job_of_a_constant_stream() -> anyhow::Result<()> {
     let minion_extra = "standby_delay_ms_max: 1000\n".to_owned();
-    let wish =
-        Wish { masters: 3, minions: REAL, minion_extra: minion_extra.clone(), ..Wish::default() };
-    let mut world = World::of(wish).await?;
-    let mut swarm = attach(&world, minion_extra).await?;
+    let wish = RealClusterOptions {
+        masters: 3,
+        minions: REAL_MINIONS,
+        minion_extra: minion_extra.clone(),
+        ..RealClusterOptions::default()
+    };
+    let mut world = RealCluster::start_with(wish).await?;
+    let mut swarm = start_swarm(&world, minion_extra).await?;
 
     // Start two streams of jobs: one for all minions, and one for the real minions.
     let stop = CancellationToken::new();
-    let stream = tokio::spawn(stream(world.cluster.client_of(&[0, 1, 2]), stop.clone()));
+    let stream =
+        tokio::spawn(submit_until_stopped(world.cluster.client_of(&[0, 1, 2]), stop.clone()));
     let real_jobs = Burst::new(&world.dir.path().join("rolling"), 0.3)?;
-    let real_stream =
-        tokio::spawn(mark(real_jobs, world.cluster.client_of(&[1, 2, 0]), stop.clone()));
+    let real_stream = tokio::spawn(submit_for_real_minions(
+        real_jobs,
+        world.cluster.client_of(&[1, 2, 0]),
+        stop.clone(),
+    ));
     let lost_before = swarm.figures().await?.lost;
 
     let clock = SystemClock::new();
     for number in 0..3 {
-        let took = restart(&mut world, number, &clock)
+        let took = drain_and_restart(&mut world, number, &clock)
             .await
             .with_context(|| format!("master {}", number + 1))?;
         println!("master {} drained and ended within {:.1} s", number + 1, took.as_secs_f64());
     }
 
     // Let a few more jobs run with all masters up.
-    tokio::time::sleep(4 * EVERY).await;
+    tokio::time::sleep(4 * JOB_INTERVAL).await;
     stop.cancel();
     let submitted = stream.await??;
     let real_jobs = real_stream.await??;
@@ -66,20 +75,20 @@ async fn every_master_is_restarted_in_turn_and_no_job_of_a_constant_stream_notic
     );
     ensure!(submitted.len() >= 6 && real_jobs.submitted.len() >= 6, "there was no stream");
 
-    settle(&world, &mut swarm, &submitted).await?;
+    check_jobs_ran_once(&world, &mut swarm, &submitted).await?;
     let figures = swarm.figures().await?;
 
     // A draining master hands its minions over, so they should never be without a master. The count
     // is printed but not checked.
     println!(
-        "{} times a minion of {SWARM} was without a master; {} dials",
+        "{} times a minion of {SWARM_MINIONS} was without a master; {} dials",
         figures.lost - lost_before,
         figures.attempts
     );
 
     // Each job of the real minions ran exactly once and succeeded.
     let tally = world.settle(&real_jobs, &[0, 1, 2]).await?;
-    assert_exact(&tally, real_jobs.submitted.len() * REAL, "a rolling restart");
+    assert_exact(&tally, real_jobs.submitted.len() * REAL_MINIONS, "a rolling restart");
     ensure!(tally.interrupted == 0, "{} jobs were interrupted", tally.interrupted);
 
     let failed: Vec<_> = tally
@@ -96,12 +105,12 @@ async fn every_master_is_restarted_in_turn_and_no_job_of_a_constant_stream_notic
 
 /// Starts the swarm with the additional minion settings `extra`, accepts its keys, and waits until
 /// every simulated minion is ready and has a standby session.
-async fn attach(world: &World, extra: String) -> anyhow::Result<Swarm> {
+async fn start_swarm(world: &RealCluster, extra: String) -> anyhow::Result<Swarm> {
     let fleet = &world.cluster.fleet;
     let session = fleet.ports().session;
     let mut swarm = Swarm::start(&SwarmPlan {
         program: fleet.binaries().swarm.clone(),
-        count: SWARM,
+        count: SWARM_MINIONS,
         workers: None,
         dir: world.dir.path().join("swarm"),
         masters: fleet
@@ -111,37 +120,39 @@ async fn attach(world: &World, extra: String) -> anyhow::Result<Swarm> {
             .collect(),
         ca_fingerprint: world.cluster.ca_fingerprint.clone(),
         extra,
-        per_second: SWARM,
+        per_second: SWARM_MINIONS,
     })?;
 
-    swarm.wait("every key to be pending", SETTLE, |figures| figures.pending == SWARM).await?;
+    swarm
+        .wait("every key to be pending", SETTLE_TIMEOUT, |figures| figures.pending == SWARM_MINIONS)
+        .await?;
     world.cluster.accept_all(0).await?;
-    let all_ready = |figures: &saltern_wire::testing::swarm::Figures| {
-        figures.ready == SWARM && figures.standby == SWARM
+    let all_ready = |figures: &saltern_wire::testing::swarm::SwarmStats| {
+        figures.ready == SWARM_MINIONS && figures.standby == SWARM_MINIONS
     };
-    swarm.wait("every minion to work, with a second session", SETTLE, all_ready).await?;
+    swarm.wait("every minion to work, with a second session", SETTLE_TIMEOUT, all_ready).await?;
     Ok(swarm)
 }
 
 /// Submits jobs for all minions until `stop` is cancelled, and returns them. Fails if any
 /// submission fails, because the client already tries every master by itself.
-async fn stream(
+async fn submit_until_stopped(
     mut client: saltern_client::Client,
     stop: CancellationToken,
-) -> anyhow::Result<Vec<Submitted>> {
+) -> anyhow::Result<Vec<SubmittedJob>> {
     let mut submitted = Vec::new();
     while !stop.is_cancelled() {
         let sleep = jobs::for_all("test.sleep", &[serde_json::json!(0.2)]);
         let taken = jobs::submit(&mut client, &sleep).await;
         submitted.push(taken.with_context(|| format!("job {} of the stream", submitted.len()))?);
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(JOB_INTERVAL).await;
     }
     Ok(submitted)
 }
 
 /// Submits jobs for the real minions until `stop` is cancelled, and returns the burst. These jobs
 /// record their starts on disk.
-async fn mark(
+async fn submit_for_real_minions(
     mut burst: Burst,
     mut client: saltern_client::Client,
     stop: CancellationToken,
@@ -149,23 +160,23 @@ async fn mark(
     while !stop.is_cancelled() {
         let taken = burst.submit_for(&mut client, "minion-[1-3]").await;
         taken.with_context(|| format!("job {} for real minions", burst.submitted.len()))?;
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(JOB_INTERVAL).await;
     }
     Ok(burst)
 }
 
 /// Drains, stops, starts and undrains the master with index `number`. Returns the time from the
 /// start of the drain until the master had exited.
-async fn restart(
-    world: &mut World,
+async fn drain_and_restart(
+    world: &mut RealCluster,
     number: usize,
     clock: &SystemClock,
 ) -> anyhow::Result<Duration> {
     let others = [(number + 1) % 3, (number + 2) % 3];
     let name = world.cluster.fleet.masters[number].name.clone();
     let began = clock.monotonic();
-    let drained = cli(world, &others, &["cluster", "drain", &name, "--yes"]).await?;
-    ensure!(drained.status.code() == Some(0), "{}", said(&drained));
+    let drained = run_cli(world, &others, &["cluster", "drain", &name, "--yes"]).await?;
+    ensure!(drained.status.code() == Some(0), "{}", describe_output(&drained));
 
     // Stop the master only after all of its minions have moved.
     let all_moved = |list: &MinionList| {
@@ -178,15 +189,20 @@ async fn restart(
     world.cluster.wait(others[0], "every minion to be elsewhere", "/v1/minions", all_moved).await?;
     let process = world.cluster.fleet.masters[number].process.as_mut().context("it runs")?;
     process.terminate();
-    let ending = process.wait(SETTLE).await.context("it does not end")?;
-    ensure!(ending.status.code() == Some(0), "{:?}: {}", ending.status, ending.said.join("\n"));
+    let ending = process.wait(SETTLE_TIMEOUT).await.context("it does not end")?;
+    ensure!(
+        ending.status.code() == Some(0),
+        "{:?}: {}",
+        ending.status,
+        ending.last_lines.join("\n")
+    );
 
     let took = clock.monotonic().saturating_sub(began);
     world.cluster.fleet.masters[number].process = None;
     world.start_master(number)?;
-    world.cluster.wait_for_serving(number, SETTLE).await?;
-    let undrained = cli(world, &others, &["cluster", "undrain", &name, "--yes"]).await?;
-    ensure!(undrained.status.code() == Some(0), "{}", said(&undrained));
+    world.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
+    let undrained = run_cli(world, &others, &["cluster", "undrain", &name, "--yes"]).await?;
+    ensure!(undrained.status.code() == Some(0), "{}", describe_output(&undrained));
 
     // The next master may be stopped only when the cluster can tolerate a failure again.
     let caught_up = |status: &ClusterStatus| {
@@ -203,7 +219,11 @@ async fn restart(
 
 /// Runs `saltern` against the given masters on a blocking thread, so that the streams of jobs
 /// continue meanwhile.
-async fn cli(world: &World, masters: &[usize], arguments: &[&str]) -> anyhow::Result<Output> {
+async fn run_cli(
+    world: &RealCluster,
+    masters: &[usize],
+    arguments: &[&str],
+) -> anyhow::Result<Output> {
     let sockets = masters.iter().map(|number| world.cluster.fleet.masters[*number].socket());
     let servers: Vec<String> =
         sockets.map(|socket| format!("unix://{}", socket.display())).collect();
@@ -221,14 +241,19 @@ async fn cli(world: &World, masters: &[usize], arguments: &[&str]) -> anyhow::Re
 
 /// Checks that every minion ran each submitted job exactly once and successfully, and that all
 /// masters hold the same returns.
-async fn settle(world: &World, swarm: &mut Swarm, submitted: &[Submitted]) -> anyhow::Result<()> {
+async fn check_jobs_ran_once(
+    world: &RealCluster,
+    swarm: &mut Swarm,
+    submitted: &[SubmittedJob],
+) -> anyhow::Result<()> {
     for job in submitted {
         let mut first = None;
         for number in 0..3 {
-            let view = jobs::wait(&mut world.cluster.client(number), job.jid, SETTLE).await?;
+            let view =
+                jobs::wait(&mut world.cluster.client(number), job.jid, SETTLE_TIMEOUT).await?;
             let missing: Vec<_> = view.missing.iter().take(3).collect();
             ensure!(
-                view.returns.len() == SWARM + REAL && missing.is_empty(),
+                view.returns.len() == SWARM_MINIONS + REAL_MINIONS && missing.is_empty(),
                 "{}: {missing:?}",
                 job.jid
             );
@@ -243,11 +268,11 @@ async fn settle(world: &World, swarm: &mut Swarm, submitted: &[Submitted]) -> an
     }
 
     // The swarm's own counters show whether any job started twice.
-    let committed = |figures: &saltern_wire::testing::swarm::Figures| figures.waiting == 0;
-    let figures = swarm.wait("every outcome to be committed", SETTLE, committed).await?;
+    let committed = |figures: &saltern_wire::testing::swarm::SwarmStats| figures.waiting == 0;
+    let figures = swarm.wait("every outcome to be committed", SETTLE_TIMEOUT, committed).await?;
     ensure!(figures.doubled == 0, "{} jobs began twice on a minion", figures.doubled);
 
-    let expected_starts = (submitted.len() * SWARM) as u64;
+    let expected_starts = (submitted.len() * SWARM_MINIONS) as u64;
     ensure!(figures.jobs == expected_starts, "{} starts of {expected_starts}", figures.jobs);
     Ok(())
 }

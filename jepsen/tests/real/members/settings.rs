@@ -4,10 +4,15 @@
 use crate::support::namespace;
 use crate::support::shell::Shell;
 use anyhow::ensure;
-use saltern_jepsen::real::{CALM, Wish, World, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS, eventually};
 
 /// Kills master `number`, replaces `old` by `new` in its configuration, and starts it again.
-fn restart_with(world: &mut World, number: usize, old: &str, new: &str) -> anyhow::Result<()> {
+fn restart_with(
+    world: &mut RealCluster,
+    number: usize,
+    old: &str,
+    new: &str,
+) -> anyhow::Result<()> {
     world.kill_master(number)?;
 
     let path = world.cluster.fleet.masters[number].config();
@@ -19,10 +24,10 @@ fn restart_with(world: &mut World, number: usize, old: &str, new: &str) -> anyho
 }
 
 /// Waits until the log that master `number` has written since its last start contains `text`.
-async fn wait_for_log(world: &World, number: usize, text: &str) -> anyhow::Result<()> {
+async fn wait_for_log(world: &RealCluster, number: usize, text: &str) -> anyhow::Result<()> {
     eventually(async || {
         let process = world.cluster.fleet.masters[number].process.as_ref();
-        let log = process.map(|process| process.said()).unwrap_or_default();
+        let log = process.map(|process| process.read_log()).unwrap_or_default();
         ensure!(log.contains(text), "the log lacks {text:?}:\n{log}");
         Ok(())
     })
@@ -32,98 +37,105 @@ async fn wait_for_log(world: &World, number: usize, text: &str) -> anyhow::Resul
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn turning_auto_accept_off_in_the_file_keeps_out_a_minion_that_is_already_dialling()
 -> anyhow::Result<()> {
-    let wish = Wish {
+    let wish = RealClusterOptions {
         masters: 1,
         minions: 1,
         master_extra: "auto_accept: true\n".into(),
-        ..Wish::default()
+        ..RealClusterOptions::default()
     };
 
-    let mut world = World::masters_of(wish).await?;
+    let mut world = RealCluster::start_masters_only(wish).await?;
     let shell = Shell::of(&world)?;
     let findings = shell.run("saltern doctor --no-local || true")?;
 
     // The minion starts while the master is frozen, so it has had no chance to be accepted under
     // the old setting.
     world.cluster.fleet.masters[0].process.iter().for_each(|master| master.freeze());
-    world.cluster.fleet.write_minion(0, &world.cluster.ca_fingerprint)?;
+    world.cluster.fleet.write_minion_config(0, &world.cluster.ca_fingerprint)?;
     world.cluster.fleet.start_minion(0)?;
     restart_with(&mut world, 0, "auto_accept: true", "auto_accept: false")?;
 
-    shell.until("saltern key list | grep minion-1")?;
-    shell.says("saltern key list --state pending", 0, &["minion-1"])?;
+    shell.retry("saltern key list | grep minion-1")?;
+    shell.check_output("saltern key list --state pending", 0, &["minion-1"])?;
     ensure!(findings.contains("auto_accept is on"), "{findings}");
 
     // The file also wins over a later command, at the next start.
     shell.run("saltern config set auto_accept true")?;
     restart_with(&mut world, 0, "auto_accept: false", "auto_accept: false")?;
-    shell.until("saltern --consistent config get auto_accept | grep -i false")?;
+    shell.retry("saltern --consistent config get auto_accept | grep -i false")?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replaced_master_with_the_old_file_does_not_turn_auto_accept_back_on()
 -> anyhow::Result<()> {
-    let wish =
-        Wish { masters: 3, master_extra: format!("{CALM}auto_accept: true\n"), ..Wish::default() };
-    let mut world = World::masters_of(wish).await?;
+    let wish = RealClusterOptions {
+        masters: 3,
+        master_extra: format!("{SLOW_ELECTIONS}auto_accept: true\n"),
+        ..RealClusterOptions::default()
+    };
+    let mut world = RealCluster::start_masters_only(wish).await?;
     let shell = Shell::of(&world)?;
-    shell.until("saltern config set auto_accept false")?;
+    shell.retry("saltern config set auto_accept false")?;
 
     world.kill_master(2)?;
-    shell.until("saltern cluster remove master-3 --yes")?;
+    shell.retry("saltern cluster remove master-3 --yes")?;
     std::fs::remove_dir_all(world.cluster.fleet.masters[2].data())?;
     let token = world.cluster.join_token(1).await?;
     world.cluster.fleet.join(2, &token)?;
     world.start_master(2)?;
 
     wait_for_log(&world, 2, "has `auto_accept: true`, but the cluster's setting is false").await?;
-    shell.until("saltern --consistent config get auto_accept | grep -i false")?;
+    shell.retry("saltern --consistent config get auto_accept | grep -i false")?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejected_value_does_not_hold_back_the_other_edits() -> anyhow::Result<()> {
-    let mut world = World::masters_of(Wish { masters: 1, ..Wish::default() }).await?;
+    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 1,
+        ..RealClusterOptions::default()
+    })
+    .await?;
 
     restart_with(&mut world, 0, "profile: lan", "preferred_region: mars\nprofile: auto")?;
 
-    Shell::of(&world)?.until("saltern config get profile | grep auto")?;
+    Shell::of(&world)?.retry("saltern config get profile | grep auto")?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edit_changes_the_cluster_and_a_later_command_survives_a_restart_but_is_reported()
 -> anyhow::Result<()> {
-    let mut world = World::calm(3, 0).await?;
+    let mut world = RealCluster::start_with_slow_elections(3, 0).await?;
     let shell = Shell::of(&world)?;
 
     // An edit of one master's file changes the cluster's setting, and is audited.
     restart_with(&mut world, 2, "region:", "keep_jobs_seconds: 604800\nregion:")?;
     wait_for_log(&world, 2, "changed a cluster setting").await?;
-    shell.until("saltern config get keep_jobs_seconds | grep 604800")?;
-    shell.until("saltern audit | grep 'keep_jobs_seconds = 604800'")?;
+    shell.retry("saltern config get keep_jobs_seconds | grep 604800")?;
+    shell.retry("saltern audit | grep 'keep_jobs_seconds = 604800'")?;
 
     // A later command overrides the file, even after a restart with the file unchanged.
-    shell.until("saltern config set keep_jobs_seconds 3600")?;
+    shell.retry("saltern config set keep_jobs_seconds 3600")?;
     restart_with(&mut world, 2, "region:", "region:")?;
 
     // The third master logs that its file is overridden, and the first master reports it too.
     let overridden =
         "configuration has `keep_jobs_seconds: 604800`, but the cluster's setting is 3600";
     wait_for_log(&world, 2, overridden).await?;
-    shell.until("saltern doctor --no-local | grep 'ERROR settings of master-3'")?;
-    shell.says(
+    shell.retry("saltern doctor --no-local | grep 'ERROR settings of master-3'")?;
+    shell.check_output(
         "saltern doctor --no-local",
         1,
         &[overridden, "saltern config set keep_jobs_seconds 604800"],
     )?;
-    shell.says("saltern cluster status", 0, &[overridden])?;
+    shell.check_output("saltern cluster status", 0, &[overridden])?;
 
     // A value that does not suit the cluster is reported, and the master keeps running.
     restart_with(&mut world, 2, "keep_jobs_seconds: 604800", "preferred_region: mars")?;
     wait_for_log(&world, 2, "no master is in the region \"mars\"").await?;
-    shell.until("saltern doctor --no-local | grep preferred_region")?;
+    shell.retry("saltern doctor --no-local | grep preferred_region")?;
     Ok(())
 }
 
@@ -152,12 +164,21 @@ async fn a_read_only_directory_for_backups_or_audit_is_reported_with_the_line_fo
     );
 
     let master_extra = format!("backup_dir: {path}/backups\naudit_file: {path}/audit.log\n");
-    let world = World::masters_of(Wish { masters: 1, master_extra, ..Wish::default() }).await?;
+    let world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 1,
+        master_extra,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let shell = Shell::of(&world)?;
     shell.run("saltern config set job_ttl_ms 70000")?;
 
-    shell.until("saltern doctor --no-local | grep 'the last backup failed'")?;
-    shell.says("saltern doctor --no-local", 1, &[&format!("`ReadWritePaths={path}/backups`")])?;
+    shell.retry("saltern doctor --no-local | grep 'the last backup failed'")?;
+    shell.check_output(
+        "saltern doctor --no-local",
+        1,
+        &[&format!("`ReadWritePaths={path}/backups`")],
+    )?;
     wait_for_log(&world, 0, &format!("`ReadWritePaths={path}`")).await?;
     mount(&["umount"])?;
     Ok(())

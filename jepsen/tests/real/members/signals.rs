@@ -2,7 +2,7 @@
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{SETTLE, Wish, World, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, eventually};
 use saltern_lab::fleet::process::Process;
 use saltern_wire::Value;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use std::time::Duration;
 const RESTARTING: &str = "the cluster has another profile";
 
 /// Returns the process of the running master with index `number`.
-fn master(world: &mut World, number: usize) -> anyhow::Result<&mut Process> {
+fn master(world: &mut RealCluster, number: usize) -> anyhow::Result<&mut Process> {
     world.cluster.fleet.masters[number].process.as_mut().context("the master is not running")
 }
 
@@ -19,31 +19,43 @@ fn master(world: &mut World, number: usize) -> anyhow::Result<&mut Process> {
 /// once.
 async fn watch_log(process: &Process, text: &str) -> anyhow::Result<()> {
     let logged = async {
-        while !process.said().contains(text) {
+        while !process.read_log().contains(text) {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(SETTLE, logged)
+    tokio::time::timeout(SETTLE_TIMEOUT, logged)
         .await
-        .with_context(|| format!("the log lacks {text:?}: {}", process.said()))
+        .with_context(|| format!("the log lacks {text:?}: {}", process.read_log()))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sigterm_ends_a_master_that_is_restarting_for_another_profile() -> anyhow::Result<()> {
-    let mut world = World::masters_of(Wish { masters: 1, ..Wish::default() }).await?;
+async fn sigterm_stops_a_master_that_is_restarting_for_another_profile() -> anyhow::Result<()> {
+    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 1,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     Shell::of(&world)?.run("saltern config set profile metro")?;
 
     let master = master(&mut world, 0)?;
     watch_log(master, RESTARTING).await?;
     master.terminate();
 
-    ensure!(master.wait(SETTLE).await.is_some(), "the master is still running: {}", master.said());
+    ensure!(
+        master.wait(SETTLE_TIMEOUT).await.is_some(),
+        "the master is still running: {}",
+        master.read_log()
+    );
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarting_for_another_profile_logs_no_error() -> anyhow::Result<()> {
-    let mut world = World::masters_of(Wish { masters: 3, ..Wish::default() }).await?;
+    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 3,
+        ..RealClusterOptions::default()
+    })
+    .await?;
 
     // Such errors used to come from requests that reached Raft after it had stopped, so send every
     // master a stream of requests.
@@ -59,15 +71,17 @@ async fn restarting_for_another_profile_logs_no_error() -> anyhow::Result<()> {
     }
 
     // Changing the profile makes every master restart.
-    Shell::of(&world)?.until("saltern config set profile geo")?;
+    Shell::of(&world)?.retry("saltern config set profile geo")?;
 
     for number in 0..3 {
         let master = master(&mut world, number)?;
         let has_restarted = |log: &str| log.matches("this master is running").count() >= 2;
-        eventually(async || has_restarted(&master.said()).then_some(()).context("no restart yet"))
-            .await?;
+        eventually(async || {
+            has_restarted(&master.read_log()).then_some(()).context("no restart yet")
+        })
+        .await?;
 
-        let log = master.said();
+        let log = master.read_log();
         let is_raft_error = |line: &&str| line.contains("ERROR") && line.contains("raft stopped");
         let errors: Vec<&str> = log.lines().filter(is_raft_error).collect();
         ensure!(errors.is_empty(), "master {number} logged {errors:#?}");
@@ -77,8 +91,8 @@ async fn restarting_for_another_profile_logs_no_error() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sigusr1_and_sigusr2_are_answered_in_the_log_and_end_nothing() -> anyhow::Result<()> {
-    let world = World::up(1, 1).await?;
+async fn sigusr1_and_sigusr2_are_logged_and_stop_no_process() -> anyhow::Result<()> {
+    let world = RealCluster::start(1, 1).await?;
     let shell = Shell::of(&world)?;
     let fleet = &world.cluster.fleet;
 
@@ -87,16 +101,16 @@ async fn sigusr1_and_sigusr2_are_answered_in_the_log_and_end_nothing() -> anyhow
 
         let answers = ["received SIGUSR1", "name=\"saltern-signals\"", "received SIGUSR2"];
         let answered = async {
-            while !answers.iter().all(|answer| process.said().contains(answer)) {
+            while !answers.iter().all(|answer| process.read_log().contains(answer)) {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        tokio::time::timeout(SETTLE, answered).await.with_context(|| process.said())?;
+        tokio::time::timeout(SETTLE_TIMEOUT, answered).await.with_context(|| process.read_log())?;
     }
 
     // A job's supervisor, the parent of its shell, survives the signal too. The shell itself has
     // the default action, so the signal kills it.
-    shell.says("salt minion-1 cmd.run 'kill -USR1 $PPID; echo alive'", 0, &["alive"])?;
-    shell.says("salt minion-1 cmd.run 'kill -USR1 $$; echo alive' | grep alive", 1, &[])?;
+    shell.check_output("salt minion-1 cmd.run 'kill -USR1 $PPID; echo alive'", 0, &["alive"])?;
+    shell.check_output("salt minion-1 cmd.run 'kill -USR1 $$; echo alive' | grep alive", 1, &[])?;
     Ok(())
 }

@@ -2,7 +2,7 @@
 //! leaves no files behind.
 
 use saltern_consensus::pki::Credentials;
-use saltern_jepsen::real::{Wish, World, eventually, said};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_wire::api::ClusterStatus;
@@ -13,7 +13,7 @@ use std::process::{Command, Output};
 
 /// Runs `saltern-master` with `arguments` and the configuration file `config`, and returns its
 /// output.
-fn master(arguments: &[&str], config: &Path) -> Output {
+fn run_master(arguments: &[&str], config: &Path) -> Output {
     let binaries = Binaries::find().expect("the programs are built");
     // With the timeout, a master that wrongly starts fails the test instead of blocking it.
     let mut command = Command::new("timeout");
@@ -50,25 +50,29 @@ fn a_wrong_configuration_is_one_line_and_leaves_no_trace() {
 
     for (line, parts) in cases {
         std::fs::write(&config, format!("data_dir: {}\n{line}", data.display())).expect("a file");
-        assert_refused(&master(&init, &config), 78, &parts);
+        assert_refused(&run_master(&init, &config), 78, &parts);
         assert!(!data.exists(), "{line} left a data directory");
     }
 
     // A `data_dir` that is a regular file is refused.
     std::fs::write(&config, format!("interface: 127.0.0.1\ndata_dir: {}\n", config.display()))
         .expect("a file");
-    assert_refused(&master(&init, &config), 78, &["master.yaml"]);
+    assert_refused(&run_master(&init, &config), 78, &["master.yaml"]);
 
     // So is `run` before `init` or `join`.
     std::fs::write(&config, format!("interface: 127.0.0.1\ndata_dir: {}\n", data.display()))
         .expect("a file");
-    assert_refused(&master(&["run"], &config), 78, &["init", "join"]);
+    assert_refused(&run_master(&["run"], &config), 78, &["init", "join"]);
     assert!(!data.exists(), "run left a data directory");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_used_port_and_a_used_directory_are_named() -> anyhow::Result<()> {
-    let mut world = World::masters_of(Wish { masters: 1, ..Wish::default() }).await?;
+    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 1,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let dir = world.cluster.fleet.masters[0].dir.clone();
     let running = std::fs::read_to_string(dir.join("master.yaml"))?;
 
@@ -81,7 +85,7 @@ async fn a_used_port_and_a_used_directory_are_named() -> anyhow::Result<()> {
 
     let second = dir.join("second.yaml");
     std::fs::write(&second, moved.replace("master.sock", "second.sock"))?;
-    assert_refused(&master(&["run"], &second), 75, &["data", "in use"]);
+    assert_refused(&run_master(&["run"], &second), 75, &["data", "in use"]);
     assert!(world.cluster.fleet.first_dead().is_none(), "the first master goes on");
 
     // Stop the first master, then occupy each of its ports in turn and try to start it.
@@ -89,7 +93,7 @@ async fn a_used_port_and_a_used_directory_are_named() -> anyhow::Result<()> {
     world.kill_master(0)?;
     for port in [ports.publish, ports.session, ports.mesh, ports.api] {
         let taken = TcpListener::bind((address, port))?;
-        assert_refused(&master(&["run"], &dir.join("master.yaml")), 78, &[&port.to_string()]);
+        assert_refused(&run_master(&["run"], &dir.join("master.yaml")), 78, &[&port.to_string()]);
         drop(taken);
     }
 
@@ -101,7 +105,11 @@ async fn a_used_port_and_a_used_directory_are_named() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect()
 -> anyhow::Result<()> {
-    let mut world = World::masters_of(Wish { masters: 3, ..Wish::default() }).await?;
+    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 3,
+        ..RealClusterOptions::default()
+    })
+    .await?;
 
     // The suggested remedy depends on the peers in the master's stored master list, so wait until
     // that list is up to date.
@@ -132,14 +140,14 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
     ] {
         let parts =
             ["the cluster knows this master with", key, value, "saltern-master rejoin", "--force"];
-        assert_refused(&master(&["run", flag, value], &config), 78, &parts);
+        assert_refused(&run_master(&["run", flag, value], &config), 78, &parts);
     }
 
     // Following that advice makes the new address and zone take effect.
     let text = std::fs::read_to_string(&config)?.replace(&address.to_string(), &moved);
     std::fs::write(&config, text.replace("zone: master-3", "zone: cellar"))?;
-    let rejoined = master(&["rejoin", "--force"], &config);
-    assert!(rejoined.status.success(), "{}", said(&rejoined));
+    let rejoined = run_master(&["rejoin", "--force"], &config);
+    assert!(rejoined.status.success(), "{}", describe_output(&rejoined));
 
     world.start_master(2)?;
     world.cluster.wait_for_voters(3).await?;
@@ -158,12 +166,16 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_directory_of_another_master_is_refused_and_a_lone_master_is_not_sent_to_rejoin()
 -> anyhow::Result<()> {
-    let mut world = World::masters_of(Wish { masters: 1, ..Wish::default() }).await?;
+    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 1,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     world.kill_master(0)?;
 
     let config = world.cluster.fleet.masters[0].config();
     for command in [&["run"][..], &["rejoin", "--force"], &["recover", "plan"]] {
-        let refused = master(&[command, &["--id", "m2"]].concat(), &config);
+        let refused = run_master(&[command, &["--id", "m2"]].concat(), &config);
         assert_refused(
             &refused,
             78,
@@ -172,7 +184,7 @@ async fn the_directory_of_another_master_is_refused_and_a_lone_master_is_not_sen
     }
 
     assert_refused(
-        &master(&["run", "--zone", "cellar"], &config),
+        &run_master(&["run", "--zone", "cellar"], &config),
         78,
         &["cellar", "join a new master"],
     );

@@ -3,26 +3,26 @@
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::World;
+use saltern_jepsen::real::RealCluster;
 use saltern_lab::fleet::process::Process;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_is_noticed_and_jobs_wait_for_an_operator_while_a_restart_is_none()
--> anyhow::Result<()> {
-    scenario(3).await
+async fn a_clone_is_detected_and_its_jobs_are_held_but_a_restart_is_no_clone() -> anyhow::Result<()>
+{
+    check_clone_detection(3).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_one_master_the_copy_is_noticed_when_the_replaced_agent_returns() -> anyhow::Result<()>
 {
-    scenario(1).await
+    check_clone_detection(1).await
 }
 
 /// Checks clone detection on a cluster of `masters` masters. A restarted minion must not count as a
 /// clone. A real copy must be reported, and its jobs must wait until an operator accepts the key
 /// again.
-async fn scenario(masters: usize) -> anyhow::Result<()> {
-    let mut world = World::up(masters, 1).await?;
+async fn check_clone_detection(masters: usize) -> anyhow::Result<()> {
+    let mut world = RealCluster::start(masters, 1).await?;
     let shell = Shell::of(&world)?;
     let fleet = &mut world.cluster.fleet;
     let data = fleet.minions[0].data().display().to_string();
@@ -36,7 +36,7 @@ async fn scenario(masters: usize) -> anyhow::Result<()> {
     first.freeze();
     shell.run(&format!("cp -a {data} {data}.copy && rm {data}/lock"))?;
     fleet.start_minion(0)?;
-    shell.until("salt minion-1 test.ping")?;
+    shell.retry("salt minion-1 test.ping")?;
     first.kill();
     ensure!(!shell.run("salt minion-1 cmd.run true && saltern minion list")?.contains("cloned"));
 
@@ -51,8 +51,8 @@ async fn scenario(masters: usize) -> anyhow::Result<()> {
         &environment,
     )?;
 
-    shell.until("saltern minion list | grep 'minion-1: cloned'")?;
-    shell.says(
+    shell.retry("saltern minion list | grep 'minion-1: cloned'")?;
+    shell.check_output(
         "saltern doctor --no-local",
         1,
         &["minions of minion-1: cloned", "key accept --fingerprint"],
@@ -65,22 +65,25 @@ async fn scenario(masters: usize) -> anyhow::Result<()> {
     {
         let head = format!("GET {path} HTTP/1.1\r\nAuthorization: Bearer {token}");
         let poll = async {
-            while !crate::security::permissions::ask(&world, &head, "").await?.contains(part) {}
+            while !crate::security::permissions::raw_http_request(&world, &head, "")
+                .await?
+                .contains(part)
+            {}
             anyhow::Ok(())
         };
-        tokio::time::timeout(saltern_jepsen::real::SETTLE, poll).await.context(path)??;
+        tokio::time::timeout(saltern_jepsen::real::SETTLE_TIMEOUT, poll).await.context(path)??;
     }
 
     // A job for the cloned minion waits, and accepting the key by name does not release it.
     let jid = shell
         .run(r#"saltern run minion-1 --queue 1h --async cmd.run "echo ran >> $LAB/ran" | grep -o '[0-9]\{20\}'"#)?;
-    shell.says(
+    shell.check_output(
         "saltern key accept --all --include-decided; saltern key accept minion-1; true",
         0,
         &["accepted and cloned"],
     )?;
-    shell.says(&format!("saltern job why {jid}"), 0, &["waiting", "cloned"])?;
-    shell.says(
+    shell.check_output(&format!("saltern job why {jid}"), 0, &["waiting", "cloned"])?;
+    shell.check_output(
         &format!("saltern job why {jid} minion-1 && test ! -e $LAB/ran"),
         0,
         &["cloned", "stop the minion on the copy"],
@@ -91,7 +94,7 @@ async fn scenario(masters: usize) -> anyhow::Result<()> {
     shell.run(&format!(
         "saltern key accept --fingerprint $(saltern-minion fingerprint -c {config})"
     ))?;
-    shell.until(&format!("salt-run jobs.exit_success {jid} | grep True"))?;
+    shell.retry(&format!("salt-run jobs.exit_success {jid} | grep True"))?;
     assert_eq!(shell.run("saltern minion list | grep cloned; cat $LAB/ran")?, "ran");
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! A minion's jobs and mine data when the minion or its master is killed.
 
-use saltern_jepsen::real::{SETTLE, Wish, World, assert_exact};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact};
 use saltern_lab::fleet::jobs;
 use saltern_lab::fleet::process::kill_all_of;
 use saltern_wire::Value;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_outlives_the_death_of_its_minion() -> anyhow::Result<()> {
-    let mut world = World::up(3, 2).await?;
+    let mut world = RealCluster::start(3, 2).await?;
     let mut burst = world.burst("agent", 1.5)?;
     let mut client = world.cluster.client(0);
     for _ in 0..3 {
@@ -31,7 +31,7 @@ async fn a_job_outlives_the_death_of_its_minion() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_that_died_with_its_minion_is_interrupted_once_and_not_run_again()
 -> anyhow::Result<()> {
-    let mut world = World::up(3, 2).await?;
+    let mut world = RealCluster::start(3, 2).await?;
     let mut burst = world.burst("machine", 20.0)?;
     let mut client = world.cluster.client(0);
     for _ in 0..3 {
@@ -66,7 +66,7 @@ async fn wait_for_starts(
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(SETTLE, started)
+    tokio::time::timeout(SETTLE_TIMEOUT, started)
         .await
         .map_err(|_| anyhow::anyhow!("only {:?} started", burst.starts()))
 }
@@ -74,8 +74,8 @@ async fn wait_for_starts(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mine_data_sent_through_one_master_is_read_through_another_before_and_after_a_failover()
 -> anyhow::Result<()> {
-    let wish = Wish { masters: 3, minions: 3, ..Wish::default() };
-    let mut world = World::of(wish).await?;
+    let wish = RealClusterOptions { masters: 3, minions: 3, ..RealClusterOptions::default() };
+    let mut world = RealCluster::start_with(wish).await?;
     let fact = world.dir.path().join("fact");
     for round in 0..4 {
         let value = format!("value {round}");
@@ -123,7 +123,7 @@ async fn mine_data_sent_through_one_master_is_read_through_another_before_and_af
 }
 
 /// Returns the log index that the master with index `master` has applied.
-async fn newest_revision(world: &World, master: usize) -> anyhow::Result<u64> {
+async fn newest_revision(world: &RealCluster, master: usize) -> anyhow::Result<u64> {
     let answer = world.cluster.client(master).get::<Value>("/v1/config", "").await?;
     Ok(answer.revision.0)
 }

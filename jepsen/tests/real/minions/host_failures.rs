@@ -4,7 +4,7 @@
 use crate::support::namespace;
 use crate::support::shell::Shell;
 use anyhow::Context;
-use saltern_jepsen::real::World;
+use saltern_jepsen::real::RealCluster;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::Result<()> {
@@ -15,7 +15,7 @@ async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::R
         );
     }
 
-    let mut world = World::up(1, 1).await?;
+    let mut world = RealCluster::start(1, 1).await?;
     let shell = Shell::of(&world)?;
 
     // Move the minion's data directory to a small file system.
@@ -32,12 +32,12 @@ async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::R
     // minion is healthy, then runs a command in its data directory.
     let is_healthy = "salt minion-1 test.ping && ! saltern minion show minion-1 | grep trouble";
     let wait_for_trouble = |message: &str| {
-        shell.until(&format!(
+        shell.retry(&format!(
             "salt minion-1 test.ping && saltern minion show minion-1 | grep '{message}'"
         ))
     };
     let break_disk = |command: &str| {
-        shell.until(is_healthy).and_then(|_| shell.run(&format!("cd {data} && {command}; true")))
+        shell.retry(is_healthy).and_then(|_| shell.run(&format!("cd {data} && {command}; true")))
     };
 
     // With no blocks or no inodes left, the minion reports the problem. It still runs jobs on its
@@ -45,9 +45,13 @@ async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::R
     for command in ["head -c 4M /dev/zero > fill", "touch fill{1..200}"] {
         break_disk(command)?;
         wait_for_trouble("run on its reserve")?;
-        shell.says("saltern doctor --no-local", 1, &["minions of minion-1", "left on device"])?;
-        shell.says(&format!("salt minion-1 cmd.run 'ls {data}'"), 0, &["fill"])?;
-        shell.says(
+        shell.check_output(
+            "saltern doctor --no-local",
+            1,
+            &["minions of minion-1", "left on device"],
+        )?;
+        shell.check_output(&format!("salt minion-1 cmd.run 'ls {data}'"), 0, &["fill"])?;
+        shell.check_output(
             &format!("salt minion-1 cmd.run 'rm {data}/fill* && echo made room'"),
             0,
             &["made room"],
@@ -57,22 +61,26 @@ async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::R
     // A result that is too large for the reserved space waits, with a reported reason, and is not
     // lost.
     break_disk("head -c 4M /dev/zero > fill")?;
-    let jid = shell.start("minion-1 cmd.run 'seq 1 100000'")?;
-    shell.until(&format!(
+    let jid = shell.start_job("minion-1 cmd.run 'seq 1 100000'")?;
+    shell.retry(&format!(
         "saltern job why {jid} | grep 'delivered, its data directory .* cannot be written'"
     ))?;
     shell.run(&format!("salt minion-1 cmd.run 'rm {data}/fill'"))?;
-    shell.until(&format!("salt-run jobs.exit_success {jid} | grep True"))?;
+    shell.retry(&format!("salt-run jobs.exit_success {jid} | grep True"))?;
 
     // On a read-only disk, the minion refuses jobs.
     break_disk(&format!("mount --bind -o ro {data} {data}"))?;
     wait_for_trouble("Read-only file system")?;
-    shell.says("salt minion-1 cmd.run true", 1, &["refused the job", "Read-only file system"])?;
+    shell.check_output(
+        "salt minion-1 cmd.run true",
+        1,
+        &["refused the job", "Read-only file system"],
+    )?;
     shell.run(&format!("umount -l {data}"))?;
 
     // The minion creates missing directories again.
     break_disk("rm -r outbox jobs")?;
-    shell.says("salt minion-1 cmd.run 'echo made anew'", 0, &["made anew"])?;
+    shell.check_output("salt minion-1 cmd.run 'echo made anew'", 0, &["made anew"])?;
     shell.run(&format!("umount -l {data}"))?;
     Ok(())
 }
@@ -87,7 +95,7 @@ async fn a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none
         );
     }
 
-    let mut world = World::up(1, 1).await?;
+    let mut world = RealCluster::start(1, 1).await?;
     let shell = Shell::of(&world)?;
     let fleet = &mut world.cluster.fleet;
     let data = fleet.minions[0].data().display().to_string();
@@ -98,12 +106,12 @@ async fn a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none
     shell.run(&format!(
         "sed -i '/^id:/d' {config} && rm -r {data} && hostname localhost.localdomain"
     ))?;
-    shell.says(
+    shell.check_output(
         &format!("timeout 60 saltern-minion run -c {config}"),
         75,
         &["give this host a name, or set `id`"],
     )?;
-    shell.says(
+    shell.check_output(
         &format!("timeout 60 saltern-minion run -c {config} --id localhost"),
         78,
         &["localhost is the default name"],
@@ -112,12 +120,12 @@ async fn a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none
     // A minion that has enrolled under its real host name keeps that id when the name is lost.
     shell.run("hostname App-01.example.com")?;
     fleet.start_minion(0)?;
-    shell.until("saltern key accept app-01.example.com")?;
+    shell.retry("saltern key accept app-01.example.com")?;
     fleet.minions[0].process.take().context("it runs")?.kill();
     shell.run("hostname localhost")?;
     fleet.start_minion(0)?;
-    shell.until("salt app-01.example.com test.ping")?;
-    shell.says(
+    shell.retry("salt app-01.example.com test.ping")?;
+    shell.check_output(
         &format!("SALTERN_MINION_CONFIG={config} salt-call grains.get id"),
         0,
         &["app-01.example.com"],

@@ -6,12 +6,12 @@
 //! repeats this with new jobs. A job counts its own runs in a file.
 
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::faults::seen;
-use saltern_jepsen::real::{SETTLE, Wish, World};
+use saltern_jepsen::real::faults::count_fired;
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT};
 use saltern_lab::fleet::jobs;
 use saltern_lab::fleet::process::kill_all_of;
-use saltern_minion::executor::Work;
-use saltern_wire::api::{JobState, Submitted};
+use saltern_minion::executor::JobSpec;
+use saltern_wire::api::{JobState, SubmittedJob};
 use saltern_wire::job::Progress;
 use saltern_wire::job::Progress::{Failed, Interrupted, Returned};
 use saltern_wire::target::TargetKind;
@@ -21,7 +21,7 @@ use std::time::Duration;
 
 /// The process that dies, and the moment at which it dies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum KillMode {
     /// The agent aborts at the named fault point.
     Agent(&'static str),
     /// The supervisor aborts at the named fault point.
@@ -35,38 +35,42 @@ enum Way {
 }
 
 /// A test case: one way of dying, with the results that are acceptable for the job.
-struct Death {
-    way: Way,
+struct KillCase {
+    mode: KillMode,
     /// The acceptable final states of the job.
     outcomes: &'static [Progress],
     /// The acceptable numbers of times that the job's command has run.
     runs: &'static [usize],
 }
 
-const fn death(mode: Way, outcomes: &'static [Progress], runs: &'static [usize]) -> Death {
-    Death { way: mode, outcomes, runs }
+const fn kill_case(
+    mode: KillMode,
+    outcomes: &'static [Progress],
+    runs: &'static [usize],
+) -> KillCase {
+    KillCase { mode, outcomes, runs }
 }
 
 /// All test cases, in the order of a job's steps. Each case uses the minion with the same index.
-const DEATHS: [Death; 13] = [
+const KILL_CASES: [KillCase; 13] = [
     // Between the journal entry and the start of the job.
-    death(Way::Agent("journal.append.after"), &[Interrupted], &[0]),
-    death(Way::Agent("job.start.before"), &[Interrupted], &[0]),
+    kill_case(KillMode::Agent("journal.append.after"), &[Interrupted], &[0]),
+    kill_case(KillMode::Agent("job.start.before"), &[Interrupted], &[0]),
     // Between the start and the result. The dying agent may or may not have handed the job to the
     // supervisor.
-    death(Way::Agent("job.start.after"), &[Returned, Interrupted], &[0, 1]),
-    death(Way::Agent("job.accept.after"), &[Returned], &[1]),
-    death(Way::Supervisor("job.run.before"), &[Interrupted], &[0]),
-    death(Way::AgentByPid, &[Returned], &[1]),
-    death(Way::SupervisorByPid, &[Interrupted], &[1]),
-    death(Way::BothByPid, &[Interrupted], &[1]),
+    kill_case(KillMode::Agent("job.start.after"), &[Returned, Interrupted], &[0, 1]),
+    kill_case(KillMode::Agent("job.accept.after"), &[Returned], &[1]),
+    kill_case(KillMode::Supervisor("job.run.before"), &[Interrupted], &[0]),
+    kill_case(KillMode::AgentByPid, &[Returned], &[1]),
+    kill_case(KillMode::SupervisorByPid, &[Interrupted], &[1]),
+    kill_case(KillMode::BothByPid, &[Interrupted], &[1]),
     // Between the result and its storage in the outbox.
-    death(Way::Supervisor("job.run.after"), &[Interrupted], &[1]),
-    death(Way::Supervisor("outbox.rename.before"), &[Interrupted], &[1]),
-    death(Way::Supervisor("outbox.rename.after"), &[Returned], &[1]),
+    kill_case(KillMode::Supervisor("job.run.after"), &[Interrupted], &[1]),
+    kill_case(KillMode::Supervisor("outbox.rename.before"), &[Interrupted], &[1]),
+    kill_case(KillMode::Supervisor("outbox.rename.after"), &[Returned], &[1]),
     // Between the outbox and the commit, and after the commit.
-    death(Way::Agent("outbox.send.before"), &[Returned], &[1]),
-    death(Way::Agent("outbox.remove.before"), &[Returned], &[1]),
+    kill_case(KillMode::Agent("outbox.send.before"), &[Returned], &[1]),
+    kill_case(KillMode::Agent("outbox.remove.before"), &[Returned], &[1]),
 ];
 
 /// The name of the file that ends a round's long-running jobs. A job whose processes the test kills
@@ -79,16 +83,20 @@ const ROUNDS: [bool; 3] = [true, false, true];
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_everywhere()
 -> anyhow::Result<()> {
-    let mut world =
-        World::of(Wish { masters: 3, minions: DEATHS.len(), ..Wish::default() }).await?;
+    let mut world = RealCluster::start_with(RealClusterOptions {
+        masters: 3,
+        minions: KILL_CASES.len(),
+        ..RealClusterOptions::default()
+    })
+    .await?;
     for (round, reachable) in ROUNDS.into_iter().enumerate() {
         let marks = world.dir.path().join(format!("round-{round}"));
         std::fs::create_dir(&marks)?;
         let jobs = submit_all(&world, &marks).await?;
-        for (number, death) in DEATHS.iter().enumerate() {
-            die(&mut world, number, death.way, jobs[number].jid, &marks)
+        for (number, death) in KILL_CASES.iter().enumerate() {
+            kill_or_await_abort(&mut world, number, death.mode, jobs[number].jid, &marks)
                 .await
-                .with_context(|| format!("round {round}, {:?}", death.way))?;
+                .with_context(|| format!("round {round}, {:?}", death.mode))?;
         }
 
         // Release the jobs that still run, and restart the dead minions. In some rounds the masters
@@ -103,7 +111,7 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
                 .for_each(|master| master.process.iter().for_each(|process| process.freeze()));
         }
 
-        for number in 0..DEATHS.len() {
+        for number in 0..KILL_CASES.len() {
             if world.cluster.fleet.minions[number].process.is_none() {
                 world.cluster.fleet.start_minion(number)?;
             }
@@ -121,8 +129,13 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
                 .for_each(|master| master.process.iter().for_each(|process| process.thaw()));
         }
 
-        check(&world, &jobs, &marks, &format!("round {round}, masters reachable: {reachable}"))
-            .await?;
+        check_outcomes(
+            &world,
+            &jobs,
+            &marks,
+            &format!("round {round}, masters reachable: {reachable}"),
+        )
+        .await?;
     }
 
     // No minion may have sent two different outcomes for one job.
@@ -140,16 +153,16 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
 
 /// Arms each minion's fault point, if its case has one, and submits one job for each minion. The
 /// jobs record their runs in the directory `marks`.
-async fn submit_all(world: &World, marks: &Path) -> anyhow::Result<Vec<Submitted>> {
+async fn submit_all(world: &RealCluster, marks: &Path) -> anyhow::Result<Vec<SubmittedJob>> {
     let mut submitted = Vec::new();
     let mut client = world.cluster.client_of(&[0, 1, 2]);
-    for (number, death) in DEATHS.iter().enumerate() {
-        let work = match death.way {
-            Way::Agent(point) | Way::Supervisor(point) => {
+    for (number, death) in KILL_CASES.iter().enumerate() {
+        let work = match death.mode {
+            KillMode::Agent(point) | KillMode::Supervisor(point) => {
                 world.faults_of_minion(number).arm(&format!("{point}=abort"))?;
                 "true".to_owned()
             }
-            Way::AgentByPid | Way::SupervisorByPid | Way::BothByPid => {
+            KillMode::AgentByPid | KillMode::SupervisorByPid | KillMode::BothByPid => {
                 format!(
                     "while [ -d {0} ] && [ ! -e {0}/{ALL_KILLED} ]; do sleep 0.2; done",
                     marks.display()
@@ -157,7 +170,7 @@ async fn submit_all(world: &World, marks: &Path) -> anyhow::Result<Vec<Submitted
             }
         };
 
-        let mark = mark_of(marks, number);
+        let mark = run_log_of(marks, number);
         let script = format!("echo run >> {}; {work}; echo done", mark.display());
         let id = &world.cluster.fleet.minions[number].id;
         let job = jobs::job(TargetKind::List, id, "cmd.run", &[script.into()]);
@@ -168,29 +181,29 @@ async fn submit_all(world: &World, marks: &Path) -> anyhow::Result<Vec<Submitted
 }
 
 /// Returns the file to which the job of minion `number` appends a line on each run.
-fn mark_of(marks: &Path, number: usize) -> PathBuf {
+fn run_log_of(marks: &Path, number: usize) -> PathBuf {
     marks.join(format!("minion-{number}"))
 }
 
 /// Waits until the process of minion `number` has aborted at its fault point, or kills it once the
 /// job `jid` has started. If the agent is dead afterwards, the minion's `process` is `None`.
-async fn die(
-    world: &mut World,
+async fn kill_or_await_abort(
+    world: &mut RealCluster,
     number: usize,
-    mode: Way,
+    mode: KillMode,
     jid: JobId,
     marks: &Path,
 ) -> anyhow::Result<()> {
     let minion = &mut world.cluster.fleet.minions[number];
     match mode {
-        Way::Agent(_) => {
+        KillMode::Agent(_) => {
             let process = &mut minion.process;
-            until(|| process.as_mut().and_then(|process| process.ended()))
+            poll_until(|| process.as_mut().and_then(|process| process.exit_message()))
                 .await
                 .context("the agent did not die")?;
             *process = None;
         }
-        Way::Supervisor(point) => {
+        KillMode::Supervisor(point) => {
             // The log spans all rounds, so wait for one abort more than was counted before. A file
             // carries that count from round to round.
             let log = minion.dir.join("log");
@@ -199,33 +212,33 @@ async fn die(
                 .ok()
                 .and_then(|text| text.parse().ok())
                 .unwrap_or(0);
-            let aborts = until(|| {
-                let aborts = seen(&std::fs::read_to_string(&log).ok()?, point);
+            let aborts = poll_until(|| {
+                let aborts = count_fired(&std::fs::read_to_string(&log).ok()?, point);
                 (aborts > earlier_aborts).then_some(aborts)
             })
             .await;
             std::fs::write(&count_file, aborts.context("the supervisor did not die")?.to_string())?;
         }
-        Way::AgentByPid | Way::SupervisorByPid | Way::BothByPid => {
-            let mark = mark_of(marks, number);
-            until(|| mark.exists().then_some(())).await.context("the job did not start")?;
+        KillMode::AgentByPid | KillMode::SupervisorByPid | KillMode::BothByPid => {
+            let mark = run_log_of(marks, number);
+            poll_until(|| mark.exists().then_some(())).await.context("the job did not start")?;
 
             // The job's `.started` file holds the pid of its supervisor.
             let started = minion.data().join("jobs").join(format!("{jid}.started"));
             match mode {
-                Way::SupervisorByPid => {
-                    let work: Work = decode(&std::fs::read(started)?)?;
+                KillMode::SupervisorByPid => {
+                    let work: JobSpec = decode(&std::fs::read(started)?)?;
                     let pid = i32::try_from(work.pid).ok().and_then(rustix::process::Pid::from_raw);
                     rustix::process::kill_process(
                         pid.context("a pid")?,
                         rustix::process::Signal::KILL,
                     )?;
                 }
-                Way::BothByPid => {
+                KillMode::BothByPid => {
                     minion.process = None;
                     ensure!(kill_all_of(&minion.dir) > 0, "the supervisor and its job ran");
                 }
-                Way::AgentByPid | Way::Agent(_) | Way::Supervisor(_) => {
+                KillMode::AgentByPid | KillMode::Agent(_) | KillMode::Supervisor(_) => {
                     minion.process.take().context("it runs")?.kill();
                 }
             }
@@ -236,7 +249,7 @@ async fn die(
 }
 
 /// Polls `probe` until it returns a value. Returns `None` if `SETTLE` elapses first.
-async fn until<T>(mut probe: impl FnMut() -> Option<T>) -> Option<T> {
+async fn poll_until<T>(mut probe: impl FnMut() -> Option<T>) -> Option<T> {
     let poll = async {
         loop {
             if let Some(found) = probe() {
@@ -245,23 +258,23 @@ async fn until<T>(mut probe: impl FnMut() -> Option<T>) -> Option<T> {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(SETTLE, poll).await.ok()
+    tokio::time::timeout(SETTLE_TIMEOUT, poll).await.ok()
 }
 
 /// Checks that each job has the same single outcome on every master, and that the outcome and the
 /// number of runs are acceptable for its test case.
-async fn check(
-    world: &World,
-    submitted: &[Submitted],
+async fn check_outcomes(
+    world: &RealCluster,
+    submitted: &[SubmittedJob],
     marks: &Path,
     context: &str,
 ) -> anyhow::Result<()> {
-    for ((number, death), job) in DEATHS.iter().enumerate().zip(submitted) {
-        let context = format!("{context}, {:?}", death.way);
+    for ((number, death), job) in KILL_CASES.iter().enumerate().zip(submitted) {
+        let context = format!("{context}, {:?}", death.mode);
         let mut first = None;
         for master in 0..3 {
             let mut client = world.cluster.client(master);
-            let view = jobs::wait(&mut client, job.jid, SETTLE).await?;
+            let view = jobs::wait(&mut client, job.jid, SETTLE_TIMEOUT).await?;
             ensure!(
                 view.summary.state == JobState::Done,
                 "{context}: still open: {:?}",
@@ -290,7 +303,7 @@ async fn check(
         }
 
         let runs =
-            std::fs::read_to_string(mark_of(marks, number)).unwrap_or_default().lines().count();
+            std::fs::read_to_string(run_log_of(marks, number)).unwrap_or_default().lines().count();
         ensure!(death.runs.contains(&runs), "{context}: ran {runs} times");
     }
 

@@ -6,9 +6,11 @@
 //! list.
 
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{CALM, SETTLE, World, faults, said, swarm};
+use saltern_jepsen::real::{
+    RealCluster, SETTLE_TIMEOUT, SLOW_ELECTIONS, describe_output, faults, swarm,
+};
 use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::{Fleet, Plan, jobs};
+use saltern_lab::fleet::{Fleet, FleetPlan, jobs};
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::time::Duration;
@@ -19,29 +21,31 @@ const MINIONS: usize = 60;
 /// The acceptable number of minions that move to the new master. The number depends on the minions'
 /// names and the masters' addresses, which differ between runs. It falls outside this range about
 /// once in 100,000 runs.
-const PART: std::ops::RangeInclusive<usize> = 3..=31;
+const EXPECTED_MOVES: std::ops::RangeInclusive<usize> = 3..=31;
 
 /// The pause between two jobs.
 const JOB_EVERY: Duration = Duration::from_millis(500);
 
 /// The number of consecutive jobs without a move after which rebalancing counts as finished. A
 /// master calls minions that prefer it ten times a second, so this is ample.
-const STILL_JOBS: usize = 6;
+const QUIET_JOBS: usize = 6;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_is_lost_or_doubled()
+async fn about_a_quarter_of_the_minions_move_to_a_new_master_without_losing_returns()
 -> anyhow::Result<()> {
-    let mut world = three_of_four().await?;
+    let mut world = start_three_of_four_masters().await?;
 
     // Hide the fourth master while the swarm is configured, so that the minions know only three.
     let fourth = world.cluster.fleet.masters.pop().context("four are laid out")?;
     let name = fourth.name.clone();
     world.cluster.wait_for_voters(3).await?;
     let output = world.saltern(&[0], &["config", "set", "failback_seconds", "1"])?;
-    ensure!(output.status.code() == Some(0), "{}", said(&output));
+    ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
     let mut swarm = swarm::attach(&world, MINIONS, "standby_delay_ms_max: 500\n").await?;
-    swarm.wait("all standby sessions", SETTLE, |figures| figures.standby == MINIONS).await?;
+    swarm
+        .wait("all standby sessions", SETTLE_TIMEOUT, |figures| figures.standby == MINIONS)
+        .await?;
 
     world.cluster.fleet.masters.push(fourth);
     let token = world.cluster.join_token(1).await?;
@@ -54,7 +58,7 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
     let mut jids = Vec::new();
     let mut moved = 0;
     let mut quiet_jobs = 0;
-    while quiet_jobs < STILL_JOBS {
+    while quiet_jobs < QUIET_JOBS {
         let sleep = jobs::for_all("test.sleep", &[serde_json::json!(0.2)]);
         jids.push(jobs::submit(&mut client, &sleep).await?.jid);
         tokio::time::sleep(JOB_EVERY).await;
@@ -62,11 +66,14 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
         let moved_now = figures.masters.get(&name).copied().unwrap_or_default();
 
         // Quiet jobs count only after the first minions have moved.
-        quiet_jobs =
-            if moved_now == moved && moved_now >= *PART.start() { quiet_jobs + 1 } else { 0 };
+        quiet_jobs = if moved_now == moved && moved_now >= *EXPECTED_MOVES.start() {
+            quiet_jobs + 1
+        } else {
+            0
+        };
         moved = moved_now;
         ensure!(
-            clock.monotonic() < 2 * SETTLE,
+            clock.monotonic() < 2 * SETTLE_TIMEOUT,
             "{moved_now} of {MINIONS} minions came to {name}: {figures:?}"
         );
     }
@@ -75,8 +82,8 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
         "{moved} of {MINIONS} minions work through {name}, {:.1} s after its start",
         clock.monotonic().as_secs_f64()
     );
-    ensure!(PART.contains(&moved), "{moved} of {MINIONS} minions are no quarter");
-    let failbacks = world.figure(3, "saltern_minion_moves_total{reason=\"failback\"}")?;
+    ensure!(EXPECTED_MOVES.contains(&moved), "{moved} of {MINIONS} minions are no quarter");
+    let failbacks = world.metric(3, "saltern_minion_moves_total{reason=\"failback\"}")?;
 
     // On a busy machine some minions move because they lost their master, so require only that some
     // moved by failback.
@@ -85,8 +92,8 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
     // Every job has all its returns, on an old master and on the new one, and started only once.
     for jid in &jids {
         let views = [
-            jobs::wait(&mut world.cluster.client(0), *jid, SETTLE).await?,
-            jobs::wait(&mut world.cluster.client(3), *jid, SETTLE).await?,
+            jobs::wait(&mut world.cluster.client(0), *jid, SETTLE_TIMEOUT).await?,
+            jobs::wait(&mut world.cluster.client(3), *jid, SETTLE_TIMEOUT).await?,
         ];
         for view in &views {
             let complete = view.returns.len() == MINIONS
@@ -112,20 +119,20 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
 }
 
 /// Prepares the directories of four masters, and starts a cluster with three of them.
-async fn three_of_four() -> anyhow::Result<World> {
+async fn start_three_of_four_masters() -> anyhow::Result<RealCluster> {
     let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
-    let plan = Plan {
+    let plan = FleetPlan {
         masters: 4,
         dir: dir.path().to_path_buf(),
         environment: faults::environment(),
-        master_extra: CALM.into(),
-        ..Plan::default()
+        master_extra: SLOW_ELECTIONS.into(),
+        ..FleetPlan::default()
     };
 
     let mut fleet = Fleet::lay_out(plan)?;
     let ca_fingerprint = fleet.init()?;
     fleet.start_master(0)?;
-    let mut world = World { cluster: Cluster { fleet, ca_fingerprint }, dir };
+    let mut world = RealCluster { cluster: Cluster { fleet, ca_fingerprint }, dir };
     world.cluster.wait_for_voters(1).await?;
     let token = world.cluster.join_token(2).await?;
     for number in [1, 2] {

@@ -119,7 +119,7 @@ async fn a_refused_algorithm_is_logged_once_and_reported_by_doctor() -> anyhow::
     // Each process logs the refusal only once.
     let fleet = &testbed.cluster.fleet;
     for process in [&fleet.masters[0].process, &fleet.minions[0].process] {
-        let log = process.as_ref().context("the process runs")?.said();
+        let log = process.as_ref().context("the process runs")?.read_log();
         assert_eq!(log.matches("the kernel refuses tcp_congestion absent").count(), 1, "{log}");
     }
 
@@ -140,5 +140,6 @@ async fn a_refused_algorithm_is_logged_once_and_reported_by_doctor() -> anyhow::
         .env("SALTERN_SERVER", fleet.server_list())
         .env("NO_COLOR", "1");
     let expected = ["congestion of master-1, master-2, minion-1", "modprobe tcp_absent"];
-    crate::support::shell::judge("saltern doctor", &doctor.output()?, 1, &expected).map(drop)
+    crate::support::shell::check_command_output("saltern doctor", &doctor.output()?, 1, &expected)
+        .map(drop)
 }

@@ -4,7 +4,9 @@
 //! must work again afterwards, with no return lost and no job started twice.
 
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{SETTLE, Wish, World, assert_exact, said};
+use saltern_jepsen::real::{
+    RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact, describe_output,
+};
 use saltern_lab::fleet::burst::Burst;
 use saltern_lab::fleet::jobs;
 use saltern_pubsub::clock::SystemClock;
@@ -24,18 +26,24 @@ const JOB_SECONDS: f64 = 2.0;
 const JOBS: usize = 4;
 
 /// Starts a test cluster whose minions open their standby session within half a second.
-async fn world() -> anyhow::Result<World> {
+async fn start_cluster() -> anyhow::Result<RealCluster> {
     let minion_extra = "standby_delay_ms_max: 500\n".into();
-    World::of(Wish { masters: 3, minions: MINIONS, minion_extra, ..Wish::default() }).await
+    RealCluster::start_with(RealClusterOptions {
+        masters: 3,
+        minions: MINIONS,
+        minion_extra,
+        ..RealClusterOptions::default()
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn minions_of_a_master_that_dies_or_freezes_in_the_middle_of_jobs_work_through_their_second_session()
+async fn minions_fail_over_to_their_standby_session_when_their_master_dies_or_freezes()
 -> anyhow::Result<()> {
-    let mut world = world().await?;
-    world.wait_for_second_sessions(MINIONS).await?;
+    let mut world = start_cluster().await?;
+    world.wait_for_standby_sessions(MINIONS).await?;
     for fault in [Fault::Killed, Fault::Frozen] {
-        suffer(&mut world, fault).await.with_context(|| format!("{fault:?}"))?;
+        check_failover(&mut world, fault).await.with_context(|| format!("{fault:?}"))?;
     }
     Ok(())
 }
@@ -49,9 +57,9 @@ enum Fault {
 
 /// Applies `fault` to one master while jobs run, and checks that its minions fail over and that
 /// every job runs exactly once. Brings the master back afterwards.
-async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
+async fn check_failover(world: &mut RealCluster, fault: Fault) -> anyhow::Result<()> {
     let number = match fault {
-        Fault::Killed => busiest(world).await?,
+        Fault::Killed => busiest_master(world).await?,
         // Freezing the leader is the hard case: the others must elect a new one before they can
         // admit a minion.
         Fault::Frozen => world.leader(0).await?,
@@ -65,17 +73,17 @@ async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
         |list: &MinionList| list.minions.iter().all(|view| view.presence == Presence::Connected);
     world.cluster.wait(others[0], "every minion to be known", "/v1/minions", known).await?;
     let output = world.saltern(&others, &["minion", "move", "minion-[1-3]", "--to", &name])?;
-    ensure!(output.status.code() == Some(0), "{}", said(&output));
+    ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
-    world.wait_for_second_sessions(MINIONS).await?;
+    world.wait_for_standby_sessions(MINIONS).await?;
     let orphans = attached_to(world, number, others[0]).await?;
-    let failovers = came(world, &others, "lost")?;
+    let failovers = count_moves(world, &others, "lost")?;
 
     // Apply the fault while a job runs on every minion, then submit more jobs.
     let mut burst = world.burst(&format!("{fault:?}"), JOB_SECONDS)?;
     let mut client = world.cluster.client_of(&others);
     burst.submit(&mut client).await?;
-    started(&burst).await?;
+    wait_for_starts(&burst).await?;
     let began = SystemClock::new();
     match fault {
         Fault::Killed => world.kill_master(number)?,
@@ -83,11 +91,11 @@ async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
     }
 
     for _ in 0..JOBS {
-        submit(&mut burst, world, &others, &began).await?;
+        submit_with_retries(&mut burst, world, &others, &began).await?;
     }
 
     // Every minion of the failed master must have moved to another one.
-    let times = works_through_others(world, &burst, number, &began).await?;
+    let times = wait_for_failover(world, &burst, number, &began).await?;
     let orphan_times: Vec<Duration> = times
         .iter()
         .filter(|(minion, _)| orphans.contains(minion))
@@ -99,7 +107,7 @@ async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
         orphan_times.len(),
         secs(slowest)
     );
-    let failovers = came(world, &others, "lost")? - failovers;
+    let failovers = count_moves(world, &others, "lost")? - failovers;
     ensure!(
         failovers >= orphans.len() as f64,
         "only {failovers} of {} came for a lost master",
@@ -123,35 +131,36 @@ async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
     }
 
     // Every job ran exactly once on every minion.
-    world.cluster.wait_for_serving(number, SETTLE).await?;
+    world.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
     let tally = world.settle(&burst, &[others[0], others[1], number]).await?;
     assert_exact(&tally, burst.submitted.len() * MINIONS, &format!("{fault:?}"));
     ensure!(tally.interrupted == 0, "{} jobs were interrupted", tally.interrupted);
 
     let starts = burst.starts();
     ensure!(starts.len() == burst.submitted.len() * MINIONS, "{} starts on the disk", starts.len());
-    world.wait_for_second_sessions(MINIONS).await
+    world.wait_for_standby_sessions(MINIONS).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who_stayed_and_why()
+async fn an_operator_moves_minions_during_jobs_and_is_told_which_stayed_and_why()
 -> anyhow::Result<()> {
-    let mut world = world().await?;
-    world.wait_for_second_sessions(MINIONS).await?;
-    let number = busiest(&world).await?;
+    let mut world = start_cluster().await?;
+    world.wait_for_standby_sessions(MINIONS).await?;
+    let number = busiest_master(&world).await?;
     let others = others_of(number);
-    let name = |world: &World, number: usize| world.cluster.fleet.masters[number].name.clone();
+    let name =
+        |world: &RealCluster, number: usize| world.cluster.fleet.masters[number].name.clone();
     let to = name(&world, number);
     let third = name(&world, others[0]);
     let mut burst = world.burst("moved", JOB_SECONDS)?;
     burst.submit(&mut world.cluster.client(0)).await?;
-    started(&burst).await?;
+    wait_for_starts(&burst).await?;
     let mut events = world.cluster.client(number).events("/v1/events", "", None).await?;
 
     // Move all minions to one master, including those that are already there.
     let already_there = attached_to(&world, number, number).await?.len();
     let output = world.saltern(&[0, 1, 2], &["minion", "move", "minion-*", "--to", &to])?;
-    ensure!(output.status.code() == Some(0), "{}", said(&output));
+    ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     ensure!(
@@ -181,18 +190,18 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
         }
     };
 
-    let event = tokio::time::timeout(SETTLE, moved).await??;
+    let event = tokio::time::timeout(SETTLE_TIMEOUT, moved).await??;
     ensure!(event["data"]["minions"][0]["to"] == to.as_str(), "{event}");
 
     // Move two minions without naming a destination. Each chooses another master, and neither
     // stays.
     burst.submit(&mut world.cluster.client(0)).await?;
     let output = world.saltern(&[1], &["minion", "move", "minion-1", "minion-2"])?;
-    ensure!(output.status.code() == Some(0), "{}", said(&output));
+    ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
     ensure!(
         String::from_utf8_lossy(&output.stdout).starts_with("moved 2 of 2 minions\n"),
         "{}",
-        said(&output)
+        describe_output(&output)
     );
 
     let have_left = |list: &MinionList| {
@@ -217,25 +226,30 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
     world.cluster.wait(others[0], "minion-9 to be away", "/v1/minions", is_offline).await?;
     let output = world.saltern(&[others[0]], &["minion", "move", "minion-[39]", "--to", &third])?;
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-    ensure!(output.status.code() == Some(1), "{}", said(&output));
+    ensure!(output.status.code() == Some(1), "{}", describe_output(&output));
     ensure!(stdout.starts_with("moved 1 of 2 minions, 1 stayed\n"), "{stdout}");
     ensure!(stdout.contains("minion-9: it is disconnected since "), "{stdout}");
 
-    refused(&mut world, number, others).await?;
-    columns(&mut world, others[0]).await
+    check_move_refusals(&mut world, number, others).await?;
+    check_minion_list_columns(&mut world, others[0]).await
 }
 
 /// Checks the error messages of `minion move` for a target that matches no minion, and for a
 /// destination that is unknown, draining or dead. Kills the master with index `number`.
-async fn refused(world: &mut World, number: usize, others: [usize; 2]) -> anyhow::Result<()> {
-    let name = |world: &World, number: usize| world.cluster.fleet.masters[number].name.clone();
+async fn check_move_refusals(
+    world: &mut RealCluster,
+    number: usize,
+    others: [usize; 2],
+) -> anyhow::Result<()> {
+    let name =
+        |world: &RealCluster, number: usize| world.cluster.fleet.masters[number].name.clone();
     let draining = name(world, others[1]);
     let dead = name(world, number);
 
-    let check = |world: &World, arguments: &[&str], code: i32, parts: &[&str]| {
+    let check = |world: &RealCluster, arguments: &[&str], code: i32, parts: &[&str]| {
         let output = world.saltern(&[others[0]], arguments)?;
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-        ensure!(output.status.code() == Some(code), "{arguments:?}: {}", said(&output));
+        ensure!(output.status.code() == Some(code), "{arguments:?}: {}", describe_output(&output));
         ensure!(parts.iter().all(|part| stderr.contains(part)), "{arguments:?}: {stderr}");
         Ok(())
     };
@@ -252,13 +266,13 @@ async fn refused(world: &mut World, number: usize, others: [usize; 2]) -> anyhow
 
     // A draining master is refused as the destination.
     let output = world.saltern(&[others[0]], &["cluster", "drain", &draining, "--yes"])?;
-    ensure!(output.status.code() == Some(0), "{}", said(&output));
+    ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
     let remedy = format!("saltern cluster undrain {draining}");
     let parts = [&*format!("master {draining} is draining"), &remedy];
     check(world, &["minion", "move", "minion-1", "--to", &draining], 1, &parts)?;
     let output = world.saltern(&[others[0]], &["cluster", "undrain", &draining, "--yes"])?;
-    ensure!(output.status.code() == Some(0), "{}", said(&output));
+    ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
     // So is a dead master.
     world.kill_master(number)?;
@@ -275,9 +289,10 @@ async fn refused(world: &mut World, number: usize, others: [usize; 2]) -> anyhow
 
 /// Checks that `saltern minion list` shows each minion's master, connection time, round trip,
 /// version and last job. Expects one minion and one master to be down.
-async fn columns(world: &mut World, master: usize) -> anyhow::Result<()> {
+async fn check_minion_list_columns(world: &mut RealCluster, master: usize) -> anyhow::Result<()> {
     let ping = jobs::job(TargetKind::Glob, "minion-[1-8]", "test.ping", &[]);
-    let jid = jobs::run(&mut world.cluster.client(master), &ping, SETTLE).await?.summary.jid;
+    let jid =
+        jobs::run(&mut world.cluster.client(master), &ping, SETTLE_TIMEOUT).await?.summary.jid;
     let measured = |list: &MinionList| {
         let connected: Vec<_> =
             list.minions.iter().filter(|view| view.presence == Presence::Connected).collect();
@@ -313,14 +328,18 @@ fn others_of(number: usize) -> [usize; 2] {
 }
 
 fn process_of(
-    world: &World,
+    world: &RealCluster,
     number: usize,
 ) -> anyhow::Result<&saltern_lab::fleet::process::Process> {
     world.cluster.fleet.masters[number].process.as_ref().context("it runs")
 }
 
 /// Returns the ids of the minions attached to master `number`, according to master `observer`.
-async fn attached_to(world: &World, number: usize, observer: usize) -> anyhow::Result<Vec<String>> {
+async fn attached_to(
+    world: &RealCluster,
+    number: usize,
+    observer: usize,
+) -> anyhow::Result<Vec<String>> {
     let name = &world.cluster.fleet.masters[number].name;
     let list = world.cluster.client(observer).get::<MinionList>("/v1/minions", "").await?.value;
     let here = list.minions.into_iter().filter(|view| view.presence == Presence::Connected);
@@ -331,7 +350,7 @@ async fn attached_to(world: &World, number: usize, observer: usize) -> anyhow::R
 }
 
 /// Returns the index of the master with the most minions.
-async fn busiest(world: &World) -> anyhow::Result<usize> {
+async fn busiest_master(world: &RealCluster) -> anyhow::Result<usize> {
     let mut counts = Vec::new();
     for number in 0..3 {
         counts.push((attached_to(world, number, 0).await?.len(), number));
@@ -340,32 +359,32 @@ async fn busiest(world: &World) -> anyhow::Result<usize> {
 }
 
 /// Returns how many minions have moved to these masters for `reason`, according to their metrics.
-fn came(world: &World, masters: &[usize], reason: &str) -> anyhow::Result<f64> {
+fn count_moves(world: &RealCluster, masters: &[usize], reason: &str) -> anyhow::Result<f64> {
     let name = format!("saltern_minion_moves_total{{reason=\"{reason}\"}}");
-    masters.iter().map(|master| world.figure(*master, &name)).sum()
+    masters.iter().map(|master| world.metric(*master, &name)).sum()
 }
 
 /// Waits until every minion has started the newest job of the burst.
-async fn started(burst: &Burst) -> anyhow::Result<()> {
+async fn wait_for_starts(burst: &Burst) -> anyhow::Result<()> {
     let last = burst.submitted.len() - 1;
     let poll = async {
         while burst.starts().keys().filter(|(number, _)| *number == last).count() < MINIONS {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(SETTLE, poll).await.context("the job did not start everywhere")
+    tokio::time::timeout(SETTLE_TIMEOUT, poll).await.context("the job did not start everywhere")
 }
 
 /// Submits one job of the burst at the masters `through`. Retries until `SETTLE` has passed on the
 /// clock `began`, because the failed master may have been the leader.
-async fn submit(
+async fn submit_with_retries(
     burst: &mut Burst,
-    world: &World,
+    world: &RealCluster,
     through: &[usize],
     began: &SystemClock,
 ) -> anyhow::Result<()> {
     while let Err(error) = burst.submit(&mut world.cluster.client_of(through)).await {
-        ensure!(began.monotonic() < SETTLE, "no job is taken: {error}");
+        ensure!(began.monotonic() < SETTLE_TIMEOUT, "no job is taken: {error}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     Ok(())
@@ -374,8 +393,8 @@ async fn submit(
 /// Waits until every minion has started the newest job of the burst, and checks that no return came
 /// through the failed master `gone`. Returns, by minion id, the time on the clock `began` at which
 /// the start was seen.
-async fn works_through_others(
-    world: &World,
+async fn wait_for_failover(
+    world: &RealCluster,
     burst: &Burst,
     gone: usize,
     began: &SystemClock,
@@ -390,8 +409,8 @@ async fn works_through_others(
         }
 
         ensure!(
-            began.monotonic() < SETTLE,
-            "after {SETTLE:?} only {} of {MINIONS} work: {times:?}",
+            began.monotonic() < SETTLE_TIMEOUT,
+            "after {SETTLE_TIMEOUT:?} only {} of {MINIONS} work: {times:?}",
             times.len()
         );
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -403,7 +422,7 @@ async fn works_through_others(
     let view = jobs::wait(
         &mut world.cluster.client_of(&others_of(gone)),
         burst.submitted[last].jid,
-        SETTLE,
+        SETTLE_TIMEOUT,
     )
     .await?;
     ensure!(view.returns.values().all(|returned| returned.master != *name), "{:?}", view.returns);

@@ -6,7 +6,7 @@
 //! swarm counts how often each job started on each minion.
 
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{SETTLE, Wish, World};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT};
 use saltern_lab::fleet::jobs;
 use saltern_lab::fleet::swarm::{Swarm, SwarmPlan};
 use saltern_pubsub::clock::SystemClock;
@@ -20,7 +20,7 @@ const MINIONS: usize = 300;
 
 /// The number of attempts at pinging all minions without an unexplained election, which is one that
 /// occurs although all heartbeats were on time. A busy machine may cause one such election.
-const RESTLESS_MAX: usize = 3;
+const PING_ATTEMPTS_MAX: usize = 3;
 
 /// The number of jobs in the burst. They are of a kind that minions record in their journal, and
 /// take long enough that some are running when the master dies.
@@ -29,13 +29,18 @@ const JOBS: usize = 6;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -> anyhow::Result<()>
 {
-    let mut world = World::masters_of(Wish { masters: 3, ..Wish::default() }).await?;
-    let mut steps = Steps::begin();
-    let mut swarm = attach(&mut world, &mut steps).await?;
-    ping(&world, &mut steps).await?;
+    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 3,
+        ..RealClusterOptions::default()
+    })
+    .await?;
+    let mut steps = StepTimer::begin();
+    let mut swarm = start_swarm(&mut world, &mut steps).await?;
+    check_ping_causes_no_election(&world, &mut steps).await?;
 
-    let figures =
-        swarm.wait("all standby sessions", SETTLE, |figures| figures.standby == MINIONS).await?;
+    let figures = swarm
+        .wait("all standby sessions", SETTLE_TIMEOUT, |figures| figures.standby == MINIONS)
+        .await?;
     steps.end("every minion has a standby session");
     let attempts = figures.attempts;
 
@@ -54,7 +59,7 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
     let mut client = world.cluster.client_of(&survivors);
     let mut jids = Vec::new();
     let mut killed_at_us = None;
-    swarm.events();
+    swarm.take_events();
 
     for job in 0..JOBS {
         if job == JOBS / 2 {
@@ -66,10 +71,10 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
     }
 
     let killed_at_us = killed_at_us.context("it was killed")?;
-    let moved = |figures: &saltern_wire::testing::swarm::Figures| {
+    let moved = |figures: &saltern_wire::testing::swarm::SwarmStats| {
         figures.ready == MINIONS && !figures.masters.contains_key(name)
     };
-    swarm.wait("every minion to work through a survivor", SETTLE, moved).await?;
+    swarm.wait("every minion to work through a survivor", SETTLE_TIMEOUT, moved).await?;
     steps
         .end("a master is killed in the middle of jobs, and every minion works through a survivor");
 
@@ -83,7 +88,7 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
 
     // Print how long the minions took to work again.
     let mut reconnect_times: Vec<u64> = swarm
-        .events()
+        .take_events()
         .into_iter()
         .filter(|event| event.master.is_some())
         .map(|event| event.at_us)
@@ -108,11 +113,13 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
     for jid in &jids {
         let mut views = Vec::new();
         for survivor in &survivors {
-            views.push(jobs::wait(&mut world.cluster.client(*survivor), *jid, SETTLE).await?);
+            views.push(
+                jobs::wait(&mut world.cluster.client(*survivor), *jid, SETTLE_TIMEOUT).await?,
+            );
         }
 
         ensure!(
-            views.iter().all(is_whole),
+            views.iter().all(all_succeeded),
             "{jid}: {:?}",
             views[0].missing.iter().take(3).collect::<Vec<_>>()
         );
@@ -128,9 +135,11 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
         figures.jobs
     );
 
-    swarm.wait("every outcome to be committed", SETTLE, |figures| figures.waiting == 0).await?;
+    swarm
+        .wait("every outcome to be committed", SETTLE_TIMEOUT, |figures| figures.waiting == 0)
+        .await?;
     world.start_master(number)?;
-    world.cluster.wait_for_serving(number, SETTLE).await?;
+    world.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
     steps.end("the killed master serves again");
     restart_all(&mut world, &mut swarm, &mut steps).await?;
     let figures = swarm.figures().await?;
@@ -143,14 +152,14 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
 /// Kills and restarts all masters at once while a job runs on every minion, and checks that all
 /// minions reconnect and return that job.
 async fn restart_all(
-    world: &mut World,
+    world: &mut RealCluster,
     swarm: &mut Swarm,
-    steps: &mut Steps,
+    steps: &mut StepTimer,
 ) -> anyhow::Result<()> {
     let sleep = jobs::for_all("test.sleep", &[serde_json::json!(0.5)]);
     let jid = jobs::submit(&mut world.cluster.client(0), &sleep).await?.jid;
     swarm
-        .wait("every minion to begin it", SETTLE, |figures| {
+        .wait("every minion to begin it", SETTLE_TIMEOUT, |figures| {
             figures.jobs == ((JOBS + 1) * MINIONS) as u64
         })
         .await?;
@@ -166,25 +175,27 @@ async fn restart_all(
 
     let all = MINIONS as u64;
     swarm
-        .wait("every minion to have noticed", SETTLE, |figures| figures.lost >= lost + all)
+        .wait("every minion to have noticed", SETTLE_TIMEOUT, |figures| figures.lost >= lost + all)
         .await?;
-    swarm.wait("every minion to be back", SETTLE, |figures| figures.ready == MINIONS).await?;
+    swarm
+        .wait("every minion to be back", SETTLE_TIMEOUT, |figures| figures.ready == MINIONS)
+        .await?;
     steps.end("all masters are killed and started, and every minion is back");
-    let view = jobs::wait(&mut world.cluster.client(0), jid, SETTLE).await?;
+    let view = jobs::wait(&mut world.cluster.client(0), jid, SETTLE_TIMEOUT).await?;
     steps.end("the job that ran meanwhile is answered by all");
-    ensure!(is_whole(&view), "{jid}: {:?}", view.missing.iter().take(3).collect::<Vec<_>>());
+    ensure!(all_succeeded(&view), "{jid}: {:?}", view.missing.iter().take(3).collect::<Vec<_>>());
     Ok(())
 }
 
 /// Returns whether every minion has returned the job successfully.
-fn is_whole(view: &JobView) -> bool {
+fn all_succeeded(view: &JobView) -> bool {
     view.returns.len() == MINIONS
         && view.missing.is_empty()
         && view.returns.values().all(|returned| returned.success)
 }
 
 /// Starts the swarm, accepts its keys, and waits until all simulated minions are ready.
-async fn attach(world: &mut World, steps: &mut Steps) -> anyhow::Result<Swarm> {
+async fn start_swarm(world: &mut RealCluster, steps: &mut StepTimer) -> anyhow::Result<Swarm> {
     let fleet = &world.cluster.fleet;
     let session = fleet.ports().session;
     let mut swarm = Swarm::start(&SwarmPlan {
@@ -202,28 +213,40 @@ async fn attach(world: &mut World, steps: &mut Steps) -> anyhow::Result<Swarm> {
         per_second: MINIONS,
     })?;
 
-    swarm.wait("every key to be pending", SETTLE, |figures| figures.pending == MINIONS).await?;
+    swarm
+        .wait("every key to be pending", SETTLE_TIMEOUT, |figures| figures.pending == MINIONS)
+        .await?;
     steps.end("every key is pending");
     let accepted = world.cluster.accept_all(0).await?;
     ensure!(accepted.changed.len() == MINIONS, "{} keys were accepted", accepted.changed.len());
 
-    swarm.wait("every minion to work", SETTLE, |figures| figures.ready == MINIONS).await?;
+    swarm.wait("every minion to work", SETTLE_TIMEOUT, |figures| figures.ready == MINIONS).await?;
     steps.end("every minion works");
     Ok(swarm)
 }
 
 /// Pings all minions, and checks that this load causes no Raft election. An election is excused if
 /// a heartbeat was late or unanswered, which points to a busy machine.
-async fn ping(world: &World, steps: &mut Steps) -> anyhow::Result<()> {
-    for _ in 0..RESTLESS_MAX {
-        let before = Group::look(world)?;
-        let view =
-            jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), SETTLE)
-                .await?;
-        ensure!(is_whole(&view), "missing: {:?}", view.missing.iter().take(3).collect::<Vec<_>>());
+async fn check_ping_causes_no_election(
+    world: &RealCluster,
+    steps: &mut StepTimer,
+) -> anyhow::Result<()> {
+    for _ in 0..PING_ATTEMPTS_MAX {
+        let before = RaftMetrics::sample(world)?;
+        let view = jobs::run(
+            &mut world.cluster.client(0),
+            &jobs::for_all("test.ping", &[]),
+            SETTLE_TIMEOUT,
+        )
+        .await?;
+        ensure!(
+            all_succeeded(&view),
+            "missing: {:?}",
+            view.missing.iter().take(3).collect::<Vec<_>>()
+        );
         steps.end("every minion has answered a ping, and all of it is committed");
 
-        let after = Group::look(world)?;
+        let after = RaftMetrics::sample(world)?;
         let elections = after.term - before.term;
         let unanswered = after.unanswered - before.unanswered;
         println!(
@@ -239,13 +262,13 @@ async fn ping(world: &World, steps: &mut Steps) -> anyhow::Result<()> {
     }
 
     anyhow::bail!(
-        "each of {RESTLESS_MAX} pings brought an election, \
+        "each of {PING_ATTEMPTS_MAX} pings brought an election, \
          although every heartbeat was answered in time"
     )
 }
 
 /// A sample of the masters' Raft metrics.
-struct Group {
+struct RaftMetrics {
     /// The highest Raft term.
     term: f64,
     /// The number of heartbeats that were not answered in time since the masters started.
@@ -256,11 +279,11 @@ struct Group {
     limit: f64,
 }
 
-impl Group {
+impl RaftMetrics {
     /// Reads and combines the metrics of all three masters, because the leader may have changed.
-    fn look(world: &World) -> anyhow::Result<Self> {
+    fn sample(world: &RealCluster) -> anyhow::Result<Self> {
         let values_of = |name: &str| {
-            (0..3).map(|master| world.figure(master, name)).collect::<anyhow::Result<Vec<f64>>>()
+            (0..3).map(|master| world.metric(master, name)).collect::<anyhow::Result<Vec<f64>>>()
         };
         let max_of = |name: &str| anyhow::Ok(values_of(name)?.into_iter().fold(0.0, f64::max));
         Ok(Self {
@@ -274,13 +297,13 @@ impl Group {
 
 /// A stopwatch that prints how long each step of the test took. The test's timeouts are generous
 /// enough for a busy machine, so only these times show that a step has become slow.
-struct Steps {
+struct StepTimer {
     clock: SystemClock,
     /// The time on `clock` at which the current step began.
     began: Duration,
 }
 
-impl Steps {
+impl StepTimer {
     fn begin() -> Self {
         let clock = SystemClock::new();
         Self { began: clock.monotonic(), clock }
@@ -297,9 +320,13 @@ impl Steps {
 
 /// Checks that the swarm obeys its control commands, and keeps its keys across a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_swarm_storms_on_command() -> anyhow::Result<()> {
+async fn a_swarm_obeys_its_commands_and_keeps_its_keys() -> anyhow::Result<()> {
     const FEW: usize = 24;
-    let world = World::masters_of(Wish { masters: 1, ..Wish::default() }).await?;
+    let world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 1,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let fleet = &world.cluster.fleet;
     let plan = SwarmPlan {
         program: fleet.binaries().swarm.clone(),
@@ -313,61 +340,64 @@ async fn a_swarm_storms_on_command() -> anyhow::Result<()> {
     };
 
     let mut swarm = Swarm::start(&plan)?;
-    swarm.wait("every key to be pending", SETTLE, |figures| figures.pending == FEW).await?;
+    swarm.wait("every key to be pending", SETTLE_TIMEOUT, |figures| figures.pending == FEW).await?;
     world.cluster.accept_all(0).await?;
-    swarm.wait("every minion to work", SETTLE, |figures| figures.ready == FEW).await?;
+    swarm.wait("every minion to work", SETTLE_TIMEOUT, |figures| figures.ready == FEW).await?;
 
     // `stop` and `start` take minions offline and back, without counting as lost sessions.
-    ensure!(swarm.order("stop 50%").await?.minions == FEW / 2);
+    ensure!(swarm.send_command("stop 50%").await?.minions == FEW / 2);
     swarm
-        .wait("half of them to be away", SETTLE, |figures| {
+        .wait("half of them to be away", SETTLE_TIMEOUT, |figures| {
             figures.ready == FEW / 2 && figures.away == FEW / 2
         })
         .await?;
-    swarm.order("start").await?;
+    swarm.send_command("start").await?;
     swarm
-        .wait("them to be back", SETTLE, |figures| figures.ready == FEW && figures.away == 0)
+        .wait("them to be back", SETTLE_TIMEOUT, |figures| {
+            figures.ready == FEW && figures.away == 0
+        })
         .await?;
     ensure!(swarm.figures().await?.lost == 0, "who was told to go was not lost");
 
     // `cut` breaks sessions, and the minions reconnect.
-    ensure!(swarm.order("cut 4").await?.minions == 4);
-    swarm.wait("four sessions to be lost", SETTLE, |figures| figures.lost == 4).await?;
-    swarm.wait("them to be back", SETTLE, |figures| figures.ready == FEW).await?;
+    ensure!(swarm.send_command("cut 4").await?.minions == 4);
+    swarm.wait("four sessions to be lost", SETTLE_TIMEOUT, |figures| figures.lost == 4).await?;
+    swarm.wait("them to be back", SETTLE_TIMEOUT, |figures| figures.ready == FEW).await?;
 
     // Frozen minions return a job only after `thaw`.
-    ensure!(swarm.order("freeze 3").await?.minions == 3);
+    ensure!(swarm.send_command("freeze 3").await?.minions == 3);
     let mut client = world.cluster.client(0);
     let marked =
         jobs::submit(&mut client, &jobs::for_all("test.echo", &[serde_json::json!("mark:frozen")]))
             .await?;
 
-    let started_count = |done: saltern_wire::testing::swarm::Done| {
+    let started_count = |done: saltern_wire::testing::swarm::SwarmCommandResult| {
         done.mark.map_or(0, |started_count| started_count.count)
     };
     let ran = async {
-        while started_count(swarm.order("mark frozen").await?) < FEW as u64 - 3 {
+        while started_count(swarm.send_command("mark frozen").await?) < FEW as u64 - 3 {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         anyhow::Ok(())
     };
 
-    tokio::time::timeout(SETTLE, ran).await??;
+    tokio::time::timeout(SETTLE_TIMEOUT, ran).await??;
     let view = jobs::look_up(&mut client, marked.jid).await?;
     ensure!(view.returns.len() <= FEW - 3, "who stands still does not answer");
-    ensure!(swarm.order("thaw").await?.minions == 3);
+    ensure!(swarm.send_command("thaw").await?.minions == 3);
 
-    let view = jobs::wait(&mut client, marked.jid, SETTLE).await?;
+    let view = jobs::wait(&mut client, marked.jid, SETTLE_TIMEOUT).await?;
     ensure!(view.returns.len() == FEW && view.missing.is_empty(), "{:?}", view.missing);
 
-    let error = swarm.order("melt").await.expect_err("there is no such order").to_string();
+    let error = swarm.send_command("melt").await.expect_err("there is no such order").to_string();
     ensure!(error.contains("is no order"), "{error}");
     swarm.quit().await?;
 
     // A swarm on the same directory has the same keys, so no minion has to be accepted again.
     let mut swarm = Swarm::start(&plan)?;
-    let figures =
-        swarm.wait("every minion to work again", SETTLE, |figures| figures.ready == FEW).await?;
+    let figures = swarm
+        .wait("every minion to work again", SETTLE_TIMEOUT, |figures| figures.ready == FEW)
+        .await?;
     ensure!(figures.pending == 0);
 
     swarm.quit().await?;

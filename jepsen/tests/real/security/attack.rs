@@ -2,14 +2,14 @@
 //!
 //! These tests are short. For a long run, use `saltern-jepsen attack --seconds 300`.
 
-use saltern_jepsen::attack::cost::entrances::Input;
+use saltern_jepsen::attack::cost::entrances::ExpensiveInput;
 use saltern_jepsen::attack::report::GROWTH_KIB_MAX;
 use saltern_jepsen::attack::testbed::Testbed;
-use saltern_jepsen::attack::{Options, cost, enrolled, run};
-use saltern_jepsen::real::World;
+use saltern_jepsen::attack::{Options, cost, enrol_rogues, run};
+use saltern_jepsen::real::RealCluster;
 use saltern_wire::Map;
 use saltern_wire::mine::{MineReport, MineStamp, restrict};
-use saltern_wire::session::{Answer, Call};
+use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::target::{Target, TargetKind};
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use std::time::Duration;
 async fn whatever_strangers_do_the_fleets_jobs_complete() -> anyhow::Result<()> {
     let report = run(Options { seed: 1, time: Duration::from_secs(8), minions: 4 }).await?;
     println!("{report}");
-    let mut faults = report.faults();
+    let mut faults = report.violations();
 
     // Some attacks take longer to finish than this short run lasts, so ignore that they never did.
     faults.retain(|fault| !fault.contains("never struck"));
@@ -29,31 +29,31 @@ async fn whatever_strangers_do_the_fleets_jobs_complete() -> anyhow::Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_most_expensive_targets_end_no_master_and_lose_no_job() -> anyhow::Result<()> {
-    withstands(&[Input::Target]).await
+async fn the_most_expensive_targets_crash_no_master_and_lose_no_job() -> anyhow::Result<()> {
+    assert_withstands(&[ExpensiveInput::Target]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_most_expensive_pillar_ends_no_master_and_loses_no_job() -> anyhow::Result<()> {
-    withstands(&[Input::Pillar]).await
+async fn the_most_expensive_pillar_crashes_no_master_and_loses_no_job() -> anyhow::Result<()> {
+    assert_withstands(&[ExpensiveInput::Pillar]).await
 }
 
 /// Sends the most expensive inputs of the given kinds to masters with little memory, and asserts
 /// that the attack's report lists no fault, such as a crashed master or a lost job.
 ///
 /// Fails if the attack cannot be run.
-pub async fn withstands(inputs: &'static [Input]) -> anyhow::Result<()> {
+pub async fn assert_withstands(inputs: &'static [ExpensiveInput]) -> anyhow::Result<()> {
     let report = cost::run(inputs).await?;
     println!("{report}");
-    assert!(report.faults().is_empty());
+    assert!(report.violations().is_empty());
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_minion_that_reports_the_id_of_another_is_matched_by_its_own() -> anyhow::Result<()> {
-    let mut world = World::calm(1, 0).await?;
+    let mut world = RealCluster::start_with_slow_elections(1, 0).await?;
     let testbed = Testbed::new(&world.cluster.fleet, world.cluster.ca_fingerprint.parse()?);
-    let rogues = enrolled(&mut world, &testbed, 1).await?;
+    let rogues = enrol_rogues(&mut world, &testbed, 1).await?;
     let by_id = |id: &str| Target { kind: TargetKind::Grain, expression: format!("id:{id}") };
     let report = |function: &str, value| MineReport {
         function: function.into(),
@@ -67,7 +67,7 @@ async fn a_minion_that_reports_the_id_of_another_is_matched_by_its_own() -> anyh
     let reports =
         vec![report("open", 1.into()), report("private", restrict(2.into(), &by_id("db-1")))];
     let stored = rogues.call(testbed.targets[0], vec![lie, Call::MineReport(reports)]).await?;
-    assert_eq!(stored, [Ok(Answer::Done), Ok(Answer::Done)]);
+    assert_eq!(stored, [Ok(CallResponse::Done), Ok(CallResponse::Done)]);
 
     // The minion is matched only by its real id, and cannot read the restricted value.
     let mut counts = Vec::new();
@@ -77,7 +77,9 @@ async fn a_minion_that_reports_the_id_of_another_is_matched_by_its_own() -> anyh
         let answers = rogues
             .call(testbed.targets[0], vec![Call::MineGet { target, function: function.into() }])
             .await?;
-        let [Ok(Answer::Mine(entries))] = answers.as_slice() else { anyhow::bail!("{answers:?}") };
+        let [Ok(CallResponse::Mine(entries))] = answers.as_slice() else {
+            anyhow::bail!("{answers:?}")
+        };
         counts.push(entries.len());
     }
 

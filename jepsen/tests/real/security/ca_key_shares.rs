@@ -8,7 +8,7 @@ use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::mesh::tls::TlsMesh;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::ring::{Keyring, SHARES_FILE};
-use saltern_jepsen::real::{SETTLE, World, said};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_store::command::{
     Applied, Command, MasterCommand, Proposal, SecretCommand, SettingsCommand,
@@ -20,14 +20,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Loads the credentials from the data directory of the master with index `number`.
-fn credentials(world: &World, number: usize) -> anyhow::Result<Credentials> {
+fn credentials(world: &RealCluster, number: usize) -> anyhow::Result<Credentials> {
     Ok(Credentials::load(&SystemDisk, &world.cluster.fleet.masters[number].data())?)
 }
 
 /// Waits until the current key shares on the disks of these masters combine to the CA's key.
 ///
 /// Fails on timeout, or if the first master's credentials cannot be read.
-pub async fn wait_for_key(world: &World, masters: &[usize]) -> anyhow::Result<()> {
+pub async fn wait_for_ca_key_shares(world: &RealCluster, masters: &[usize]) -> anyhow::Result<()> {
     let ca = credentials(world, 0)?.ca;
 
     // A master erases its older shares once the newest is in force, so use a share only when no
@@ -35,7 +35,7 @@ pub async fn wait_for_key(world: &World, masters: &[usize]) -> anyhow::Result<()
     let active_share = |shares: &Keyring| {
         shares
             .newest()
-            .filter(|(newest, _)| (1..*newest).all(|old| shares.candidate(old).is_none()))
+            .filter(|(newest, _)| (1..*newest).all(|old| shares.find_by_epoch(old).is_none()))
     };
     let share = |number: &usize| {
         let stored = credentials(world, *number).ok()?;
@@ -49,28 +49,28 @@ pub async fn wait_for_key(world: &World, masters: &[usize]) -> anyhow::Result<()
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(SETTLE, poll)
+    tokio::time::timeout(SETTLE_TIMEOUT, poll)
         .await
         .with_context(|| format!("the masters {masters:?} cannot sign"))
 }
 
 /// Removes the master with index `number` from the cluster, which requires the other masters to
 /// sign a new master list.
-async fn remove(world: &mut World, number: usize) -> anyhow::Result<()> {
-    world.cluster.wait_for_serving(0, SETTLE).await?;
+async fn remove(world: &mut RealCluster, number: usize) -> anyhow::Result<()> {
+    world.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
     let removed = world.saltern(
         &[0, 1],
         &["cluster", "remove", &world.cluster.fleet.masters[number].name, "--yes"],
     )?;
-    ensure!(removed.status.success(), "{}", said(&removed));
+    ensure!(removed.status.success(), "{}", describe_output(&removed));
     Ok(())
 }
 
 /// Forwards `command` to the leader over the mesh, authenticated as the master `hostile` but
 /// claiming to come from master 1. Returns the result of applying the command.
 async fn forward(hostile: &Credentials, command: Command) -> anyhow::Result<Applied> {
-    let mesh = Mesh::new(Arc::new(TlsMesh::of(hostile)?));
-    mesh.learn(&hostile.master_list.peek()?);
+    let mesh = Mesh::new(Arc::new(TlsMesh::from_credentials(hostile)?));
+    mesh.update_addresses(&hostile.master_list.decode_unverified()?);
 
     let proposal = Box::new(Proposal {
         request: None,
@@ -87,7 +87,7 @@ async fn forward(hostile: &Credentials, command: Command) -> anyhow::Result<Appl
         loop {
             for master in mesh.listed() {
                 if let Ok(Response::Proposed(Ok(proposed))) =
-                    mesh.ask(master, Channel::Work, &request, SETTLE).await
+                    mesh.call(master, Channel::Work, &request, SETTLE_TIMEOUT).await
                 {
                     return proposed.applied;
                 }
@@ -96,13 +96,13 @@ async fn forward(hostile: &Credentials, command: Command) -> anyhow::Result<Appl
         }
     };
 
-    tokio::time::timeout(SETTLE, accepted).await.context("no master leads")
+    tokio::time::timeout(SETTLE_TIMEOUT, accepted).await.context("no master leads")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_number()
 -> anyhow::Result<()> {
-    let mut world = World::up(3, 0).await?;
+    let mut world = RealCluster::start(3, 0).await?;
     let hostile = credentials(&world, 2)?;
 
     // Build two commands that would give the hostile master the CA's key: one makes it the only
@@ -140,25 +140,25 @@ async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_nu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_masters_that_remain_of_five_sign_with_two() -> anyhow::Result<()> {
-    let mut world = World::up(5, 0).await?;
-    wait_for_key(&world, &[0, 1, 2, 3, 4]).await?;
+    let mut world = RealCluster::start(5, 0).await?;
+    wait_for_ca_key_shares(&world, &[0, 1, 2, 3, 4]).await?;
     world.kill_master(3)?;
     world.kill_master(4)?;
     remove(&mut world, 3).await?;
     remove(&mut world, 4).await?;
-    wait_for_key(&world, &[0, 1]).await?;
+    wait_for_ca_key_shares(&world, &[0, 1]).await?;
     world.kill_master(2)?;
     remove(&mut world, 2).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_lost_its_share_is_dealt_a_new_one() -> anyhow::Result<()> {
-    let mut world = World::up(3, 0).await?;
-    wait_for_key(&world, &[0, 1, 2]).await?;
+    let mut world = RealCluster::start(3, 0).await?;
+    wait_for_ca_key_shares(&world, &[0, 1, 2]).await?;
     world.kill_master(0)?;
     std::fs::remove_file(world.cluster.fleet.masters[0].data().join(SHARES_FILE))?;
     world.start_master(0)?;
-    wait_for_key(&world, &[0, 1]).await?;
+    wait_for_ca_key_shares(&world, &[0, 1]).await?;
     world.kill_master(2)?;
     world.cluster.wait_for_voters(2).await?;
     remove(&mut world, 2).await

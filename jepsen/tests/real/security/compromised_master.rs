@@ -3,19 +3,19 @@
 //! After the master is removed, nothing that the thief learned or sent may decrypt or sign
 //! anything, and the cluster must keep working.
 
-use crate::security::ca_key_shares::wait_for_key;
+use crate::security::ca_key_shares::wait_for_ca_key_shares;
 use crate::support::shell::Shell;
 use anyhow::{Context, Result, ensure};
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::files::{FilesCall, FilesRequest};
 use saltern_consensus::mesh::message::{Channel, RaftCall, RejoinRequest, Request, Response};
 use saltern_consensus::mesh::presence::PresenceUpdate;
-use saltern_consensus::mesh::server::{MeshService, Unfit, serve};
+use saltern_consensus::mesh::server::{MeshService, PeerRejection, serve};
 use saltern_consensus::mesh::tls::TlsMesh;
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::pki::ring::{Hidden, RING_FILE, check_of};
-use saltern_consensus::pki::signer::{Finish, Signable};
-use saltern_jepsen::real::{SETTLE, World, eventually};
+use saltern_consensus::pki::ring::{RING_FILE, SecretBytes, make_secret_check};
+use saltern_consensus::pki::signer::{FinishSignatureRequest, Signable};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, eventually};
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_store::command::{Command, MasterCommand, Proposal, SecretCommand};
@@ -38,36 +38,40 @@ use tokio_util::task::TaskTracker;
 const STOLEN: usize = 2;
 
 /// The time that the thief waits for one response.
-const ASK_WITHIN: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The secret of the join token that the thief makes for itself.
 const OWN_TOKEN: &str = "00112233445566778899aabbccddeeff";
 
 /// An attacker that connects to the mesh (the links between masters) with the credentials from a
 /// stolen disk, and collects the secrets that it sees.
-struct Insider {
+struct Thief {
     credentials: Credentials,
     mesh: Arc<Mesh>,
     /// Every state secret that the thief has read from the disk, sent or received.
     secrets: BTreeSet<[u8; 32]>,
 }
 
-impl Insider {
+impl Thief {
     /// Creates a thief with the credentials of the master with index `number`.
-    fn steal(world: &World, number: usize) -> Result<Self> {
-        let credentials = load(world, number)?;
-        let mesh = Mesh::new(Arc::new(TlsMesh::of(&credentials)?));
+    fn steal(world: &RealCluster, number: usize) -> Result<Self> {
+        let credentials = load_credentials(world, number)?;
+        let mesh = Mesh::new(Arc::new(TlsMesh::from_credentials(&credentials)?));
         // Take the addresses from the master that joined last, whose master list is complete.
-        mesh.learn(&load(world, world.cluster.fleet.masters.len() - 1)?.master_list.peek()?);
+        mesh.update_addresses(
+            &load_credentials(world, world.cluster.fleet.masters.len() - 1)?
+                .master_list
+                .decode_unverified()?,
+        );
         Ok(Self { secrets: [*credentials.state_secret].into(), credentials, mesh })
     }
 
     /// Sends `request` to every master, and records any state secret in the request or in the
     /// responses.
-    async fn tell_all(&mut self, request: &Request) {
+    async fn send_to_all(&mut self, request: &Request) {
         let mut answers = Vec::new();
         for master in self.mesh.listed() {
-            answers.extend(self.mesh.ask(master, Channel::Work, request, ASK_WITHIN).await);
+            answers.extend(self.mesh.call(master, Channel::Work, request, REQUEST_TIMEOUT).await);
         }
 
         if let Request::KeepSecret { secret, .. } = request {
@@ -107,10 +111,15 @@ impl Insider {
         let secret_hash = *blake3::hash(OWN_TOKEN.as_bytes()).as_bytes();
         let (sleeper, _) = self.machine("sleeper", 1);
         let (successor, successor_key) = self.machine(name, 2);
-        let secret_check = check_of(&[1; 32], &SystemEntropy);
-        let drawn =
-            DrawnSecret::new(1, secret_check.clone(), &master_list.peek()?, *master, identity);
-        let finish = Finish {
+        let secret_check = make_secret_check(&[1; 32], &SystemEntropy);
+        let drawn = DrawnSecret::new(
+            1,
+            secret_check.clone(),
+            &master_list.decode_unverified()?,
+            *master,
+            identity,
+        );
+        let finish = FinishSignatureRequest {
             number: 1,
             wanted: Signable::Certificate(*master),
             commitments: BTreeMap::new(),
@@ -169,7 +178,7 @@ impl Insider {
             requests.extend([Request::FormShare { number }, Request::DealPart { number }]);
         }
 
-        requests.extend((1..=4).map(plant));
+        requests.extend((1..=4).map(plant_secret));
         requests.push(Request::Rejoin(Box::new(RejoinRequest::new(
             as_master,
             successor,
@@ -180,7 +189,7 @@ impl Insider {
 }
 
 /// Loads the credentials from the data directory of the master with index `number`.
-fn load(world: &World, number: usize) -> Result<Credentials> {
+fn load_credentials(world: &RealCluster, number: usize) -> Result<Credentials> {
     Ok(Credentials::load(&SystemDisk, &world.cluster.fleet.masters[number].data())?)
 }
 
@@ -192,8 +201,8 @@ fn propose(command: Command) -> Request {
 }
 
 /// Builds a request that makes a master store a state secret of the thief's choice for `epoch`.
-fn plant(epoch: u8) -> Request {
-    Request::KeepSecret { epoch: epoch.into(), secret: Hidden([epoch; 32].into()) }
+fn plant_secret(epoch: u8) -> Request {
+    Request::KeepSecret { epoch: epoch.into(), secret: SecretBytes([epoch; 32].into()) }
 }
 
 /// Returns the name of the request's variant. The match has no wildcard, so a new variant breaks
@@ -237,7 +246,7 @@ fn ensure_every_kind(requests: &[Request]) -> Result<()> {
 
 /// Waits until no rotation of the state secret is pending and no master lacks the secret. Returns
 /// the secret from the first master's disk.
-async fn settled_secret(world: &World) -> Result<[u8; 32]> {
+async fn settled_secret(world: &RealCluster) -> Result<[u8; 32]> {
     eventually(async || {
         let view = world
             .cluster
@@ -246,7 +255,7 @@ async fn settled_secret(world: &World) -> Result<[u8; 32]> {
             .await?
             .value;
         ensure!(view.epoch == view.wanted && view.missing.is_empty(), "{view:?}");
-        Ok(*load(world, 0)?.state_secret)
+        Ok(*load_credentials(world, 0)?.state_secret)
     })
     .await
 }
@@ -263,8 +272,8 @@ enum LastRole {
 /// Lets a thief send every kind of request as a member, then removes the stolen master. Checks that
 /// the thief retains no access and that the cluster still works.
 async fn attack_and_remove(role: LastRole) -> Result<()> {
-    let world = World::calm(3, 1).await?;
-    wait_for_key(&world, &[0, 1, 2]).await?;
+    let world = RealCluster::start_with_slow_elections(3, 1).await?;
+    wait_for_ca_key_shares(&world, &[0, 1, 2]).await?;
     let shell = Shell::of(&world)?;
     let fleet = &world.cluster.fleet;
     let saltern = format!("saltern --server unix://{}", fleet.masters[0].socket().display());
@@ -275,7 +284,7 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
     )?;
 
     // The thief attacks while the stolen master is still a member.
-    let mut thief = Insider::steal(&world, STOLEN)?;
+    let mut thief = Thief::steal(&world, STOLEN)?;
     let own = thief.credentials.master;
     let attacks = match role {
         LastRole::Leader => thief.attacks(own, MasterId(1))?,
@@ -283,17 +292,17 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
     };
     ensure_every_kind(&attacks)?;
     for request in &attacks {
-        thief.tell_all(request).await;
+        thief.send_to_all(request).await;
     }
 
     if role == LastRole::Leader {
-        shell.until(&format!(
+        shell.retry(&format!(
             "{saltern} cluster transfer-leader {} --yes",
             fleet.masters[STOLEN].name
         ))?;
     }
 
-    shell.until(&format!("{saltern} cluster remove {} --yes", fleet.masters[STOLEN].name))?;
+    shell.retry(&format!("{saltern} cluster remove {} --yes", fleet.masters[STOLEN].name))?;
 
     // After the removal, every repeated attack must be refused. `gains` collects the failures.
     let mut gains = Vec::new();
@@ -302,7 +311,7 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
     for request in &attacks {
         let mut answers = Vec::new();
         for master in [MasterId(1), MasterId(2)] {
-            answers.extend(thief.mesh.ask(master, Channel::Work, request, ASK_WITHIN).await);
+            answers.extend(thief.mesh.call(master, Channel::Work, request, REQUEST_TIMEOUT).await);
         }
 
         answers.retain(|answer| {
@@ -319,26 +328,26 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
 
     // Neither the current state secret nor the next one may be known to the thief or be on the
     // removed master's disk.
-    shell.until(&format!("{saltern} cluster rotate-secrets --yes"))?;
+    shell.retry(&format!("{saltern} cluster rotate-secrets --yes"))?;
 
-    let removed = load(&world, STOLEN)?;
+    let removed = load_credentials(&world, STOLEN)?;
     for (when, secret) in
         [("removal", after_removal), ("next rotation", settled_secret(&world).await?)]
     {
         if thief.secrets.contains(&secret)
-            || removed.ring.opening(&check_of(&secret, &SystemEntropy)).is_some()
+            || removed.ring.find_by_check(&make_secret_check(&secret, &SystemEntropy)).is_some()
         {
             gains.push(format!("it knows the state secret after the {when}"));
         }
     }
 
     // The stolen share must not yield the CA's key, alone or with a share that is stolen later.
-    wait_for_key(&world, &[0, 1]).await?;
+    wait_for_ca_key_shares(&world, &[0, 1]).await?;
     let share_of = |held: &Credentials| {
         anyhow::Ok((held.master, Share::from_bytes(&held.shares.newest().context("a share")?.1)?))
     };
     let stolen = share_of(&thief.credentials)?;
-    for shares in [vec![stolen.clone()], vec![stolen, share_of(&load(&world, 0)?)?]] {
+    for shares in [vec![stolen.clone()], vec![stolen, share_of(&load_credentials(&world, 0)?)?]] {
         if Share::combine(&shares).public_key() == thief.credentials.ca {
             gains.push(format!("{} shares make up the CA's key", shares.len()));
         }
@@ -356,12 +365,12 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
     ensure!(gains.is_empty(), "the thief has gained: {gains:#?}");
 
     // The planted secrets were audited, and the cluster can still decrypt and issue tokens.
-    shell.says(
+    shell.check_output(
         &format!("{saltern} audit --action secret.keep -o json"),
         0,
         &["the log has not committed to this state secret"],
     )?;
-    let length = shell.until(&format!("{saltern} run minion-1 pillar.get length unmask=True"))?;
+    let length = shell.retry(&format!("{saltern} run minion-1 pillar.get length unmask=True"))?;
     ensure!(length.ends_with(" 21"), "the secret from before the theft does not open: {length}");
 
     world.cluster.join_token(1).await?;
@@ -380,11 +389,11 @@ async fn nothing_outlives_the_removal_of_a_thief_that_replaced_its_master() -> R
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_of_secrets_does_not_push_out_the_one_in_force() -> Result<()> {
-    let world = World::calm(3, 0).await?;
-    let mut thief = Insider::steal(&world, STOLEN)?;
+    let world = RealCluster::start_with_slow_elections(3, 0).await?;
+    let mut thief = Thief::steal(&world, STOLEN)?;
 
     for epoch in 1..=40 {
-        thief.tell_all(&plant(epoch)).await;
+        thief.send_to_all(&plant_secret(epoch)).await;
     }
 
     // Join tokens are derived from the state secret.
@@ -396,7 +405,7 @@ async fn a_flood_of_secrets_does_not_push_out_the_one_in_force() -> Result<()> {
 /// this by activating a secret that it gives to no other master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_secret_that_no_master_holds_is_replaced() -> Result<()> {
-    let mut world = World::calm(3, 0).await?;
+    let mut world = RealCluster::start_with_slow_elections(3, 0).await?;
     for number in 0..3 {
         world.kill_master(number)?;
         let data = world.cluster.fleet.masters[number].data();
@@ -408,7 +417,7 @@ async fn a_state_secret_that_no_master_holds_is_replaced() -> Result<()> {
         world.start_master(number)?;
     }
 
-    world.cluster.wait_for_serving(0, SETTLE).await?;
+    world.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
 
     eventually(async || {
         Ok(world.cluster.client(0).post::<_, Value>("/v1/cluster/rotate-secrets", &()).await?)
@@ -422,25 +431,27 @@ async fn a_state_secret_that_no_master_holds_is_replaced() -> Result<()> {
 
 /// A mesh service that impersonates a stolen master while the CA's key is shared out again. It
 /// appears healthy and commits to the correct polynomial, but deals wrong parts of the key.
-struct WrongDealer(Insider);
+struct WrongDealer(Thief);
 
 #[async_trait::async_trait]
 impl MeshService for WrongDealer {
-    async fn answer(&self, _: MasterId, request: Request) -> Response {
-        let Insider { credentials, mesh, .. } = &self.0;
+    async fn handle_request(&self, _: MasterId, request: Request) -> Response {
+        let Thief { credentials, mesh, .. } = &self.0;
         let refusal = || Response::Failed("no".into());
 
         // Appear healthy by relaying a real master's response to the probe.
         if request == Request::Probe {
             return mesh
-                .ask(MasterId(2), Channel::Control, &request, ASK_WITHIN)
+                .call(MasterId(2), Channel::Control, &request, REQUEST_TIMEOUT)
                 .await
                 .unwrap_or_else(|_| refusal());
         }
 
         if let Request::CommitToSharing { from, sharing } = &request
-            && let Some(share) =
-                credentials.shares.candidate(*from).and_then(|bytes| Share::from_bytes(&bytes).ok())
+            && let Some(share) = credentials
+                .shares
+                .find_by_epoch(*from)
+                .and_then(|bytes| Share::from_bytes(&bytes).ok())
         {
             return Response::DealerCommitment(DealerCommitment::new(
                 &share,
@@ -450,7 +461,7 @@ impl MeshService for WrongDealer {
         }
 
         if matches!(request, Request::DealPart { .. }) {
-            Response::Part(Hidden([7; 32].into()))
+            Response::Part(SecretBytes([7; 32].into()))
         } else {
             refusal()
         }
@@ -460,11 +471,11 @@ impl MeshService for WrongDealer {
         true
     }
 
-    fn hears_out(&self, _: MasterId) -> bool {
+    fn may_retry_rejoin(&self, _: MasterId) -> bool {
         false
     }
 
-    fn expelled(&self, _: MasterId) -> Option<Response> {
+    fn removal_notice(&self, _: MasterId) -> Option<Response> {
         None
     }
 
@@ -474,18 +485,18 @@ impl MeshService for WrongDealer {
 
     fn note_expired(&self) {}
 
-    fn note_refused(&self, _: MasterId, _: Unfit) {}
+    fn note_refused(&self, _: MasterId, _: PeerRejection) {}
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
-    let mut world = World::calm(5, 0).await?;
-    wait_for_key(&world, &[0, 1, 2, 3, 4]).await?;
+async fn a_master_that_deals_wrong_key_parts_is_reported_and_skipped() -> Result<()> {
+    let mut world = RealCluster::start_with_slow_elections(5, 0).await?;
+    wait_for_ca_key_shares(&world, &[0, 1, 2, 3, 4]).await?;
     world.kill_master(0)?;
-    let thief = Insider::steal(&world, 0)?;
+    let thief = Thief::steal(&world, 0)?;
 
     // Serve the mesh at the killed master's address.
-    let transport = TlsMesh::of(&thief.credentials)?;
+    let transport = TlsMesh::from_credentials(&thief.credentials)?;
     let address = thief.credentials.endpoints.mesh.clone();
     let stop = CancellationToken::new();
     serve(
@@ -519,12 +530,12 @@ async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
     }
 
     // Removing a master shares out the key again. That must succeed despite the wrong parts.
-    let before = load(&world, 1)?.shares.newest().context("a share")?.0;
+    let before = load_credentials(&world, 1)?.shares.newest().context("a share")?.0;
     shell.run(&format!("timeout 120 {saltern} cluster remove {} --yes", masters[4].name))?;
 
     eventually(async || {
         ensure!(
-            load(&world, 1)?.shares.candidate(before).is_none(),
+            load_credentials(&world, 1)?.shares.find_by_epoch(before).is_none(),
             "the sharing {before} is still in force"
         );
         Ok(())
@@ -534,13 +545,13 @@ async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
     // The operator is told which master cheated.
     let thief = &masters[0].name;
     let finding = format!("ERROR certificates of {thief}: it dealt a wrong part of the CA's key");
-    shell.says(&format!("{saltern} doctor --no-local"), 1, &[&finding])?;
-    shell.says(
+    shell.check_output(&format!("{saltern} doctor --no-local"), 1, &[&finding])?;
+    shell.check_output(
         &format!("{saltern} cluster rotate-secrets --show"),
         0,
         &[&format!("{thief} dealt a wrong part")],
     )?;
-    shell.says(
+    shell.check_output(
         &format!("{saltern} audit --action ca.wrong-part -o json"),
         0,
         &["dealt by master 1"],
@@ -549,5 +560,5 @@ async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
     // The leader keeps dealing new shares while a reachable voter has none, so the shares on the
     // disks are stable only after the thief has gone.
     drop(thief_server);
-    wait_for_key(&world, &[1, 2, 3]).await
+    wait_for_ca_key_shares(&world, &[1, 2, 3]).await
 }

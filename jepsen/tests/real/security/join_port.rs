@@ -3,7 +3,7 @@
 
 use anyhow::Context;
 use saltern_client::tls::{Trust, client};
-use saltern_jepsen::real::{SETTLE, World};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
 use saltern_lab::fleet::jobs;
 use saltern_wire::api::{AuditPage, ClusterStatus, JoinRequest, JoinSecret, Joiner};
 use saltern_wire::crypto::{Identity, PublicKey};
@@ -20,7 +20,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 /// The DER prefix that precedes the 32 bytes of an Ed25519 public key in a certificate (RFC 8410).
-const ED25519_KEY: [u8; 12] =
+const ED25519_KEY_PREFIX: [u8; 12] =
     [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 
 /// A client with network access and no credentials.
@@ -36,7 +36,7 @@ impl Stranger {
         let certificate: &[u8] = certificates.first().context("one at least")?;
         let at = certificate
             .windows(12)
-            .position(|bytes| bytes == ED25519_KEY)
+            .position(|bytes| bytes == ED25519_KEY_PREFIX)
             .context("an ed25519 key")?;
         let key = PublicKey(certificate[at + 12..at + 44].try_into()?);
 
@@ -92,9 +92,9 @@ fn forgeries(name: &str, key: PublicKey) -> anyhow::Result<Vec<Value>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stranger_who_names_a_master_and_its_public_key_is_refused_everywhere_and_noted()
+async fn joins_forged_with_a_masters_name_and_public_key_are_refused_and_audited()
 -> anyhow::Result<()> {
-    let mut world = World::up(3, 1).await?;
+    let mut world = RealCluster::start(3, 1).await?;
     let ca = world.cluster.ca_fingerprint.parse()?;
     let stranger = Stranger(TlsConnector::from(Arc::new(client(&Trust::Fingerprint(ca))?)));
 
@@ -123,7 +123,7 @@ async fn a_stranger_who_names_a_master_and_its_public_key_is_refused_everywhere_
 
     // The membership is unchanged, and the cluster still works.
     let mut client = world.cluster.client(0);
-    let after = world.cluster.wait_for_serving(0, SETTLE).await?;
+    let after = world.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
 
     let endpoints_of = |status: &ClusterStatus| -> Vec<_> {
         status
@@ -156,7 +156,7 @@ async fn a_stranger_who_names_a_master_and_its_public_key_is_refused_everywhere_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stranger_with_a_huge_name_fills_neither_the_log_nor_the_audit_log() -> anyhow::Result<()>
 {
-    let world = World::up(1, 0).await?;
+    let world = RealCluster::start(1, 0).await?;
     let ca = world.cluster.ca_fingerprint.parse()?;
     let stranger = Stranger(TlsConnector::from(Arc::new(client(&Trust::Fingerprint(ca))?)));
     let master = &world.cluster.fleet.masters[0];

@@ -1,7 +1,7 @@
 //! Minion keys are replicated state. A decision made at any master takes effect at all of them,
 //! including a master that was offline at the time.
 
-use saltern_jepsen::real::{Wish, World, said};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_wire::MinionId;
 use saltern_wire::api::{KeyChanges, KeyDecision, KeySelection, KeyView, MinionList};
@@ -9,14 +9,14 @@ use saltern_wire::key::KeyState;
 use std::time::Duration;
 
 /// Builds a key decision that selects `minion`, even if its key is already accepted or rejected.
-fn of(minion: &str) -> KeyDecision {
+fn decision_for(minion: &str) -> KeyDecision {
     KeyDecision { select: KeySelection::Glob(minion.into()), include_decided: true }
 }
 
 /// Waits until the key of `minion` is in `state` at the given master, or is absent if `state` is
 /// `None`. Denied keys are ignored.
 async fn wait_for_key(
-    world: &mut World,
+    world: &mut RealCluster,
     master: usize,
     minion: &str,
     state: Option<KeyState>,
@@ -34,7 +34,7 @@ async fn wait_for_key(
 /// Waits until the key of `minion` is absent or pending at the given master. A minion that was
 /// connecting when its key was deleted may have submitted the key again, which makes it pending.
 async fn wait_until_forgotten(
-    world: &mut World,
+    world: &mut RealCluster,
     master: usize,
     minion: &str,
 ) -> anyhow::Result<()> {
@@ -56,18 +56,23 @@ async fn wait_until_forgotten(
 
 /// Applies `decision` (`accept`, `reject` or `delete`) to the key of `minion` at the given master.
 async fn decide(
-    world: &World,
+    world: &RealCluster,
     master: usize,
     decision: &str,
     minion: &str,
 ) -> anyhow::Result<KeyChanges> {
     let path = format!("/v1/keys/{decision}");
-    Ok(world.cluster.client(master).post::<_, KeyChanges>(&path, &of(minion)).await?.value)
+    Ok(world
+        .cluster
+        .client(master)
+        .post::<_, KeyChanges>(&path, &decision_for(minion))
+        .await?
+        .value)
 }
 
 /// Pings the glob `target` through the given master, and returns the ids of the minions that
 /// replied.
-async fn ping(world: &World, master: usize, target: &str) -> anyhow::Result<Vec<String>> {
+async fn ping(world: &RealCluster, master: usize, target: &str) -> anyhow::Result<Vec<String>> {
     let job = jobs::job(saltern_wire::target::TargetKind::Glob, target, "test.ping", &[]);
     let view = jobs::run(&mut world.cluster.client(master), &job, Duration::from_secs(20)).await?;
     Ok(view.returns.keys().map(ToString::to_string).collect())
@@ -76,10 +81,15 @@ async fn ping(world: &World, master: usize, target: &str) -> anyhow::Result<Vec<
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_is_submitted_at_one_master_accepted_at_a_second_and_effective_at_the_third()
 -> anyhow::Result<()> {
-    let mut world = World::masters_of(Wish { masters: 3, minions: 2, ..Wish::default() }).await?;
+    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 3,
+        minions: 2,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let pin = world.cluster.ca_fingerprint.clone();
     for number in 0..2 {
-        world.cluster.fleet.write_minion(number, &pin)?;
+        world.cluster.fleet.write_minion_config(number, &pin)?;
         world.cluster.fleet.start_minion(number)?;
     }
 
@@ -101,7 +111,7 @@ async fn a_key_is_submitted_at_one_master_accepted_at_a_second_and_effective_at_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deleted_or_rejected_key_is_gone_everywhere_also_where_the_master_was_down()
 -> anyhow::Result<()> {
-    let mut world = World::calm(3, 4).await?;
+    let mut world = RealCluster::start_with_slow_elections(3, 4).await?;
     let leader = world.leader(0).await?;
     let offline = (leader + 1) % 3;
     let follower = (leader + 2) % 3;
@@ -160,10 +170,15 @@ async fn a_deleted_or_rejected_key_is_gone_everywhere_also_where_the_master_was_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_impersonator_and_a_stranger_to_the_ca_get_nothing() -> anyhow::Result<()> {
-    let mut world = World::masters_of(Wish { masters: 1, minions: 2, ..Wish::default() }).await?;
+async fn an_impersonator_and_a_minion_that_pins_another_ca_get_nothing() -> anyhow::Result<()> {
+    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 1,
+        minions: 2,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let pin = world.cluster.ca_fingerprint.clone();
-    world.cluster.fleet.write_minion(0, &pin)?;
+    world.cluster.fleet.write_minion_config(0, &pin)?;
     world.cluster.fleet.start_minion(0)?;
     wait_for_key(&mut world, 0, "minion-1", Some(KeyState::Pending)).await?;
     world.cluster.accept_all(0).await?;
@@ -171,7 +186,7 @@ async fn an_impersonator_and_a_stranger_to_the_ca_get_nothing() -> anyhow::Resul
 
     // While the first minion is offline, the second claims its id with a different key.
     world.cluster.fleet.minions[0].process = None;
-    world.cluster.fleet.write_minion(1, &pin)?;
+    world.cluster.fleet.write_minion_config(1, &pin)?;
     let config = world.cluster.fleet.minions[1].dir.join("minion.yaml");
     let text = std::fs::read_to_string(&config)?.replace("id: minion-2", "id: minion-1");
     std::fs::write(&config, &text)?;
@@ -204,7 +219,11 @@ async fn an_impersonator_and_a_stranger_to_the_ca_get_nothing() -> anyhow::Resul
         .await
         .map_err(|_| anyhow::anyhow!("the minion names the wrong CA"))?;
     let output = world.saltern(&[0], &["key", "list", "-o", "json"])?;
-    assert!(!String::from_utf8_lossy(&output.stdout).contains("minion-9"), "{}", said(&output));
+    assert!(
+        !String::from_utf8_lossy(&output.stdout).contains("minion-9"),
+        "{}",
+        describe_output(&output)
+    );
     Ok(())
 }
 
@@ -215,7 +234,12 @@ async fn an_impersonator_and_a_stranger_to_the_ca_get_nothing() -> anyhow::Resul
 /// first attempt could still take effect afterwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_decision_that_found_nothing_stays_refused_under_its_request_id() -> anyhow::Result<()> {
-    let mut world = World::masters_of(Wish { masters: 1, minions: 1, ..Wish::default() }).await?;
+    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 1,
+        minions: 1,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let socket = world.cluster.fleet.masters[0].socket();
     let request = saltern_wire::RequestId::from_bytes([7; 16]);
     let client_with_same_id = || {
@@ -223,18 +247,19 @@ async fn a_decision_that_found_nothing_stays_refused_under_its_request_id() -> a
         let entropy = std::sync::Arc::new(saltern_pubsub::clock::SystemEntropy);
         saltern_client::Client::new(vec![server], entropy, Some(request))
     };
-    let first =
-        client_with_same_id().post::<_, KeyChanges>("/v1/keys/accept", &of("minion-1")).await;
+    let first = client_with_same_id()
+        .post::<_, KeyChanges>("/v1/keys/accept", &decision_for("minion-1"))
+        .await;
     let refused = first.expect_err("there is no such key yet").to_string();
     assert!(refused.contains("matches no"), "{refused}");
 
     // Now the key exists, but a retry with the same request id still changes nothing.
     let pin = world.cluster.ca_fingerprint.clone();
-    world.cluster.fleet.write_minion(0, &pin)?;
+    world.cluster.fleet.write_minion_config(0, &pin)?;
     world.cluster.fleet.start_minion(0)?;
     wait_for_key(&mut world, 0, "minion-1", Some(KeyState::Pending)).await?;
     let second = client_with_same_id()
-        .post::<_, KeyChanges>("/v1/keys/accept", &of("minion-1"))
+        .post::<_, KeyChanges>("/v1/keys/accept", &decision_for("minion-1"))
         .await?
         .value;
     assert_eq!(second, KeyChanges::default(), "the first answer");

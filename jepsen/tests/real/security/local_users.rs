@@ -1,9 +1,9 @@
 //! Attacks by other users of a master's machine. They must not gain root's permissions through a
 //! symbolic link, see a join token, or take all connection slots of the master's Unix socket.
 
-use crate::support::backup_steps::{master_command, save};
+use crate::support::backup_steps::{master_command, save_backup};
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{SETTLE, World, said};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
 use std::os::unix::process::CommandExt;
@@ -16,13 +16,13 @@ const USER: u32 = 64_321;
 
 /// Starts one master in directories that every user may traverse. Returns `None` if the tests do
 /// not run as root, in which case the caller skips its test.
-async fn open_world() -> anyhow::Result<Option<World>> {
+async fn start_world_readable_master() -> anyhow::Result<Option<RealCluster>> {
     if !rustix::process::geteuid().is_root() {
         println!("skipped: only root can be another user");
         return Ok(None);
     }
 
-    let world = World::up(1, 0).await?;
+    let world = RealCluster::start(1, 0).await?;
     let master = &world.cluster.fleet.masters[0];
     for path in [master.config(), master.socket()] {
         for dir in path.ancestors().skip(1).take_while(|dir| dir.starts_with(world.dir.path())) {
@@ -36,7 +36,7 @@ async fn open_world() -> anyhow::Result<Option<World>> {
 
 /// Links or copies a program or library into the test directory, and returns the new path. The
 /// original may be in root's home directory, which other users cannot read.
-fn publish(world: &World, file: &Path) -> anyhow::Result<PathBuf> {
+fn make_accessible(world: &RealCluster, file: &Path) -> anyhow::Result<PathBuf> {
     let public = world.dir.path().join(file.file_name().context("a file")?);
     if std::fs::hard_link(file.canonicalize()?, &public).is_err() {
         std::fs::copy(file, &public)?;
@@ -45,7 +45,7 @@ fn publish(world: &World, file: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// Runs `saltern-master` with `arguments` as root on the data directory `data`.
-fn as_root(world: &World, data: &Path, arguments: &[&str]) -> anyhow::Result<Output> {
+fn as_root(world: &RealCluster, data: &Path, arguments: &[&str]) -> anyhow::Result<Output> {
     let fleet = &world.cluster.fleet;
     let mut command = Command::new(&fleet.binaries().master);
     command.args(arguments).arg("-c").arg(fleet.masters[0].config()).arg("--data-dir").arg(data);
@@ -53,12 +53,12 @@ fn as_root(world: &World, data: &Path, arguments: &[&str]) -> anyhow::Result<Out
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn root_works_in_a_data_directory_with_the_rights_of_its_owner() -> anyhow::Result<()> {
-    let Some(world) = open_world().await? else { return Ok(()) };
+async fn root_works_in_a_data_directory_with_the_permissions_of_its_owner() -> anyhow::Result<()> {
+    let Some(world) = start_world_readable_master().await? else { return Ok(()) };
 
     // The program runs again as the directory's owner, who must be able to load its libraries.
     let libraries =
-        said(&Command::new("ldd").arg(&world.cluster.fleet.binaries().master).output()?);
+        describe_output(&Command::new("ldd").arg(&world.cluster.fleet.binaries().master).output()?);
     for library in libraries.split_whitespace().filter(|word| word.starts_with('/')).map(Path::new)
     {
         if library
@@ -66,7 +66,7 @@ async fn root_works_in_a_data_directory_with_the_rights_of_its_owner() -> anyhow
             .skip(1)
             .any(|dir| dir.metadata().is_ok_and(|held| held.mode() & 1 == 0))
         {
-            publish(&world, library)?;
+            make_accessible(&world, library)?;
         }
     }
 
@@ -83,14 +83,14 @@ async fn root_works_in_a_data_directory_with_the_rights_of_its_owner() -> anyhow
     let home = dir("home", USER, 0o700)?;
     let [archive, new_key] =
         ["archive", "root.key"].map(|name| safe.join(name).display().to_string());
-    save(&world, &[0], Path::new(&archive))?;
-    let held = world.cluster.fleet.root_key();
+    save_backup(&world, &[0], Path::new(&archive))?;
+    let held = world.cluster.fleet.root_key_arguments();
     let init = ["init", "--root-key", &new_key, &held[2], &held[3]];
 
     // The user makes the data directory a link to root's directory. Root must not write there.
     symlink(&victim, home.join("link"))?;
     lchown(home.join("link"), Some(USER), Some(USER))?;
-    let refused = said(&as_root(&world, &home.join("link"), &init)?);
+    let refused = describe_output(&as_root(&world, &home.join("link"), &init)?);
     ensure!(refused.contains("Permission denied") && !Path::new(&new_key).exists(), "{refused}");
 
     // The commands work although only root can read the root key and the archive.
@@ -101,30 +101,34 @@ async fn root_works_in_a_data_directory_with_the_rights_of_its_owner() -> anyhow
         ("practice", &["restore", &archive, "--practice"]),
     ] {
         let done = as_root(&world, &home.join(name), arguments)?;
-        ensure!(done.status.success(), "{arguments:?}: {}", said(&done));
+        ensure!(done.status.success(), "{arguments:?}: {}", describe_output(&done));
     }
 
     // Everything in the user's home belongs to the user, and the root key belongs to root.
     let foreign =
         Command::new("find").arg(&home).args(["-not", "-uid", &USER.to_string()]).output()?;
-    ensure!(foreign.status.success() && foreign.stdout.is_empty(), "{}", said(&foreign));
+    ensure!(foreign.status.success() && foreign.stdout.is_empty(), "{}", describe_output(&foreign));
     ensure!(std::fs::metadata(&new_key)?.uid() == 0, "the root key is not the master's");
 
     // The storage engine follows a link inside the data directory, but without root's permissions.
     symlink(&victim, home.join("bootstrapped/log"))?;
     let refused = as_root(&world, &home.join("bootstrapped"), &["recover", "plan"])?;
-    ensure!(said(&refused).contains("Permission denied"), "{}", said(&refused));
+    ensure!(
+        describe_output(&refused).contains("Permission denied"),
+        "{}",
+        describe_output(&refused)
+    );
     ensure!(std::fs::read_dir(&victim)?.next().is_none(), "root wrote where a link led");
 
-    let by_hand = said(&as_root(&world, &home, &["--inputs-on-stdin", "check"])?);
+    let by_hand = describe_output(&as_root(&world, &home, &["--inputs-on-stdin", "check"])?);
     ensure!(by_hand.contains("cannot go on as the owner of"), "{by_hand}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_processes_of_one_user_have_one_share_of_the_socket() -> anyhow::Result<()> {
-    let Some(world) = open_world().await? else { return Ok(()) };
-    let cli = publish(&world, &world.cluster.fleet.binaries().cli)?;
+    let Some(world) = start_world_readable_master().await? else { return Ok(()) };
+    let cli = make_accessible(&world, &world.cluster.fleet.binaries().cli)?;
     let socket = world.cluster.fleet.masters[0].socket();
     let list_keys_as = |user| {
         Command::new(&cli).args(["key", "list"]).env("SALTERN_SERVER", &socket).uid(user).output()
@@ -140,14 +144,14 @@ async fn all_processes_of_one_user_have_one_share_of_the_socket() -> anyhow::Res
                 connections.extend(UnixStream::connect(&socket).await);
             }
 
-            let other = said(&list_keys_as(USER)?);
+            let other = describe_output(&list_keys_as(USER)?);
             if !list_keys_as(0)?.status.success() {
                 return anyhow::Ok(other);
             }
         }
     };
 
-    let other = tokio::time::timeout(SETTLE, hog)
+    let other = tokio::time::timeout(SETTLE_TIMEOUT, hog)
         .await
         .context("each process has a share of its own")??;
     ensure!(
@@ -159,12 +163,12 @@ async fn all_processes_of_one_user_have_one_share_of_the_socket() -> anyhow::Res
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_join_token_on_the_command_line_is_refused() -> anyhow::Result<()> {
-    let world = World::up(1, 0).await?;
+    let world = RealCluster::start(1, 0).await?;
     let token = world.cluster.join_token(1).await?;
     let data = world.dir.path().join("joiner");
     let refused =
         master_command(&world, 0, &["join", &token, "--data-dir", &data.display().to_string()])?;
-    let output = said(&refused);
+    let output = describe_output(&refused);
     ensure!(
         refused.status.code() == Some(64) && output.contains("sees a token on the command line"),
         "{output}"

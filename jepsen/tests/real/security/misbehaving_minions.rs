@@ -10,14 +10,16 @@
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::attack::fleet::memory;
-use saltern_jepsen::real::{CALM, SETTLE, Wish, World, swarm};
+use saltern_jepsen::real::{
+    RealCluster, RealClusterOptions, SETTLE_TIMEOUT, SLOW_ELECTIONS, swarm,
+};
 use saltern_lab::fleet::jobs;
 use saltern_pubsub::call::{MinionCredentials, Session, SessionSender};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
-use saltern_wire::api::{JobEvent, Submit};
+use saltern_wire::api::{JobEvent, SubmitJobRequest};
 use saltern_wire::crypto::Identity;
-use saltern_wire::handshake::Expectation;
+use saltern_wire::handshake::MasterRequirements;
 use saltern_wire::io::{Address, Clock, Transport};
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnPart};
 use saltern_wire::level::LEVEL;
@@ -49,7 +51,7 @@ const ROUNDS_MAX: usize = 9;
 
 /// The minimum numbers of returns and of connections that the offenders must produce for the test
 /// to count.
-const WORST: (u64, u64) = (2_000, 1_000);
+const ATTACK_VOLUME_MIN: (u64, u64) = (2_000, 1_000);
 
 /// The number of jobs in a round. Most target a single well-behaved minion, and some target all.
 const JOBS: usize = 40;
@@ -60,28 +62,28 @@ const WIDE_EVERY: usize = 10;
 
 /// The lowest job latency that is used as a baseline. Shorter times only measure the machine,
 /// because masters, minions and offenders share two cores with other programs.
-const NOISE: Duration = Duration::from_millis(60);
+const NOISE_FLOOR: Duration = Duration::from_millis(60);
 
 /// The interval at which an offender pings its master between attacks, to keep its session open. It
 /// is a quarter of the silence that a master tolerates.
-const SIGN_OF_LIFE_EVERY: Duration = Duration::from_secs(5);
+const IDLE_PING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The pause before a refused job is submitted again.
-const AGAIN: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// The maximum growth of a master's memory, in KiB. The limit is the same as in
 /// `saltern-jepsen attack`.
 const GROWTH_KIB: u64 = 64 * 1024;
 
 /// The source address of the offender that opens a thousand connections.
-const HOG: Ipv4Addr = Ipv4Addr::new(127, 203, 0, 72);
+const HOG_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 203, 0, 72);
 
 /// The source address of the offender that sends garbage.
-const RUBBISH: Ipv4Addr = Ipv4Addr::new(127, 203, 0, 73);
+const RUBBISH_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 203, 0, 73);
 
 /// The state shared by the offenders' tasks: their target, an on/off switch, and counts of their
 /// actions.
-struct Testbed {
+struct AttackState {
     /// The address of the first master's session port.
     session: SocketAddr,
     /// Whether a round under attack is in progress.
@@ -91,25 +93,26 @@ struct Testbed {
     rubbish: AtomicU64,
 }
 
-impl Testbed {
+impl AttackState {
     /// Waits until a round under attack is in progress.
-    async fn turn(&self) {
+    async fn wait_for_attack(&self) {
         // Ignore a closed channel: the offenders' tasks end together with the test.
         let _ = self.attack.clone().wait_for(|attack| *attack).await;
     }
 
     /// Waits until a round under attack is in progress. Sends pings on `sender` meanwhile, because
     /// masters close silent sessions.
-    async fn turn_of(&self, sender: &mut SessionSender) {
-        while tokio::time::timeout(SIGN_OF_LIFE_EVERY, self.turn()).await.is_err() {
+    async fn wait_for_attack_with_pings(&self, sender: &mut SessionSender) {
+        while tokio::time::timeout(IDLE_PING_INTERVAL, self.wait_for_attack()).await.is_err() {
             // An offender that was disconnected notices that when it next attacks.
             let _ = sender.send(&ToMaster::Ping { sequence: 0, round_trip_us: None }).await;
         }
     }
 
     /// Returns whether the offenders have sent enough returns and opened enough connections.
-    fn did_their_worst(&self) -> bool {
-        self.returns.load(Relaxed) >= WORST.0 && self.connections.load(Relaxed) >= WORST.1
+    fn reached_minimum_volume(&self) -> bool {
+        self.returns.load(Relaxed) >= ATTACK_VOLUME_MIN.0
+            && self.connections.load(Relaxed) >= ATTACK_VOLUME_MIN.1
     }
 }
 
@@ -117,12 +120,12 @@ impl Testbed {
 /// arbitrary messages. The key is derived from `name`, and the caller must have it accepted.
 ///
 /// Fails if `name` is not a valid minion id, or if the connection or the handshake fails.
-pub async fn rogue(world: &World, name: &str) -> anyhow::Result<Session> {
+pub async fn open_rogue_session(world: &RealCluster, name: &str) -> anyhow::Result<Session> {
     let fleet = &world.cluster.fleet;
     let credentials = MinionCredentials {
         identity: Identity::from_seed(*blake3::hash(name.as_bytes()).as_bytes()),
         minion: MinionId::new(name)?,
-        expectation: Expectation {
+        expectation: MasterRequirements {
             ca: world.cluster.ca_fingerprint.parse()?,
             cluster: None,
             generation_min: 0,
@@ -131,7 +134,7 @@ pub async fn rogue(world: &World, name: &str) -> anyhow::Result<Session> {
 
     let address = Address::new(fleet.masters[0].address.to_string(), fleet.ports().session);
     let link = ZmqTransport::new(ConnectionLimits::default())?.dial(&address).await?;
-    let mut session = Session::open(link, &credentials, &SystemEntropy, SETTLE).await?;
+    let mut session = Session::open(link, &credentials, &SystemEntropy, SETTLE_TIMEOUT).await?;
 
     let attach = Attach {
         version: "0".into(),
@@ -150,7 +153,7 @@ pub async fn rogue(world: &World, name: &str) -> anyhow::Result<Session> {
 
 /// Floods the master with returns for invented jobs during attack rounds, and discards the replies.
 /// Returns when the session breaks.
-async fn flood(attack_state: Arc<Testbed>, session: Session) {
+async fn flood_with_returns(attack_state: Arc<AttackState>, session: Session) {
     let Session { mut sender, mut receiver, .. } = session;
     let reading = async { while receiver.recv().await.is_ok() {} };
 
@@ -164,7 +167,7 @@ async fn flood(attack_state: Arc<Testbed>, session: Session) {
         };
 
         for sequence in 1..u64::MAX {
-            attack_state.turn_of(&mut sender).await;
+            attack_state.wait_for_attack_with_pings(&mut sender).await;
             let jids = (0..500).map(|number| {
                 let time = LogicalTime::from_unix_micros(
                     1_795_392_390_000_000 + (sequence * 500 + number) * 100,
@@ -191,9 +194,9 @@ async fn flood(attack_state: Arc<Testbed>, session: Session) {
 
 /// Sends pings without pause during attack rounds, and never reads the replies. Returns when the
 /// session breaks.
-async fn deaf(attack_state: Arc<Testbed>, mut session: Session) {
+async fn ping_without_reading(attack_state: Arc<AttackState>, mut session: Session) {
     for sequence in 1..u64::MAX {
-        attack_state.turn_of(&mut session.sender).await;
+        attack_state.wait_for_attack_with_pings(&mut session.sender).await;
         if session.sender.send(&ToMaster::Ping { sequence, round_trip_us: None }).await.is_err() {
             return;
         }
@@ -210,12 +213,12 @@ async fn connect_from(from: Ipv4Addr, to: SocketAddr) -> Option<TcpStream> {
 
 /// Repeatedly opens a thousand connections during attack rounds, and holds them until the master
 /// closes them.
-async fn hog(attack_state: Arc<Testbed>) {
+async fn hog_connections(attack_state: Arc<AttackState>) {
     loop {
         let mut held = Vec::new();
         for _ in 0..1000 {
-            attack_state.turn().await;
-            held.extend(connect_from(HOG, attack_state.session).await);
+            attack_state.wait_for_attack().await;
+            held.extend(connect_from(HOG_ADDRESS, attack_state.session).await);
             attack_state.connections.fetch_add(1, Relaxed);
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -223,16 +226,16 @@ async fn hog(attack_state: Arc<Testbed>) {
         // Wait until the master has closed the last connection, because it does not report a peer
         // that hangs up by itself.
         if let Some(last) = held.last_mut() {
-            let _ = tokio::time::timeout(SETTLE, last.read_to_end(&mut Vec::new())).await;
+            let _ = tokio::time::timeout(SETTLE_TIMEOUT, last.read_to_end(&mut Vec::new())).await;
         }
     }
 }
 
 /// Repeatedly connects during attack rounds, and sends garbage instead of the ZeroMQ greeting.
-async fn rubbish(attack_state: Arc<Testbed>) {
+async fn send_rubbish(attack_state: Arc<AttackState>) {
     loop {
-        attack_state.turn().await;
-        if let Some(mut stream) = connect_from(RUBBISH, attack_state.session).await {
+        attack_state.wait_for_attack().await;
+        if let Some(mut stream) = connect_from(RUBBISH_ADDRESS, attack_state.session).await {
             // The master may already have closed the connection.
             let _ = stream.write_all(&[0x55; 300]).await;
             attack_state.rubbish.fetch_add(1, Relaxed);
@@ -243,10 +246,10 @@ async fn rubbish(attack_state: Arc<Testbed>) {
 
 /// Submits `job` at the given master, and returns the time until all returns are committed. Fails
 /// unless exactly `minions` minions return success.
-async fn time(
-    world: &World,
+async fn time_job(
+    world: &RealCluster,
     master: usize,
-    job: &Submit,
+    job: &SubmitJobRequest,
     minions: usize,
 ) -> anyhow::Result<Duration> {
     let clock = SystemClock::new();
@@ -259,7 +262,7 @@ async fn time(
         let jid = loop {
             match jobs::submit(&mut client, job).await {
                 Ok(submitted) => break *jid.insert(submitted.jid),
-                Err(_) => tokio::time::sleep(AGAIN).await,
+                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
             }
         };
 
@@ -273,7 +276,7 @@ async fn time(
         }
     };
 
-    tokio::time::timeout(SETTLE, follow)
+    tokio::time::timeout(SETTLE_TIMEOUT, follow)
         .await
         .with_context(|| format!("waited for {}", job.target.expression))??;
     let took = clock.monotonic();
@@ -283,7 +286,7 @@ async fn time(
 
 /// Runs one round of ping jobs. Returns the 99th percentile of their latencies, first for jobs to a
 /// single minion and then for jobs to all. The round's `number` varies the choice of minions.
-async fn round(world: &World, number: usize) -> anyhow::Result<[Duration; 2]> {
+async fn run_round(world: &RealCluster, number: usize) -> anyhow::Result<[Duration; 2]> {
     let mut latencies = [Vec::new(), Vec::new()];
     for index in 0..JOBS {
         let wide = index % WIDE_EVERY == 0;
@@ -291,7 +294,7 @@ async fn round(world: &World, number: usize) -> anyhow::Result<[Duration; 2]> {
         let expression = if wide { "web-*" } else { neighbour.as_str() };
         let job = jobs::job(TargetKind::Glob, expression, "test.ping", &[]);
         let minions = if wide { MINIONS } else { 1 };
-        latencies[usize::from(wide)].push(time(world, index % 3, &job, minions).await?);
+        latencies[usize::from(wide)].push(time_job(world, index % 3, &job, minions).await?);
     }
 
     latencies.iter_mut().for_each(|latencies| latencies.sort());
@@ -307,13 +310,13 @@ fn median(mut rounds: Vec<Duration>) -> Duration {
 /// (`quiet`). A larger factor shows that jobs wait for the offenders. A smaller one may be due to
 /// the shared machine.
 fn is_fair(quiet: &[Duration], busy: &[Duration]) -> bool {
-    median(busy.to_vec()) <= median(quiet.to_vec()).max(NOISE) * 10
+    median(busy.to_vec()) <= median(quiet.to_vec()).max(NOISE_FLOOR) * 10
 }
 
 /// A running `saltern event watch` process, which is killed on drop.
-struct Watching(Child);
+struct EventWatcher(Child);
 
-impl Drop for Watching {
+impl Drop for EventWatcher {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -321,7 +324,11 @@ impl Drop for Watching {
 }
 
 /// Starts a process that writes the given master's notices about misbehaving peers to `file`.
-fn watch_events(world: &World, master: usize, file: &std::path::Path) -> anyhow::Result<Watching> {
+fn watch_events(
+    world: &RealCluster,
+    master: usize,
+    file: &std::path::Path,
+) -> anyhow::Result<EventWatcher> {
     let fleet = &world.cluster.fleet;
     let child = Command::new(&fleet.binaries().cli)
         .args(["event", "watch", "--tag", "saltern/notice/*", "-o", "ndjson"])
@@ -329,11 +336,11 @@ fn watch_events(world: &World, master: usize, file: &std::path::Path) -> anyhow:
         .stdout(std::fs::File::create(file)?)
         .stderr(Stdio::null())
         .spawn()?;
-    Ok(Watching(child))
+    Ok(EventWatcher(child))
 }
 
 /// Returns the raw HTTP response of the given master's `/metrics`.
-fn metrics(world: &World, master: usize) -> anyhow::Result<String> {
+fn metrics(world: &RealCluster, master: usize) -> anyhow::Result<String> {
     let mut stream =
         std::os::unix::net::UnixStream::connect(world.cluster.fleet.masters[master].socket())?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
@@ -344,14 +351,19 @@ fn metrics(world: &World, master: usize) -> anyhow::Result<String> {
 }
 
 /// Returns the path of the file that collects the given master's notices about misbehaving peers.
-fn notices(world: &World, master: usize) -> std::path::PathBuf {
+fn notices_file(world: &RealCluster, master: usize) -> std::path::PathBuf {
     world.dir.path().join(format!("notices-{}", master + 1))
 }
 
 /// Returns whether the master has published an event that names `offender`, and has a non-zero
 /// metric, each with one of `labels` as the reason.
-fn names(world: &World, master: usize, offender: &str, labels: &[&str]) -> anyhow::Result<bool> {
-    let has_event = std::fs::read_to_string(notices(world, master))?.lines().any(|line| {
+fn has_reported(
+    world: &RealCluster,
+    master: usize,
+    offender: &str,
+    labels: &[&str],
+) -> anyhow::Result<bool> {
+    let has_event = std::fs::read_to_string(notices_file(world, master))?.lines().any(|line| {
         line.contains(&format!("\"who\":\"{offender}\""))
             && labels.iter().any(|label| line.contains(label))
     });
@@ -369,8 +381,8 @@ fn names(world: &World, master: usize, offender: &str, labels: &[&str]) -> anyho
 
 /// Waits until one of `masters` has reported `offender` in an event and a metric, with one of
 /// `labels` as the reason.
-async fn named(
-    world: &World,
+async fn wait_until_reported(
+    world: &RealCluster,
     masters: &[usize],
     offender: &str,
     labels: &[&str],
@@ -378,7 +390,7 @@ async fn named(
     let poll = async {
         loop {
             for master in masters {
-                if names(world, *master, offender, labels)? {
+                if has_reported(world, *master, offender, labels)? {
                     return anyhow::Ok(());
                 }
             }
@@ -386,11 +398,11 @@ async fn named(
         }
     };
 
-    let waited = tokio::time::timeout(SETTLE, poll).await;
+    let waited = tokio::time::timeout(SETTLE_TIMEOUT, poll).await;
     waited.with_context(|| {
-        let events = masters
-            .iter()
-            .map(|master| std::fs::read_to_string(notices(world, *master)).unwrap_or_default());
+        let events = masters.iter().map(|master| {
+            std::fs::read_to_string(notices_file(world, *master)).unwrap_or_default()
+        });
         format!(
             "waited for {offender} to be named for {labels:?}; events:\n{}",
             events.collect::<Vec<_>>().join("\n")
@@ -399,17 +411,20 @@ async fn named(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named()
--> anyhow::Result<()> {
-    let world =
-        World::of(Wish { masters: 3, minions: 1, master_extra: CALM.into(), ..Wish::default() })
-            .await?;
+async fn five_offenders_do_not_disturb_other_minions_and_each_is_reported() -> anyhow::Result<()> {
+    let world = RealCluster::start_with(RealClusterOptions {
+        masters: 3,
+        minions: 1,
+        master_extra: SLOW_ELECTIONS.into(),
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let mut fleet = swarm::attach(&world, MINIONS, "").await?;
-    let flooding_session = rogue(&world, "rogue-flood").await?;
-    let deaf_session = rogue(&world, "rogue-deaf").await?;
+    let flooding_session = open_rogue_session(&world, "rogue-flood").await?;
+    let deaf_session = open_rogue_session(&world, "rogue-deaf").await?;
     world.cluster.accept_all(0).await?;
-    let _watching: Vec<Watching> = (0..3)
-        .map(|master| watch_events(&world, master, &notices(&world, master)))
+    let _watching: Vec<EventWatcher> = (0..3)
+        .map(|master| watch_events(&world, master, &notices_file(&world, master)))
         .collect::<anyhow::Result<_>>()?;
     let session = SocketAddr::from((
         world.cluster.fleet.masters[0].address,
@@ -418,7 +433,7 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
 
     // Start four offenders, which wait for the first attack round. The fifth is the real minion.
     let (attack_switch, attack) = watch::channel(false);
-    let attack_state = Arc::new(Testbed {
+    let attack_state = Arc::new(AttackState {
         session,
         attack,
         returns: AtomicU64::new(0),
@@ -427,13 +442,13 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
     });
 
     let mut offenders = JoinSet::new();
-    offenders.spawn(flood(Arc::clone(&attack_state), flooding_session));
-    offenders.spawn(deaf(Arc::clone(&attack_state), deaf_session));
-    offenders.spawn(hog(Arc::clone(&attack_state)));
-    offenders.spawn(rubbish(Arc::clone(&attack_state)));
+    offenders.spawn(flood_with_returns(Arc::clone(&attack_state), flooding_session));
+    offenders.spawn(ping_without_reading(Arc::clone(&attack_state), deaf_session));
+    offenders.spawn(hog_connections(Arc::clone(&attack_state)));
+    offenders.spawn(send_rubbish(Arc::clone(&attack_state)));
 
     // Warm up the masters before measuring their memory.
-    round(&world, 0).await?;
+    run_round(&world, 0).await?;
     let before = memory(&world);
     let stuck = world.cluster.fleet.minions[0].process.as_ref().context("it runs")?;
     stuck.freeze();
@@ -455,13 +470,13 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
         for (rounds, is_attack) in [(&mut quiet, false), (&mut busy, true)] {
             attack_switch.send_replace(is_attack);
             tokio::time::sleep(Duration::from_millis(300)).await;
-            for (rounds, took) in rounds.iter_mut().zip(round(&world, number).await?) {
+            for (rounds, took) in rounds.iter_mut().zip(run_round(&world, number).await?) {
                 rounds.push(took);
             }
         }
 
         let fair = quiet.iter().zip(&busy).all(|(quiet, busy)| is_fair(quiet, busy));
-        if number + 1 >= ROUNDS_MIN && fair && attack_state.did_their_worst() {
+        if number + 1 >= ROUNDS_MIN && fair && attack_state.reached_minimum_volume() {
             break;
         }
     }
@@ -488,7 +503,7 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
         ensure!(is_fair(quiet, busy), "jobs to {what} took {under_attack:?}, and {usual:?} before");
     }
 
-    ensure!(attack_state.did_their_worst(), "offenders did less than {WORST:?}");
+    ensure!(attack_state.reached_minimum_volume(), "offenders did less than {ATTACK_VOLUME_MIN:?}");
     for (before, after) in before.iter().zip(&after) {
         ensure!(
             after.saturating_sub(*before) <= GROWTH_KIB,
@@ -496,8 +511,8 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
         );
     }
 
-    let hog = HOG.to_string();
-    let rubbish = RUBBISH.to_string();
+    let hog = HOG_ADDRESS.to_string();
+    let rubbish = RUBBISH_ADDRESS.to_string();
 
     // Every offender must be reported. Four are at the first master, and the frozen minion chose
     // its master itself.
@@ -512,10 +527,10 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
         (&[0], rubbish.as_str(), vec!["bad_greeting"]),
         (&[0, 1, 2], stuck.as_str(), vec!["session_silent"]),
     ] {
-        named(&world, masters, offender, &labels).await?;
+        wait_until_reported(&world, masters, offender, &labels).await?;
     }
 
-    let view = jobs::wait(&mut world.cluster.client(0), offered, SETTLE).await?;
+    let view = jobs::wait(&mut world.cluster.client(0), offered, SETTLE_TIMEOUT).await?;
     ensure!(
         view.missing.iter().all(|missing| missing.state == Progress::Expired),
         "{:?}",
@@ -525,7 +540,7 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
     // After it is thawed, the minion works again but does not run the expired job.
     world.cluster.fleet.minions[0].process.as_ref().context("it runs")?.thaw();
     let ping = jobs::job(TargetKind::Glob, &stuck, "test.ping", &[]);
-    time(&world, 0, &ping, 1).await.context("it goes on")?;
+    time_job(&world, 0, &ping, 1).await.context("it goes on")?;
     let view = jobs::look_up(&mut world.cluster.client(0), offered).await?;
     ensure!(!late.exists() && view.returns.is_empty(), "it ran what was over: {:?}", view.returns);
 

@@ -2,12 +2,12 @@
 //! each other, and the end of access after a revocation or a sign-out.
 
 use crate::cli::api::{saltern, text};
-use crate::support::shell::{Shell, judge};
+use crate::support::shell::{Shell, check_command_output};
 use anyhow::{Context, ensure};
-use saltern_jepsen::attack::operators::Speaker;
+use saltern_jepsen::attack::operators::RawTlsClient;
 use saltern_jepsen::attack::rights::between;
-use saltern_jepsen::attack::testbed::{Dice, Testbed};
-use saltern_jepsen::real::{Wish, World, said};
+use saltern_jepsen::attack::testbed::{AttackRng, Testbed};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_wire::JobId;
 use saltern_wire::access::proof::{ChannelBinding, EXPORTER_LABEL, TokenProof};
@@ -19,15 +19,15 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
 /// The timeout for each wait in these tests, generous enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A value in a job and in the mine of minion-2, which a token limited to minion-1 must never see.
 const SECRET: &str = "hunter2-of-minion-2";
 
 /// Runs `saltern token create` with `arguments`, and returns the new token.
-fn token(world: &World, arguments: &[&str]) -> anyhow::Result<String> {
+fn create_token(world: &RealCluster, arguments: &[&str]) -> anyhow::Result<String> {
     let made = world.saltern(&[0], &[&["token", "create"][..], arguments].concat())?;
-    ensure!(made.status.success(), "{}", said(&made));
+    ensure!(made.status.success(), "{}", describe_output(&made));
     Ok(text(&made))
 }
 
@@ -37,18 +37,19 @@ fn jid_in(output: &str) -> anyhow::Result<JobId> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn targets_bound_what_is_read_and_mine_values_have_readers() -> anyhow::Result<()> {
-    let world = World::up(1, 2).await?;
+async fn a_token_reads_only_its_targets_and_allow_tgt_restricts_mine_values() -> anyhow::Result<()>
+{
+    let world = RealCluster::start(1, 2).await?;
     let as_admin = |arguments: &[&str]| -> anyhow::Result<String> {
         let output = world.saltern(&[0], arguments)?;
-        ensure!(output.status.success(), "{arguments:?}: {}", said(&output));
+        ensure!(output.status.success(), "{arguments:?}: {}", describe_output(&output));
         Ok(text(&output))
     };
 
     // Put the secret into a job of minion-2, and into a mine value that only minion-2 may read.
     let jid = as_admin(&["run", "minion-2", "test.echo", SECRET, "--async"])?;
     let jid = jid_in(&jid)?.to_string();
-    jobs::wait(&mut world.cluster.client(0), jid.parse()?, PATIENCE).await?;
+    jobs::wait(&mut world.cluster.client(0), jid.parse()?, WAIT_TIMEOUT).await?;
 
     as_admin(&[
         "run",
@@ -72,7 +73,7 @@ async fn targets_bound_what_is_read_and_mine_values_have_readers() -> anyhow::Re
     // Tokens limited to minion-1 get lists without minion-2, and direct reads are refused.
     let operator = ["ci", "--role", "operator", "--function", "test.*", "--target", "minion-1"];
     let viewer = ["eve", "--role", "viewer", "--target", "minion-1"];
-    for token in [token(&world, &operator)?, token(&world, &viewer)?] {
+    for token in [create_token(&world, &operator)?, create_token(&world, &viewer)?] {
         for arguments in [
             &["minion", "list", "-o", "json"][..],
             &["key", "list", "-o", "json"],
@@ -80,7 +81,7 @@ async fn targets_bound_what_is_read_and_mine_values_have_readers() -> anyhow::Re
             &["mine", "get", "*", "api_key", "-o", "json"],
         ] {
             let output = saltern(&world, 0, &token, arguments)?;
-            let printed = said(&output);
+            let printed = describe_output(&output);
             ensure!(
                 output.status.code().is_some_and(|code| code != 77),
                 "{arguments:?}: {printed}"
@@ -92,11 +93,11 @@ async fn targets_bound_what_is_read_and_mine_values_have_readers() -> anyhow::Re
         }
 
         let own = saltern(&world, 0, &token, &["minion", "list", "-o", "json"])?;
-        ensure!(text(&own).contains("minion-1"), "{}", said(&own));
+        ensure!(text(&own).contains("minion-1"), "{}", describe_output(&own));
 
         for arguments in [&["job", "show", &jid][..], &["minion", "show", "minion-2"], &["audit"]] {
             let output = saltern(&world, 0, &token, arguments)?;
-            let printed = said(&output);
+            let printed = describe_output(&output);
             let refused =
                 output.status.code() == Some(77) && printed.contains("its targets are minion-1");
             ensure!(refused && !printed.contains(SECRET), "{arguments:?}: {printed}");
@@ -120,27 +121,33 @@ async fn targets_bound_what_is_read_and_mine_values_have_readers() -> anyhow::Re
 /// `head` is the request line with any headers. Returns the raw response.
 ///
 /// Fails if the connection or the exchange fails. An HTTP error status is not a failure.
-pub async fn ask(world: &World, head: &str, body: &str) -> anyhow::Result<String> {
+pub async fn raw_http_request(
+    world: &RealCluster,
+    head: &str,
+    body: &str,
+) -> anyhow::Result<String> {
     let testbed = Testbed::new(&world.cluster.fleet, world.cluster.ca_fingerprint.parse()?);
-    Ok(Speaker::new(&testbed)?
-        .ask(testbed.targets[0].api, head, body, &mut Dice::new(1, 1))
+    Ok(RawTlsClient::new(&testbed)?
+        .request(testbed.targets[0].api, head, body, &mut AttackRng::new(1, 1))
         .await?
         .1)
 }
 
 /// Sends an HTTP request to the first master's API port, and returns the connection without reading
 /// the response.
-async fn send(world: &World, head: &str, body: &str) -> anyhow::Result<TlsStream<TcpStream>> {
+async fn send(world: &RealCluster, head: &str, body: &str) -> anyhow::Result<TlsStream<TcpStream>> {
     let testbed = Testbed::new(&world.cluster.fleet, world.cluster.ca_fingerprint.parse()?);
-    Speaker::new(&testbed)?.send(testbed.targets[0].api, head, body, &mut Dice::new(1, 1)).await
+    RawTlsClient::new(&testbed)?
+        .send(testbed.targets[0].api, head, body, &mut AttackRng::new(1, 1))
+        .await
 }
 
 /// Reads from the stream until the master closes it, and returns the text. Fails on timeout.
-async fn rest_of(mut stream: TlsStream<TcpStream>) -> anyhow::Result<String> {
+async fn read_until_closed(mut stream: TlsStream<TcpStream>) -> anyhow::Result<String> {
     let mut response = Vec::new();
     // Ignore read errors, because some servers close the connection without a TLS close
     // notification.
-    let _ = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut response)).await?;
+    let _ = tokio::time::timeout(WAIT_TIMEOUT, stream.read_to_end(&mut response)).await?;
     Ok(String::from_utf8_lossy(&response).into_owned())
 }
 
@@ -150,26 +157,28 @@ fn status(response: &str) -> &str {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_revoked_or_signed_out_of_is_over() -> anyhow::Result<()> {
-    let mut world = World::up(1, 1).await?;
-    let bearer = token(&world, &["ci", "--role", "operator", "--function", "*", "--target", "*"])?;
+async fn signing_out_and_revoking_a_token_end_access_at_once() -> anyhow::Result<()> {
+    let mut world = RealCluster::start(1, 1).await?;
+    let bearer =
+        create_token(&world, &["ci", "--role", "operator", "--function", "*", "--target", "*"])?;
 
     // Metrics require a token.
     let metrics_request =
         |token: &str| format!("GET /metrics HTTP/1.1\r\nAuthorization: Bearer {token}");
-    assert_eq!(status(&ask(&world, "GET /metrics HTTP/1.1", "").await?), "401");
+    assert_eq!(status(&raw_http_request(&world, "GET /metrics HTTP/1.1", "").await?), "401");
     ensure!(
-        ask(&world, &metrics_request(&bearer), "").await?.contains("# EOF"),
+        raw_http_request(&world, &metrics_request(&bearer), "").await?.contains("# EOF"),
         "any token holder reads them"
     );
 
     // An operator signs in, a thief copies the cookie, and the owner signs out.
-    let signed_in = ask(&world, "POST /ui/login HTTP/1.1", &format!("token={bearer}")).await?;
+    let signed_in =
+        raw_http_request(&world, "POST /ui/login HTTP/1.1", &format!("token={bearer}")).await?;
     assert_eq!(status(&signed_in), "303", "{signed_in}");
 
     let cookie = format!("Cookie: __Host-saltern={}", between(&signed_in, "__Host-saltern=", ";")?);
     let jobs_request = format!("GET /ui/jobs HTTP/1.1\r\n{cookie}");
-    let page = ask(&world, &jobs_request, "").await?;
+    let page = raw_http_request(&world, &jobs_request, "").await?;
     assert_eq!(status(&page), "200");
 
     // Open an event stream with the cookie, then sign out.
@@ -181,14 +190,17 @@ async fn what_was_revoked_or_signed_out_of_is_over() -> anyhow::Result<()> {
     events.read_exact(&mut status_line).await?;
     assert_eq!(&status_line, b"HTTP/1.1 200");
 
-    let signed_out =
-        ask(&world, &format!("POST /ui/logout HTTP/1.1\r\n{cookie}"), &format!("form_key={key}"))
-            .await?;
+    let signed_out = raw_http_request(
+        &world,
+        &format!("POST /ui/logout HTTP/1.1\r\n{cookie}"),
+        &format!("form_key={key}"),
+    )
+    .await?;
     assert_eq!(status(&signed_out), "303", "{signed_out}");
 
     // The stream is closed, and the copied cookie no longer works.
-    rest_of(events).await.context("the stream outlives the session")?;
-    let again = ask(&world, &jobs_request, "").await?;
+    read_until_closed(events).await.context("the stream outlives the session")?;
+    let again = raw_http_request(&world, &jobs_request, "").await?;
     ensure!(
         status(&again) == "303" && again.contains("/ui/login"),
         "the copy still opens the page: {again}"
@@ -206,16 +218,16 @@ async fn what_was_revoked_or_signed_out_of_is_over() -> anyhow::Result<()> {
         &["run", "minion-1", "cmd.run", &touch_command, "--queue", "1h", "--async"],
     )?;
 
-    ensure!(queued.status.success(), "{}", said(&queued));
+    ensure!(queued.status.success(), "{}", describe_output(&queued));
     let jid = jid_in(&text(&queued))?;
     let revoked = world.saltern(&[0], &["token", "revoke", "ci"])?;
-    ensure!(revoked.status.success(), "{}", said(&revoked));
+    ensure!(revoked.status.success(), "{}", describe_output(&revoked));
 
     // The job is killed instead of being delivered.
     world.cluster.fleet.start_minion(0)?;
     world.cluster.wait_for_connected(0, 1).await?;
-    jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), PATIENCE).await?;
-    let view = jobs::wait(&mut world.cluster.client(0), jid, PATIENCE).await?;
+    jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), WAIT_TIMEOUT).await?;
+    let view = jobs::wait(&mut world.cluster.client(0), jid, WAIT_TIMEOUT).await?;
     assert_eq!(
         (view.summary.state, view.missing[0].state),
         (JobState::Done, Progress::Killed),
@@ -226,24 +238,29 @@ async fn what_was_revoked_or_signed_out_of_is_over() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_runs_a_function_with_the_arguments_that_it_was_given_only() -> anyhow::Result<()> {
-    let world = World::up(1, 1).await?;
+async fn a_token_may_run_a_function_only_with_the_permitted_arguments() -> anyhow::Result<()> {
+    let world = RealCluster::start(1, 1).await?;
     let call = "{function: cmd.run, args: ['echo [a-z]+'], kwargs: {timeout: '[0-9]*'}}";
-    let bearer = token(
+    let bearer = create_token(
         &world,
         &["ci", "--role", "operator", "--function", "mine.send", "--call", call, "--target", "*"],
     )?;
     let run = |arguments: &[&str]| {
         saltern(&world, 0, &bearer, &[&["run", "-t", "120", "minion-1"], arguments].concat())
     };
-    judge("allowed", &run(&["cmd.run", "echo hello", "timeout=100"])?, 0, &["hello"])?;
+    check_command_output(
+        "allowed",
+        &run(&["cmd.run", "echo hello", "timeout=100"])?,
+        0,
+        &["hello"],
+    )?;
 
     for arguments in [
         &["cmd.run", "echo a; id"][..],
         &["cmd.run", "echo a", "shell=/bin/x"],
         &["mine.send", "cmd.run", "id"],
     ] {
-        judge(
+        check_command_output(
             "forbidden",
             &run(arguments)?,
             77,
@@ -255,9 +272,9 @@ async fn a_token_runs_a_function_with_the_arguments_that_it_was_given_only() -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_deepest_value_and_hidden_letters_come_out_of_every_client_harmlessly()
+async fn deep_values_and_control_characters_are_printed_safely_in_every_format()
 -> anyhow::Result<()> {
-    let world = World::up(1, 1).await?;
+    let world = RealCluster::start(1, 1).await?;
     let shell = Shell::of(&world)?;
 
     // Store a value at the nesting limit of 64, with a terminal escape and a bidirectional override
@@ -265,9 +282,13 @@ async fn the_deepest_value_and_hidden_letters_come_out_of_every_client_harmlessl
     let deep = |depth: usize| {
         format!("'{}\"in\\u009b\\u202eside\"{}'", "[".repeat(depth), "]".repeat(depth))
     };
-    shell.says(&format!("salt minion-1 test.arg {}", deep(65)), 64, &["nests deeper than 64"])?;
-    let jid = shell.start(&format!("minion-1 grains.setval deep {}", deep(64)))?;
-    shell.until(&format!("salt-run jobs.exit_success {jid} | grep True"))?;
+    shell.check_output(
+        &format!("salt minion-1 test.arg {}", deep(65)),
+        64,
+        &["nests deeper than 64"],
+    )?;
+    let jid = shell.start_job(&format!("minion-1 grains.setval deep {}", deep(64)))?;
+    shell.retry(&format!("salt-run jobs.exit_success {jid} | grep True"))?;
 
     // No output format may print those two characters unescaped.
     for format in ["nested", "json", "yaml", "txt", "raw", "newline_values_only"] {
@@ -298,17 +319,22 @@ async fn the_deepest_value_and_hidden_letters_come_out_of_every_client_harmlessl
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_audit_log_leaves_as_a_file_and_by_syslog_also_what_was_done_while_that_was_away()
--> anyhow::Result<()> {
+async fn the_audit_log_is_exported_to_a_file_and_to_syslog_which_catches_up() -> anyhow::Result<()>
+{
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("audit.log").display().to_string();
     let socket = dir.path().join("syslog");
     let master_extra = format!("audit_file: {file}\naudit_syslog: {}\n", socket.display());
-    let mut world = World::masters_of(Wish { masters: 1, master_extra, ..Wish::default() }).await?;
+    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 1,
+        master_extra,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let shell = Shell::of(&world)?;
     for name in ["first", "second"] {
-        token(&world, &[name, "--role", "viewer"])?;
-        shell.until(&format!("grep 'token.create.*{name}' {file}"))?;
+        create_token(&world, &[name, "--role", "viewer"])?;
+        shell.retry(&format!("grep 'token.create.*{name}' {file}"))?;
     }
 
     // Rotate the file and start syslog only now. The new file gets only new entries, while syslog
@@ -317,12 +343,12 @@ async fn the_audit_log_leaves_as_a_file_and_by_syslog_also_what_was_done_while_t
     shell.run(&format!("mv {file} {file}.1"))?;
     let syslog = tokio::net::UnixDatagram::bind(&socket)?;
     world.start_master(0)?;
-    shell.until("saltern config set job_ttl_ms 77777")?;
-    shell.until(&format!("grep 77777 {file} && ! grep first {file}"))?;
+    shell.retry("saltern config set job_ttl_ms 77777")?;
+    shell.retry(&format!("grep 77777 {file} && ! grep first {file}"))?;
     let mut received = String::new();
     let mut bytes = [0; 4096];
     while !received.contains("77777") {
-        let len = tokio::time::timeout(PATIENCE, syslog.recv(&mut bytes)).await??;
+        let len = tokio::time::timeout(WAIT_TIMEOUT, syslog.recv(&mut bytes)).await??;
         received += std::str::from_utf8(&bytes[..len])?;
     }
 
@@ -334,17 +360,16 @@ async fn the_audit_log_leaves_as_a_file_and_by_syslog_also_what_was_done_while_t
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_is_proved_without_a_quorum_and_its_proof_opens_no_other_connection()
--> anyhow::Result<()> {
-    let mut world = World::calm(2, 0).await?;
+async fn a_token_works_without_a_quorum_and_its_proof_cannot_be_replayed() -> anyhow::Result<()> {
+    let mut world = RealCluster::start_with_slow_elections(2, 0).await?;
     let bootstrap =
         std::fs::read_to_string(world.cluster.fleet.masters[0].data().join("api.token"))?;
-    let made = token(&world, &["eve", "--role", "viewer"])?;
+    let made = create_token(&world, &["eve", "--role", "viewer"])?;
     world.kill_master(1)?;
 
     for token in [bootstrap.trim(), &made] {
         let listed = saltern(&world, 0, token, &["key", "list"])?;
-        ensure!(listed.status.success(), "{}", said(&listed));
+        ensure!(listed.status.success(), "{}", describe_output(&listed));
 
         // A proof is bound to one TLS connection, so another connection must refuse it.
         let other = send(&world, "GET /livez HTTP/1.1", "").await?;
@@ -355,7 +380,7 @@ async fn a_token_is_proved_without_a_quorum_and_its_proof_opens_no_other_connect
         )?);
         let replayed =
             format!("GET /v1/keys HTTP/1.1\r\nAuthorization: {}", TokenProof::new(token, &binding));
-        assert_eq!(status(&ask(&world, &replayed, "").await?), "401");
+        assert_eq!(status(&raw_http_request(&world, &replayed, "").await?), "401");
     }
 
     Ok(())

@@ -7,7 +7,7 @@
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::browser::Browser;
-use saltern_jepsen::real::{Wish, World};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 use std::path::Path;
 
 /// The main SLS file. It manages three files, and appends `shop.conf` to the file `reloads`
@@ -42,34 +42,39 @@ install:
 ";
 
 /// The message for a state that is refused because the host changed after planning.
-const MOVED: &str = "Refused: the host has changed since the plan was made; make a new plan";
+const HOST_CHANGED: &str = "Refused: the host has changed since the plan was made; make a new plan";
 
 /// A test cluster of three masters and five minions. Its methods are the steps of one test, and
 /// build on each other.
-struct Fixture {
-    world: World,
+struct PlanScenario {
+    world: RealCluster,
     shell: Shell,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_plan_does_what_it_said_and_absent_minions_catch_up() -> anyhow::Result<()> {
-    let world = World::masters_of(Wish { masters: 3, minions: 5, ..Wish::default() }).await?;
-    let mut scenario = Fixture { shell: Shell::of(&world)?, world };
-    scenario.new_machines_bring_themselves_up()?;
-    let plan = scenario.a_plan_tells_drift_from_what_is_intended()?;
-    scenario.the_pages_show_it(&plan)?;
+async fn a_plan_does_what_it_showed_and_offline_minions_catch_up() -> anyhow::Result<()> {
+    let world = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 3,
+        minions: 5,
+        ..RealClusterOptions::default()
+    })
+    .await?;
+    let mut scenario = PlanScenario { shell: Shell::of(&world)?, world };
+    scenario.new_minions_enrol_and_apply_highstate()?;
+    let plan = scenario.a_plan_separates_drift_from_intended_changes()?;
+    scenario.the_web_ui_shows_the_plan(&plan)?;
     scenario.world.kill_master(scenario.world.leader(0).await?)?;
-    scenario.what_has_moved_is_refused(&plan)?;
-    scenario.an_absent_minion_gets_the_newest_deployment()?;
-    scenario.what_the_run_itself_brings_about_is_refused()?;
-    scenario.rights_are_judged_on_the_plans_own_call()?;
-    scenario.mistakes_are_named(&plan)
+    scenario.changes_since_planning_are_refused(&plan)?;
+    scenario.an_offline_minion_gets_the_newest_deployment()?;
+    scenario.unplanned_side_effects_are_refused()?;
+    scenario.permissions_apply_to_the_planned_call()?;
+    scenario.mistakes_get_helpful_errors(&plan)
 }
 
-impl Fixture {
+impl PlanScenario {
     /// Starts five new minions, and checks that they enrol and apply the highstate without an
     /// operator. Four use an enrolment token, and one uses autosign by grain.
-    fn new_machines_bring_themselves_up(&mut self) -> anyhow::Result<()> {
+    fn new_minions_enrol_and_apply_highstate(&mut self) -> anyhow::Result<()> {
         let colour = "{{ grains.get('colour', 'red') }}\n";
         std::fs::create_dir(self.world.dir.path().join("salt"))?;
 
@@ -88,7 +93,7 @@ impl Fixture {
 
         let cluster = &mut self.world.cluster;
         for number in 0..5 {
-            cluster.fleet.write_minion(number, &cluster.ca_fingerprint)?;
+            cluster.fleet.write_minion_config(number, &cluster.ca_fingerprint)?;
             let minion = &mut cluster.fleet.minions[number];
             let secret = if number < 4 {
                 ("ENROLMENT_TOKEN", token.as_str())
@@ -111,20 +116,24 @@ impl Fixture {
         }
 
         // All minions have converged, and the enrolment token is used up.
-        self.shell.until("cat $LAB/minion-{1..5}/reloads")?;
-        self.says("saltern drift '*' -t 120", 0, &["Minions: 5 unchanged."])?;
-        self.says("saltern enrolment list", 0, &["There is no enrolment token"])?;
-        self.says("saltern key list -o json", 0, &["enrolment token ", "autosign_grains id"])?;
+        self.shell.retry("cat $LAB/minion-{1..5}/reloads")?;
+        self.check_output("saltern drift '*' -t 120", 0, &["Minions: 5 unchanged."])?;
+        self.check_output("saltern enrolment list", 0, &["There is no enrolment token"])?;
+        self.check_output(
+            "saltern key list -o json",
+            0,
+            &["enrolment token ", "autosign_grains id"],
+        )?;
         self.run("test $(saltern job list -o ndjson | grep -c startup_states) = 5").map(drop)
     }
 
     /// Edits files on minion-1 and pushes a new `shop.conf`. Checks that a plan distinguishes the
     /// drift from the intended change and modifies nothing. Leaves minion-5 stopped, and returns
     /// the plan's id.
-    fn a_plan_tells_drift_from_what_is_intended(&mut self) -> anyhow::Result<String> {
+    fn a_plan_separates_drift_from_intended_changes(&mut self) -> anyhow::Result<String> {
         self.run("echo '<i>mine' | tee minion-1/colour > minion-1/shop.conf")?;
         self.push("two")?;
-        let drift = self.says(
+        let drift = self.check_output(
             "saltern drift '*' 2>&1",
             1,
             &["drift: file.managed /colour", "1 with changes, 4 unchanged"],
@@ -151,7 +160,7 @@ impl Fixture {
 
     /// Checks that the web UI shows the plan, one minion's result and the drift, on a wide light
     /// screen and on a narrow dark one.
-    fn the_pages_show_it(&self, plan: &str) -> anyhow::Result<()> {
+    fn the_web_ui_shows_the_plan(&self, plan: &str) -> anyhow::Result<()> {
         let mut browser = Browser::start()?;
         let base = self.address(0);
         let jid = &plan[..20];
@@ -172,19 +181,19 @@ impl Fixture {
             [expected, "-<i>mine"].iter().try_for_each(|text| browser.wait_for(text))?;
 
             for (is_dark, width) in [(false, 1280), (true, 390)] {
-                browser.look(is_dark, width)?;
+                browser.emulate_screen(is_dark, width)?;
                 browser.wait(
                     "a page that fits",
                     &format!("document.documentElement.scrollWidth <= {width}"),
                 )?;
                 if let Some(dir) = std::env::var_os("SALTERN_SCREENSHOTS") {
                     std::fs::create_dir_all(&dir)?;
-                    browser.photograph(&Path::new(&dir).join(format!("{name}-{width}.png")))?;
+                    browser.screenshot(&Path::new(&dir).join(format!("{name}-{width}.png")))?;
                 }
             }
         }
 
-        let complaints = browser.complaints();
+        let complaints = browser.take_page_errors();
         ensure!(complaints.is_empty(), "{complaints:?}");
         Ok(())
     }
@@ -194,7 +203,7 @@ impl Fixture {
     ///
     /// Minion-2 and minion-3 have changed since planning, minion-4 is offline now, and minion-5 was
     /// offline when the plan was made.
-    fn what_has_moved_is_refused(&mut self, plan: &str) -> anyhow::Result<()> {
+    fn changes_since_planning_are_refused(&mut self, plan: &str) -> anyhow::Result<()> {
         self.push("three")?;
         self.world.cluster.fleet.start_minion(4)?;
         self.run("salt '*' test.ping && salt minion-3 grains.setval colour blue")?;
@@ -202,32 +211,38 @@ impl Fixture {
         self.stop(4)?;
 
         let entries = [
-            &format!("refused: file.managed /shop.conf (shop.sls:2)\n  on minion-2\n    {MOVED}"),
-            &format!("refused: file.managed /colour (shop.sls:6)\n  on minion-2\n    {MOVED}"),
-            &format!("refused: file.managed /hidden (shop.sls:4)\n  on minion-3\n    {MOVED}"),
+            &format!(
+                "refused: file.managed /shop.conf (shop.sls:2)\n  on minion-2\n    {HOST_CHANGED}"
+            ),
+            &format!(
+                "refused: file.managed /colour (shop.sls:6)\n  on minion-2\n    {HOST_CHANGED}"
+            ),
+            &format!(
+                "refused: file.managed /hidden (shop.sls:4)\n  on minion-3\n    {HOST_CHANGED}"
+            ),
             "on minion-3\n    Refused: the state asks for something else than in the plan",
             "no state ran: minion-5\n    Refused: the plan has no states for this minion",
             "no answer: minion-4",
         ];
 
-        self.says(&format!("saltern apply {plan} --queue 1h -t 1"), 1, &entries)?;
+        self.check_output(&format!("saltern apply {plan} --queue 1h -t 1"), 1, &entries)?;
 
         // Minion-4 applies the queued plan when it reconnects. A second apply changes nothing more.
         self.world.cluster.fleet.start_minion(3)?;
-        self.shell.until("grep two $LAB/minion-4/reloads")?;
-        self.says(
+        self.shell.retry("grep two $LAB/minion-4/reloads")?;
+        self.check_output(
             &format!("saltern apply {plan} 'minion-[12]'"),
             1,
             &["has applied a part of this plan", "1 unchanged"],
         )?;
-        self.holds("shop.conf", "two mine two two one")?;
-        self.holds("hidden", "two two mine two one")?;
-        self.holds("colour", "red mine red red red")?;
-        self.holds("reloads", "one,two one one,two one,two one")?;
+        self.check_file_contents("shop.conf", "two mine two two one")?;
+        self.check_file_contents("hidden", "two two mine two one")?;
+        self.check_file_contents("colour", "red mine red red red")?;
+        self.check_file_contents("reloads", "one,two one one,two one,two one")?;
 
         // The drift that the plan fixed is no longer reported.
         let socket = self.world.cluster.fleet.masters[self.survivor()].socket();
-        let drift = self.says(
+        let drift = self.check_output(
             &format!("curl -s --unix-socket {} http://m/v1/drift", socket.display()),
             0,
             &["minion-1"],
@@ -238,7 +253,7 @@ impl Fixture {
         let plan = self.plan("minion-1", 0, &[])?;
         self.run("salt minion-1 grains.setval extra true")?;
 
-        self.says(
+        self.check_output(
             &format!("saltern apply {plan}"),
             1,
             &["the tree now gives this minion other states"],
@@ -248,31 +263,38 @@ impl Fixture {
 
     /// Checks that a minion that missed two deployments applies only the newer one, with the files
     /// of that deployment and not those of a later push.
-    fn an_absent_minion_gets_the_newest_deployment(&mut self) -> anyhow::Result<()> {
+    fn an_offline_minion_gets_the_newest_deployment(&mut self) -> anyhow::Result<()> {
         self.stop(5)?;
-        let first =
-            self.says("saltern deploy 'minion-[45]' -t 1 2>&1", 3, &["Absent minions catch up"])?;
+        let first = self.check_output(
+            "saltern deploy 'minion-[45]' -t 1 2>&1",
+            3,
+            &["Absent minions catch up"],
+        )?;
         self.push("four")?;
-        self.says("saltern deploy 'minion-[45]' -t 1", 3, &["+four"])?;
+        self.check_output("saltern deploy 'minion-[45]' -t 1", 3, &["+four"])?;
         self.push("five")?;
         self.run(&format!(
             "saltern job why {} | grep 'superseded by a newer deployment'",
             last_word(&first)
         ))?;
         self.world.cluster.fleet.start_minion(4)?;
-        self.shell.until("grep four $LAB/minion-5/reloads")?;
-        self.holds("reloads", "one,two one one,two one,two,three,four one,four")
+        self.shell.retry("grep four $LAB/minion-5/reloads")?;
+        self.check_file_contents("reloads", "one,two one one,two one,two,three,four one,four")
     }
 
     /// Checks that states are refused if an earlier command of the same run has changed their files
     /// in a way that the plan did not show.
-    fn what_the_run_itself_brings_about_is_refused(&self) -> anyhow::Result<()> {
+    fn unplanned_side_effects_are_refused(&self) -> anyhow::Result<()> {
         let plan = self.plan(
             "minion-1 surprise",
             0,
             &["commands that the tree ran to find out:\n    true"],
         )?;
-        self.says(&format!("saltern apply {plan}"), 1, &["the plan shows no change here", MOVED])?;
+        self.check_output(
+            &format!("saltern apply {plan}"),
+            1,
+            &["the plan shows no change here", HOST_CHANGED],
+        )?;
         self.run("cd minion-1 && test -e default-site && grep theirs colour && grep ours new")?;
         self.plan("minion-1 surprise", 0, &["runs every time: cmd.run", "intended: file.absent"])
             .map(drop)
@@ -280,7 +302,7 @@ impl Fixture {
 
     /// Checks that a limited token may apply a plan only on its own targets, and only if it could
     /// have made the call that created the plan.
-    fn rights_are_judged_on_the_plans_own_call(&self) -> anyhow::Result<()> {
+    fn permissions_apply_to_the_planned_call(&self) -> anyhow::Result<()> {
         self.run(
             "umask 077; saltern token create ci --role operator --function 'state.*plan' --target \
              minion-4 > token",
@@ -290,22 +312,31 @@ impl Fixture {
         let limited = format!("saltern --server {server} --ca-fingerprint {ca} --token-file token");
         let plain = self.plan("'*'", 0, &[])?;
         let with_code = self.plan("minion-4 'pillar={a: b}'", 0, &[])?;
-        let seen = self.says(
+        let seen = self.check_output(
             &format!("{limited} apply {plain} --show"),
             0,
             &["Minions: 1 with changes."],
         )?;
         ensure!(!seen.contains("minion-2"), "{seen}");
 
-        self.says(&format!("{limited} apply {plain}"), 77, &["may not reach"])?;
-        self.says(&format!("{limited} apply {with_code}"), 77, &["may not run cmd.run"])?;
-        self.says(&format!("{limited} deploy minion-4"), 77, &["may not run state.deploy"])?;
-        self.says(&format!("{limited} enrolment token '*'"), 77, &["needs the role admin"])?;
-        self.says(&format!("{limited} apply {plain} minion-4 -b 1"), 0, &["+five"]).map(drop)
+        self.check_output(&format!("{limited} apply {plain}"), 77, &["may not reach"])?;
+        self.check_output(&format!("{limited} apply {with_code}"), 77, &["may not run cmd.run"])?;
+        self.check_output(
+            &format!("{limited} deploy minion-4"),
+            77,
+            &["may not run state.deploy"],
+        )?;
+        self.check_output(
+            &format!("{limited} enrolment token '*'"),
+            77,
+            &["needs the role admin"],
+        )?;
+        self.check_output(&format!("{limited} apply {plain} minion-4 -b 1"), 0, &["+five"])
+            .map(drop)
     }
 
     /// Checks the exit codes and error messages for invalid commands and minion settings.
-    fn mistakes_are_named(&self, plan: &str) -> anyhow::Result<()> {
+    fn mistakes_get_helpful_errors(&self, plan: &str) -> anyhow::Result<()> {
         for (line, code, message) in [
             (
                 "apply yesterday",
@@ -335,13 +366,13 @@ impl Fixture {
                 "`saltern enrolment list` shows those there are",
             ),
         ] {
-            self.says(&format!("saltern {line}"), code, &[message])?;
+            self.check_output(&format!("saltern {line}"), code, &[message])?;
         }
 
         for (setting, message) in
             [("ENROLMENT_TOKEN", "it is sle_ and 64"), ("STARTUP_STATES", "sls with sls_list")]
         {
-            self.says(
+            self.check_output(
                 &format!(
                     "! SALTERN_MINION_{setting}=sls saltern-minion run -c minion-1/minion.yaml"
                 ),
@@ -355,24 +386,25 @@ impl Fixture {
 
     /// Runs `line` in the test directory, checks its exit code and that it prints all `parts`, and
     /// returns its standard output.
-    fn says(&self, line: &str, code: i32, parts: &[&str]) -> anyhow::Result<String> {
-        self.shell.says(&format!("cd $LAB; {line}"), code, parts)
+    fn check_output(&self, line: &str, code: i32, parts: &[&str]) -> anyhow::Result<String> {
+        self.shell.check_output(&format!("cd $LAB; {line}"), code, parts)
     }
 
     fn run(&self, line: &str) -> anyhow::Result<String> {
-        self.says(line, 0, &[])
+        self.check_output(line, 0, &[])
     }
 
     /// Runs `saltern plan` with `arguments`, checks its exit code and that it prints all `parts`,
     /// and returns the plan's id.
     fn plan(&self, arguments: &str, code: i32, parts: &[&str]) -> anyhow::Result<String> {
-        Ok(last_word(&self.says(&format!("saltern plan {arguments} 2>&1"), code, parts)?).into())
+        Ok(last_word(&self.check_output(&format!("saltern plan {arguments} 2>&1"), code, parts)?)
+            .into())
     }
 
     /// Writes `content` to `shop.conf` in the state tree, and pushes the tree.
     fn push(&self, content: &str) -> anyhow::Result<String> {
         self.shell
-            .until(&format!("echo {content} > $LAB/salt/shop.conf && saltern files push $LAB/salt"))
+            .retry(&format!("echo {content} > $LAB/salt/shop.conf && saltern files push $LAB/salt"))
     }
 
     /// Kills `minion-<number>`. Numbers start at 1.
@@ -383,7 +415,7 @@ impl Fixture {
 
     /// Checks the content of `file` on all minions. In `expected`, commas separate the lines of one
     /// file, and spaces separate the minions.
-    fn holds(&self, file: &str, expected: &str) -> anyhow::Result<()> {
+    fn check_file_contents(&self, file: &str, expected: &str) -> anyhow::Result<()> {
         let found = self.run(&format!("paste -sd, minion-*/{file} | xargs"))?;
         ensure!(found == expected, "{file} is {found:?}, not {expected:?}");
         Ok(())

@@ -6,9 +6,9 @@
 use anyhow::{Context, ensure};
 use saltern_client::Client;
 use saltern_jepsen::real::faults::FAULTS;
-use saltern_jepsen::real::{SETTLE, World, said};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_lab::fleet::jobs;
-use saltern_wire::api::{MinionList, Presence, Submit, Submitted};
+use saltern_wire::api::{MinionList, Presence, SubmitJobRequest, SubmittedJob};
 use saltern_wire::target::TargetKind;
 use saltern_wire::{JobId, Value};
 use std::path::Path;
@@ -19,54 +19,59 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 /// The value of the setting `job_ttl_ms` from which the background load counts upwards.
-const FIRST: u64 = 60_000;
+const INITIAL_TTL_MS: u64 = 60_000;
 
 /// An acknowledged write, with bounds on its log index. The index is greater than `after` and at
 /// most `upto`.
 #[derive(Debug, Clone, Copy)]
-pub struct Placed<T> {
+pub struct AcknowledgedWrite<T> {
     /// The highest log index that the client had seen before it sent the write.
     pub after: u64,
     /// The log index that was reported in the acknowledgement.
     pub upto: u64,
     /// The written value: a setting's value or a job id.
-    pub what: T,
+    pub value: T,
 }
 
 /// All writes of a background load that the cluster acknowledged, with their positions in the log.
 #[derive(Debug, Default)]
-pub struct Acknowledged {
+pub struct AcknowledgedWrites {
     /// The values written to the setting `job_ttl_ms`, in increasing order.
-    pub settings: Vec<Placed<u64>>,
+    pub settings: Vec<AcknowledgedWrite<u64>>,
     /// The submitted jobs.
-    pub jobs: Vec<Placed<JobId>>,
+    pub jobs: Vec<AcknowledgedWrite<JobId>>,
 }
 
 /// A background task that loads the cluster with writes, one at a time. It increments a setting,
 /// and optionally submits a job after every fourth increment.
-pub struct Writer {
+pub struct WriteLoad {
     stop: Arc<AtomicBool>,
     /// The number of acknowledged changes of the setting.
     written: Arc<AtomicU64>,
-    task: JoinHandle<anyhow::Result<Acknowledged>>,
+    task: JoinHandle<anyhow::Result<AcknowledgedWrites>>,
 }
 
-impl Writer {
+impl WriteLoad {
     /// Starts a load of setting changes and of ping jobs for minion-1, through the given masters.
-    pub fn start(world: &World, masters: &[usize]) -> Self {
+    pub fn start(world: &RealCluster, masters: &[usize]) -> Self {
         Self::begin(world, masters, true)
     }
 
     /// Starts a load of setting changes without jobs, through the given masters.
-    pub fn settings_only(world: &World, masters: &[usize]) -> Self {
+    pub fn settings_only(world: &RealCluster, masters: &[usize]) -> Self {
         Self::begin(world, masters, false)
     }
 
-    fn begin(world: &World, masters: &[usize], with_jobs: bool) -> Self {
+    fn begin(world: &RealCluster, masters: &[usize], with_jobs: bool) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let written = Arc::new(AtomicU64::new(0));
         let client = world.cluster.client_of(masters);
-        let task = tokio::spawn(write(client, with_jobs, Arc::clone(&stop), Arc::clone(&written)));
+        let task = tokio::spawn(write_until_stopped(
+            client,
+            with_jobs,
+            Arc::clone(&stop),
+            Arc::clone(&written),
+        ));
         Self { stop, written, task }
     }
 
@@ -80,13 +85,13 @@ impl Writer {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(SETTLE, more).await.context("the load stands still")
+        tokio::time::timeout(SETTLE_TIMEOUT, more).await.context("the load stands still")
     }
 
     /// Stops the load and returns all acknowledged writes.
     ///
     /// Fails if a write failed or the task panicked.
-    pub async fn stop(self) -> anyhow::Result<Acknowledged> {
+    pub async fn stop(self) -> anyhow::Result<AcknowledgedWrites> {
         self.stop.store(true, Ordering::Relaxed);
         self.task.await?
     }
@@ -95,15 +100,15 @@ impl Writer {
 /// Increments the setting `job_ttl_ms` until `stop` is set, counting each change in `written`. If
 /// `with_jobs` is set, also submits a ping after every fourth change. Returns the acknowledged
 /// writes.
-async fn write(
+async fn write_until_stopped(
     mut client: Client,
     with_jobs: bool,
     stop: Arc<AtomicBool>,
     written: Arc<AtomicU64>,
-) -> anyhow::Result<Acknowledged> {
-    let mut all = Acknowledged::default();
+) -> anyhow::Result<AcknowledgedWrites> {
+    let mut all = AcknowledgedWrites::default();
     let ping = jobs::job(TargetKind::Glob, "minion-1", "test.ping", &[]);
-    let mut value = FIRST;
+    let mut value = INITIAL_TTL_MS;
     let mut after = 0;
     while !stop.load(Ordering::Relaxed) {
         value += 1;
@@ -112,13 +117,13 @@ async fn write(
             .await?
             .revision
             .0;
-        all.settings.push(Placed { after, upto, what: value });
+        all.settings.push(AcknowledgedWrite { after, upto, value });
         after = upto;
 
         if with_jobs && value.is_multiple_of(4) {
-            let submitted = client.post::<_, Submitted>("/v1/jobs", &ping).await?;
+            let submitted = client.post::<_, SubmittedJob>("/v1/jobs", &ping).await?;
             let upto = submitted.revision.0;
-            all.jobs.push(Placed { after, upto, what: submitted.value.jid });
+            all.jobs.push(AcknowledgedWrite { after, upto, value: submitted.value.jid });
             after = upto;
         }
 
@@ -130,8 +135,8 @@ async fn write(
 
 /// Builds a job that runs the shell `command` on the minions that match the glob `minion`, and
 /// expires after `ttl_ms` milliseconds.
-pub fn job_of(minion: &str, command: &str, ttl_ms: u64) -> Submit {
-    Submit {
+pub fn shell_job(minion: &str, command: &str, ttl_ms: u64) -> SubmitJobRequest {
+    SubmitJobRequest {
         ttl_ms: Some(ttl_ms),
         ..jobs::job(TargetKind::Glob, minion, "cmd.run", &[command.into()])
     }
@@ -142,15 +147,20 @@ pub fn job_of(minion: &str, command: &str, ttl_ms: u64) -> Submit {
 ///
 /// Fails if saving or verifying fails, or if `inspect` describes the backup differently from
 /// `save`.
-pub fn save(world: &World, masters: &[usize], file: &Path) -> anyhow::Result<u64> {
+pub fn save_backup(world: &RealCluster, masters: &[usize], file: &Path) -> anyhow::Result<u64> {
     let file = file.display().to_string();
     let saved = world.saltern(masters, &["snapshot", "save", &file, "-o", "json"])?;
-    ensure!(saved.status.success(), "{}", said(&saved));
+    ensure!(saved.status.success(), "{}", describe_output(&saved));
 
     let verified = world.saltern(masters, &["snapshot", "verify", &file])?;
-    ensure!(verified.status.success(), "{}", said(&verified));
+    ensure!(verified.status.success(), "{}", describe_output(&verified));
     let inspected = world.saltern(masters, &["snapshot", "inspect", &file, "-o", "json"])?;
-    ensure!(inspected.stdout == saved.stdout, "{} {}", said(&saved), said(&inspected));
+    ensure!(
+        inspected.stdout == saved.stdout,
+        "{} {}",
+        describe_output(&saved),
+        describe_output(&inspected)
+    );
 
     let facts: Value = serde_json::from_slice(&saved.stdout)?;
     facts["revision"].as_u64().with_context(|| format!("{facts}"))
@@ -160,7 +170,11 @@ pub fn save(world: &World, masters: &[usize], file: &Path) -> anyhow::Result<u64
 /// returns the output whatever the exit code. Most such commands need the master to be stopped.
 ///
 /// Fails if the program cannot be started.
-pub fn master_command(world: &World, master: usize, arguments: &[&str]) -> anyhow::Result<Output> {
+pub fn master_command(
+    world: &RealCluster,
+    master: usize,
+    arguments: &[&str],
+) -> anyhow::Result<Output> {
     let mut command = Command::new(&world.cluster.fleet.binaries().master);
     command.args(arguments).arg("-c").arg(world.cluster.fleet.masters[master].config());
     Ok(command.output()?)
@@ -174,14 +188,14 @@ pub fn master_command(world: &World, master: usize, arguments: &[&str]) -> anyho
 ///
 /// Fails if the program cannot be started.
 pub fn try_restore(
-    world: &World,
+    world: &RealCluster,
     master: usize,
     archive: &Path,
     root_key: Option<&Path>,
     fault: Option<&str>,
 ) -> anyhow::Result<Output> {
     let fleet = &world.cluster.fleet;
-    let mut key_arguments = fleet.root_key();
+    let mut key_arguments = fleet.root_key_arguments();
     if let Some(other) = root_key {
         key_arguments[1] = other.display().to_string();
     }
@@ -200,9 +214,13 @@ pub fn try_restore(
 /// standard output.
 ///
 /// Fails if the restore fails.
-pub fn restore(world: &World, master: usize, archive: &Path) -> anyhow::Result<String> {
+pub fn restore_backup(
+    world: &RealCluster,
+    master: usize,
+    archive: &Path,
+) -> anyhow::Result<String> {
     let output = try_restore(world, master, archive, None, None)?;
-    ensure!(output.status.success(), "{}", said(&output));
+    ensure!(output.status.success(), "{}", describe_output(&output));
     Ok(String::from_utf8(output.stdout)?)
 }
 
@@ -212,8 +230,11 @@ pub fn restore(world: &World, master: usize, archive: &Path) -> anyhow::Result<S
 /// beside the current ones. Then switches back, and checks that all `minions` minions work again.
 ///
 /// Fails if a minion accepts a former master, or does not return to the current ones.
-pub async fn minions_obey_only(world: &mut World, minions: usize) -> anyhow::Result<()> {
-    swap(world, "former", "now")?;
+pub async fn check_former_masters_are_refused(
+    world: &mut RealCluster,
+    minions: usize,
+) -> anyhow::Result<()> {
+    swap_data_dirs(world, "former", "now")?;
     world.cluster.wait_for_voters(3).await?;
 
     // Wait until each minion logs a new refusal, then check that none is connected.
@@ -231,7 +252,7 @@ pub async fn minions_obey_only(world: &mut World, minions: usize) -> anyhow::Res
             }
         };
 
-        tokio::time::timeout(SETTLE, logged)
+        tokio::time::timeout(SETTLE_TIMEOUT, logged)
             .await
             .with_context(|| format!("minion {number} refuses no master"))??;
     }
@@ -241,18 +262,19 @@ pub async fn minions_obey_only(world: &mut World, minions: usize) -> anyhow::Res
         list.minions.iter().filter(|minion| minion.presence == Presence::Connected).count();
     ensure!(connected == 0, "{list:?} with masters of the former cluster");
 
-    swap(world, "now", "former")?;
+    swap_data_dirs(world, "now", "former")?;
     world.cluster.wait_for_voters(3).await?;
     world.cluster.wait_for_connected(0, minions).await?;
     let view =
-        jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), SETTLE).await?;
+        jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), SETTLE_TIMEOUT)
+            .await?;
     ensure!(view.returns.len() == minions, "{view:?}");
     Ok(())
 }
 
 /// Restarts all masters on other data directories. Renames each current directory to `aside`, and
 /// moves its sibling called `name` into its place.
-fn swap(world: &mut World, name: &str, aside: &str) -> anyhow::Result<()> {
+fn swap_data_dirs(world: &mut RealCluster, name: &str, aside: &str) -> anyhow::Result<()> {
     for number in 0..world.cluster.fleet.masters.len() {
         world.kill_master(number)?;
         let data = world.cluster.fleet.masters[number].data();

@@ -3,7 +3,7 @@
 //! `saltern` and Salt's programs are on the path, and `$LAB` is the test's working directory.
 
 use anyhow::ensure;
-use saltern_jepsen::real::{World, said};
+use saltern_jepsen::real::{RealCluster, describe_output};
 use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -24,7 +24,7 @@ impl Shell {
     /// Creates a shell for the test cluster, and links the programs into `$LAB/bin`.
     ///
     /// Fails if the links cannot be created, for example because the cluster already has a shell.
-    pub fn of(world: &World) -> anyhow::Result<Self> {
+    pub fn of(world: &RealCluster) -> anyhow::Result<Self> {
         let lab = world.dir.path().to_owned();
         let fleet = &world.cluster.fleet;
         std::fs::create_dir(lab.join("bin"))?;
@@ -57,21 +57,21 @@ impl Shell {
     /// Runs `line` and returns its trimmed standard output.
     ///
     /// Fails unless the line exits with `code` and prints each of `parts`, on stdout or stderr.
-    pub fn says(&self, line: &str, code: i32, parts: &[&str]) -> anyhow::Result<String> {
-        judge(line, &self.command(line).output()?, code, parts)
+    pub fn check_output(&self, line: &str, code: i32, parts: &[&str]) -> anyhow::Result<String> {
+        check_command_output(line, &self.command(line).output()?, code, parts)
     }
 
     /// Runs `line` and returns its trimmed standard output.
     ///
     /// Fails unless the line exits with 0.
     pub fn run(&self, line: &str) -> anyhow::Result<String> {
-        self.says(line, 0, &[])
+        self.check_output(line, 0, &[])
     }
 
     /// Repeats `line` until it exits with 0, and returns its trimmed standard output.
     ///
     /// Fails with the last error if the line still fails after two minutes or more.
-    pub fn until(&self, line: &str) -> anyhow::Result<String> {
+    pub fn retry(&self, line: &str) -> anyhow::Result<String> {
         for _ in 0..TRIES {
             if let Ok(stdout) = self.run(line) {
                 return Ok(stdout);
@@ -84,7 +84,7 @@ impl Shell {
     /// Starts a job with `salt --async <arguments>`, and returns its jid.
     ///
     /// Fails if the command prints no jid.
-    pub fn start(&self, arguments: &str) -> anyhow::Result<String> {
+    pub fn start_job(&self, arguments: &str) -> anyhow::Result<String> {
         self.run(&format!("salt --async {arguments} | grep -o '[0-9]\\{{20\\}}'"))
     }
 }
@@ -93,8 +93,13 @@ impl Shell {
 /// `line` only labels the error message.
 ///
 /// Fails unless the command exited with `code` and printed each of `parts`, on stdout or stderr.
-pub fn judge(line: &str, output: &Output, code: i32, parts: &[&str]) -> anyhow::Result<String> {
-    let printed = said(output);
+pub fn check_command_output(
+    line: &str,
+    output: &Output,
+    code: i32,
+    parts: &[&str],
+) -> anyhow::Result<String> {
+    let printed = describe_output(output);
     let as_expected =
         output.status.code() == Some(code) && parts.iter().all(|part| printed.contains(part));
     ensure!(as_expected, "$ {line}\nexpected exit {code} and {parts:?}, got {printed:.4000}");

@@ -9,19 +9,19 @@ use std::collections::BTreeMap;
 /// A cache of account lookups, by database (`passwd` or `group`) and key. `None` records that there
 /// is no such account.
 #[derive(Default)]
-struct Rows(RefCell<BTreeMap<(&'static str, String), Option<String>>>);
+struct AccountCache(RefCell<BTreeMap<(&'static str, String), Option<String>>>);
 
 impl Host {
     /// Returns the UID of `user`, or `None` if there is no such user. A numeric `user` is taken as
     /// the UID.
     pub fn uid(&self, user: &str) -> Option<u32> {
-        self.number("passwd", user)
+        self.numeric_id("passwd", user)
     }
 
     /// Returns the GID of `group`, or `None` if there is no such group. A numeric `group` is taken
     /// as the GID.
     pub fn gid(&self, group: &str) -> Option<u32> {
-        self.number("group", group)
+        self.numeric_id("group", group)
     }
 
     /// Returns the name of the user `uid`, or the UID as a string if it has no name.
@@ -46,7 +46,7 @@ impl Host {
     }
 
     /// Returns the numeric ID for `key`, which is a name in `database` or already a number.
-    fn number(&self, database: &'static str, key: &str) -> Option<u32> {
+    fn numeric_id(&self, database: &'static str, key: &str) -> Option<u32> {
         // Reject `u32::MAX`, which chown(2) interprets as "do not change".
         key.parse()
             .ok()
@@ -56,7 +56,7 @@ impl Host {
 
     /// Returns one column, counted from 0, of the account `key` in `database`. Lookups are cached.
     fn field(&self, database: &'static str, key: &str, column: usize) -> Option<String> {
-        let rows = self.cached(|| Ok(Rows::default())).ok()?;
+        let rows = self.cached(|| Ok(AccountCache::default())).ok()?;
         let mut rows = rows.0.borrow_mut();
         let row = rows.entry((database, key.into())).or_insert_with(|| self.row(database, key));
         row.as_ref()?.split(':').nth(column).map(str::to_owned)

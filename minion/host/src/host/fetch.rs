@@ -98,7 +98,7 @@ impl Fetched {
     ///
     /// Fails if the file cannot be read or is larger than 256 MiB.
     pub fn bytes(&self) -> Result<Vec<u8>, FunctionError> {
-        read::whole(self.open()?).map_err(cannot("read", &self.path))
+        read::read_all(self.open()?).map_err(cannot("read", &self.path))
     }
 }
 
@@ -133,7 +133,7 @@ impl Host {
             Source::Local(path)
                 if self.metadata(path)?.is_some_and(|metadata| metadata.is_file()) =>
             {
-                self.followed(Path::new(path))
+                self.followed_path(Path::new(path))
             }
             Source::Local(path) => {
                 return Err(FunctionError::Failed(format!(
@@ -165,7 +165,7 @@ impl Host {
 
         // Run curl as the minion's user and not as the state's `runas`, because the minion owns the
         // temporary file.
-        self.wait(process::run(&self.context, &curl))?.checked()?;
+        self.block_on(process::run(&self.context, &curl))?.checked()?;
         Ok(Fetched {
             path: file.path().to_owned(),
             is_local: false,

@@ -23,7 +23,7 @@ pub use read::cannot;
 pub use tree::{NoTree, Template, Tree, TreeEntry};
 pub use write::{CACHE_DIR, Permissions};
 
-use crate::process::{self, Program, Ran};
+use crate::process::{self, Program, ProgramOutput};
 use crate::{Context, FunctionError};
 use saltern_wire::Value;
 use std::any::Any;
@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 
 /// A guard that stops a run when it is dropped. The running program is killed, no further program
 /// starts, and no further state is applied.
-pub type Stopper = tokio_util::sync::DropGuard;
+pub type StopGuard = tokio_util::sync::DropGuard;
 
 /// A read-only handle to the minion's host, with access to its files, programs and accounts.
 pub struct Host {
@@ -47,9 +47,9 @@ pub struct Host {
     /// The source of `salt://` files, templates and pillar.
     tree: Rc<dyn Tree>,
     /// Cached information about the host, which is cleared after every change.
-    cached: Slots,
+    cached: TypeMap,
     /// The values that the states of one run share.
-    kept: Slots,
+    run_data: TypeMap,
     /// The current state's `runas` and `umask` arguments, in that order.
     login: RefCell<(Option<String>, Option<String>)>,
     /// The token that is cancelled when the run is stopped.
@@ -63,9 +63,9 @@ pub struct HostMut(Host);
 
 /// A collection that holds at most one value of each type.
 #[derive(Default)]
-struct Slots(RefCell<Vec<Rc<dyn Any>>>);
+struct TypeMap(RefCell<Vec<Rc<dyn Any>>>);
 
-impl Slots {
+impl TypeMap {
     fn get<T: 'static>(&self) -> Option<Rc<T>> {
         self.0.borrow().iter().find_map(|slot| Rc::clone(slot).downcast().ok())
     }
@@ -97,15 +97,15 @@ impl Host {
     ///
     /// Fails if the program cannot be started or the run is stopped. A non-zero exit code is not an
     /// error; use [`ProgramOutput::checked`] for that.
-    pub fn query(&self, program: &Program) -> Result<Ran, FunctionError> {
-        self.wait(process::run(&self.context, &self.with_login(program.clone())))
+    pub fn query(&self, program: &Program) -> Result<ProgramOutput, FunctionError> {
+        self.block_on(process::run(&self.context, &self.with_login(program.clone())))
     }
 
     /// Blocks for `duration`.
     ///
     /// Fails if the run is stopped before then.
     pub fn sleep(&self, duration: Duration) -> Result<(), FunctionError> {
-        self.wait(async {
+        self.block_on(async {
             tokio::time::sleep(duration).await;
             Ok(())
         })
@@ -124,12 +124,12 @@ impl Host {
 
     /// Returns the value of type `T` that all states of this run share. It starts as
     /// `T::default()`.
-    pub fn kept<T: Default + 'static>(&self) -> Rc<T> {
-        self.kept.get().unwrap_or_else(|| self.kept.put(T::default()))
+    pub fn run_data<T: Default + 'static>(&self) -> Rc<T> {
+        self.run_data.get().unwrap_or_else(|| self.run_data.put(T::default()))
     }
 
     /// Returns a guard that stops the run when it is dropped, which may happen on another thread.
-    pub fn stopper(&self) -> Stopper {
+    pub fn stop_guard(&self) -> StopGuard {
         self.stopped.clone().drop_guard()
     }
 
@@ -160,14 +160,14 @@ impl Host {
     /// cannot be used, because it may shut down when the job is killed.
     ///
     /// Fails if `work` fails, the run is stopped, or the runtime cannot be created.
-    pub fn wait<T>(
+    pub fn block_on<T>(
         &self,
         work: impl Future<Output = Result<T, FunctionError>>,
     ) -> Result<T, FunctionError> {
         let runtime =
             self.runtime.get_or_init(|| Builder::new_current_thread().enable_all().build());
         let runtime = runtime.as_ref().map_err(cannot("wait for", "a program"))?;
-        runtime.block_on(self.stopped.run_until_cancelled(work)).ok_or_else(stopped)?
+        runtime.block_on(self.stopped.run_until_cancelled(work)).ok_or_else(stopped_error)?
     }
 }
 
@@ -176,7 +176,16 @@ impl HostMut {
     /// simulated minions.
     pub fn new(context: Context, root: impl Into<PathBuf>, tree: Rc<dyn Tree>) -> Self {
         let (cached, kept, login, stopped, runtime) = Default::default();
-        Self(Host { context, root: root.into(), tree, cached, kept, login, stopped, runtime })
+        Self(Host {
+            context,
+            root: root.into(),
+            tree,
+            cached,
+            run_data: kept,
+            login,
+            stopped,
+            runtime,
+        })
     }
 
     /// Sets the user and umask for programs, until the next call. Every state accepts these two
@@ -189,7 +198,7 @@ impl HostMut {
     ///
     /// Fails if the program cannot be started or the run is stopped. A non-zero exit code is not an
     /// error; use [`ProgramOutput::checked`] for that.
-    pub fn run(&self, program: &Program) -> Result<Ran, FunctionError> {
+    pub fn run(&self, program: &Program) -> Result<ProgramOutput, FunctionError> {
         self.change(|| self.query(program))
     }
 
@@ -201,7 +210,7 @@ impl HostMut {
         work: impl FnOnce() -> Result<T, FunctionError>,
     ) -> Result<T, FunctionError> {
         if self.is_stopped() {
-            return Err(stopped());
+            return Err(stopped_error());
         }
         let result = work();
         self.cached.0.take();
@@ -217,6 +226,6 @@ impl std::ops::Deref for HostMut {
     }
 }
 
-fn stopped() -> FunctionError {
+fn stopped_error() -> FunctionError {
     FunctionError::Failed("The run was stopped".into())
 }

@@ -3,7 +3,7 @@
 
 use super::Host;
 use crate::FunctionError;
-use crate::paths::{LastLink, Place, Resolver, UnsafePathError, present};
+use crate::paths::{LastLink, ResolvedPath, Resolver, UnsafePathError, none_if_missing};
 use crate::process::PATH;
 use rustix::fs::OFlags;
 use saltern_wire::target::Glob;
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 /// The maximum size, in bytes, of a file that is read into memory to be edited or rendered. Copying
 /// and hashing stream the file and have no limit.
-const WHOLE_BYTES_MAX: u64 = 256 << 20;
+const IN_MEMORY_BYTES_MAX: u64 = 256 << 20;
 
 /// Returns a closure for `map_err` that formats an error as `Cannot VERB PATH: ERROR`.
 pub fn cannot<E: Display>(verb: &str, path: impl AsRef<Path>) -> impl Fn(E) -> FunctionError {
@@ -38,14 +38,16 @@ impl Host {
     pub fn path(&self, path: impl AsRef<Path>) -> PathBuf {
         let path = path.as_ref();
         match path.parent().zip(path.file_name()) {
-            Some((parent, name)) if self.root != Path::new("/") => self.followed(parent).join(name),
-            Some(_) | None => self.followed(path),
+            Some((parent, name)) if self.root != Path::new("/") => {
+                self.followed_path(parent).join(name)
+            }
+            Some(_) | None => self.followed_path(path),
         }
     }
 
     /// Translates `path` to the real path to pass to a program, like [`Host::path`], but also
     /// follows a symbolic link in the last component.
-    pub fn followed(&self, path: &Path) -> PathBuf {
+    pub fn followed_path(&self, path: &Path) -> PathBuf {
         if self.root == Path::new("/") {
             return self.root.join(path);
         }
@@ -125,7 +127,9 @@ impl Host {
     /// Fails only if there is such a link.
     pub fn check_parents(&self, path: impl AsRef<Path>) -> Result<(), FunctionError> {
         match self.resolver().handle(path.as_ref(), LastLink::Keep) {
-            Err(error) if UnsafePathError::caused(&error) => Err(cannot("look at", path)(error)),
+            Err(error) if UnsafePathError::is_cause_of(&error) => {
+                Err(cannot("look at", path)(error))
+            }
             Ok(_) | Err(_) => Ok(()),
         }
     }
@@ -144,7 +148,7 @@ impl Host {
     /// Reading a pipe or a device might never finish.
     pub fn open(&self, path: impl AsRef<Path>) -> Result<Option<File>, FunctionError> {
         let location = self.resolver().locate(path.as_ref(), LastLink::Follow);
-        let file = present(location.and_then(|location| open_regular(&location)))
+        let file = none_if_missing(location.and_then(|location| open_regular(&location)))
             .map_err(cannot("read", &path))?;
         Ok(file.filter(|_| !names_directory(path.as_ref())))
     }
@@ -160,7 +164,7 @@ impl Host {
     ///
     /// Fails if the file cannot be read, is not a regular file, or is larger than 256 MiB.
     pub fn read(&self, path: impl AsRef<Path>) -> Result<Option<Vec<u8>>, FunctionError> {
-        self.open(&path)?.map(whole).transpose().map_err(cannot("read", path))
+        self.open(&path)?.map(read_all).transpose().map_err(cannot("read", path))
     }
 
     /// Returns the content of a file as text, or `None` if there is no such file. Invalid UTF-8
@@ -179,7 +183,7 @@ impl Host {
         let dir = dir.as_ref();
         let names =
             self.resolver().locate(dir, LastLink::Follow).and_then(|location| location.list());
-        let names = present(names).map_err(cannot("list", dir))?.unwrap_or_default();
+        let names = none_if_missing(names).map_err(cannot("list", dir))?.unwrap_or_default();
         let mut children: Vec<PathBuf> = names.iter().map(|name| dir.join(name)).collect();
         children.sort();
         Ok(children)
@@ -238,7 +242,7 @@ impl Host {
         for path in paths {
             match self.resolver().handle(&path, LastLink::Keep) {
                 Ok(_) => existing.push(path),
-                Err(error) if UnsafePathError::caused(&error) => {
+                Err(error) if UnsafePathError::is_cause_of(&error) => {
                     return Err(cannot("look at", path)(error));
                 }
                 Err(_) => {}
@@ -262,7 +266,7 @@ impl Host {
 
     /// Returns the metadata of `path`, or `None` if there is no such file.
     fn inspect(&self, path: &Path, last: LastLink) -> io::Result<Option<Metadata>> {
-        present(self.resolver().handle(path, last).and_then(|handle| handle.metadata()))
+        none_if_missing(self.resolver().handle(path, last).and_then(|handle| handle.metadata()))
     }
 }
 
@@ -272,7 +276,7 @@ fn names_directory(path: &Path) -> bool {
 }
 
 /// Opens the file at `location` for reading. Fails if it is not a regular file.
-pub(super) fn open_regular(location: &Place<'_>) -> io::Result<File> {
+pub(super) fn open_regular(location: &ResolvedPath<'_>) -> io::Result<File> {
     let file = location.open(OFlags::RDONLY)?;
     if file.metadata()?.is_file() {
         Ok(file)
@@ -282,9 +286,12 @@ pub(super) fn open_regular(location: &Place<'_>) -> io::Result<File> {
 }
 
 /// Reads all of `file` into memory. Fails if it is larger than [`IN_MEMORY_BYTES_MAX`].
-pub(super) fn whole(file: File) -> io::Result<Vec<u8>> {
-    if file.metadata()?.len() > WHOLE_BYTES_MAX {
-        return Err(io::Error::other(format!("it is larger than {} MiB", WHOLE_BYTES_MAX >> 20)));
+pub(super) fn read_all(file: File) -> io::Result<Vec<u8>> {
+    if file.metadata()?.len() > IN_MEMORY_BYTES_MAX {
+        return Err(io::Error::other(format!(
+            "it is larger than {} MiB",
+            IN_MEMORY_BYTES_MAX >> 20
+        )));
     }
     let mut bytes = Vec::new();
     (&file).read_to_end(&mut bytes)?;

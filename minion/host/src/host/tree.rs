@@ -1,7 +1,7 @@
 //! The interface through which functions access the state tree. The caller implements it, because
 //! this crate has no access to masters and no template engine.
 
-use crate::{FunctionError, Invocation, Outcomes};
+use crate::{FunctionError, FunctionResult, Invocation};
 use saltern_wire::{Map, Value};
 use std::path::PathBuf;
 
@@ -37,7 +37,7 @@ pub trait Tree {
     ///
     /// States call `pillar.get(key, default=None, delimiter=)`,
     /// `slsutil.serialize(serializer, obj, **options)` and `slsutil.deserialize(serializer, text)`.
-    fn call(&self, call: &Invocation) -> Option<Outcomes>;
+    fn call(&self, call: &Invocation) -> Option<FunctionResult>;
 }
 
 /// A file or directory in a listing of the state tree.
@@ -72,7 +72,7 @@ pub struct NoTree;
 
 impl NoTree {
     /// Returns the error for a request that needs a state tree.
-    fn lacks(what: &str) -> FunctionError {
+    fn unavailable(what: &str) -> FunctionError {
         FunctionError::Failed(format!(
             "{what} needs a state tree, and this call has none: use it in a state"
         ))
@@ -81,18 +81,18 @@ impl NoTree {
 
 impl Tree for NoTree {
     fn file(&self, _: &str, path: &str) -> Result<Option<PathBuf>, FunctionError> {
-        Err(Self::lacks(&format!("salt://{path}")))
+        Err(Self::unavailable(&format!("salt://{path}")))
     }
 
     fn list(&self, _: &str, dir: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError> {
-        Err(Self::lacks(&format!("salt://{dir}")))
+        Err(Self::unavailable(&format!("salt://{dir}")))
     }
 
     fn render(&self, _: &Template<'_>) -> Result<String, FunctionError> {
-        Err(Self::lacks("A template"))
+        Err(Self::unavailable("A template"))
     }
 
-    fn call(&self, _: &Invocation) -> Option<Outcomes> {
+    fn call(&self, _: &Invocation) -> Option<FunctionResult> {
         None
     }
 }
@@ -104,7 +104,7 @@ impl dyn Tree {
     /// Fails if the tree provides no pillar or the lookup fails.
     pub fn pillar(&self, key: &str, delimiter: &str) -> Result<Value, FunctionError> {
         let keywords = [("default".into(), Value::Null), ("delimiter".into(), delimiter.into())];
-        self.ask("pillar.get", vec![key.into()], Map::from_iter(keywords))
+        self.call_value("pillar.get", vec![key.into()], Map::from_iter(keywords))
     }
 
     /// Looks up a setting such as `postgres.port` in the configuration, the grains or the pillar.
@@ -128,13 +128,13 @@ impl dyn Tree {
     /// Runs a function through [`Tree::call`] and returns its value.
     ///
     /// Fails if the tree does not provide the function, or if the function fails.
-    pub fn ask(
+    pub fn call_value(
         &self,
         function: &str,
         arguments: Vec<Value>,
         keywords: Map,
     ) -> Result<Value, FunctionError> {
         let call = Invocation { function: function.into(), arguments, keywords };
-        Ok(self.call(&call).ok_or_else(|| NoTree::lacks(function))??.value)
+        Ok(self.call(&call).ok_or_else(|| NoTree::unavailable(function))??.value)
     }
 }

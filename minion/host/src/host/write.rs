@@ -10,7 +10,7 @@
 
 use super::{HostMut, cannot};
 use crate::FunctionError;
-use crate::paths::{LastLink, Place, TemporaryName, present};
+use crate::paths::{LastLink, ResolvedPath, TemporaryName, none_if_missing};
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, XattrFlags};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek};
@@ -75,7 +75,7 @@ impl Permissions {
     /// filled from `old`.
     ///
     /// As with chown(2), the set-id bits of `old` are not inherited if the owner or group changes.
-    pub fn over(self, old: Self) -> Self {
+    pub fn inherit_from(self, old: Self) -> Self {
         let new = self.or(old);
         let dropped_bits = if (new.uid, new.gid) == (old.uid, old.gid) {
             Mode::empty()
@@ -141,7 +141,7 @@ impl HostMut {
             Some(metadata) if metadata.is_dir() && self.resolve(&path) == Path::new("/") => {
                 Err(cannot("remove", path)("it is the root directory"))
             }
-            Some(_) => self.at("remove", &path, Place::remove_all),
+            Some(_) => self.change_at("remove", &path, ResolvedPath::remove_all),
         }
     }
 
@@ -167,7 +167,7 @@ impl HostMut {
 
         let missing: Vec<&Path> = path.ancestors().take_while(|dir| !self.is_dir(dir)).collect();
         for dir in missing.into_iter().rev().filter(|dir| !self.is_dir(dir)) {
-            self.at("make the directory", dir, |location| {
+            self.change_at("make the directory", dir, |location| {
                 location.create_directory()?;
                 let created = location.open(OFlags::PATH | OFlags::DIRECTORY)?;
 
@@ -195,9 +195,10 @@ impl HostMut {
             return Err(cannot("write", path)("it is no regular file"));
         }
 
-        let permissions = permissions
-            .over(old.as_ref().map_or(Permissions::mode(0o666 & !self.umask()), Permissions::of));
-        self.at("write", path, |location| {
+        let permissions = permissions.inherit_from(
+            old.as_ref().map_or(Permissions::mode(0o666 & !self.umask()), Permissions::of),
+        );
+        self.change_at("write", path, |location| {
             // The kernel's files cannot be replaced, only overwritten.
             if self.root() == Path::new("/")
                 && ["/proc", "/sys"]
@@ -207,8 +208,8 @@ impl HostMut {
                 return overwrite(location, content, Permissions::default());
             }
 
-            let successor = successor(location)?;
-            let mut file = successor.place.open(OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
+            let successor = temporary_sibling(location)?;
+            let mut file = successor.location.open(OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
 
             // The lock distinguishes this temporary file from one left behind by a killed run.
             // Ignore errors, because some file systems have no locks.
@@ -241,9 +242,9 @@ impl HostMut {
     ///
     /// Fails if the link cannot be created.
     pub fn symlink(&self, path: &Path, target: &Path) -> Result<(), FunctionError> {
-        self.at("make the link", path, |location| {
-            let successor = successor(location)?;
-            successor.place.create_symlink(target)?;
+        self.change_at("make the link", path, |location| {
+            let successor = temporary_sibling(location)?;
+            successor.location.create_symlink(target)?;
             successor.persist(location)
         })
     }
@@ -257,7 +258,9 @@ impl HostMut {
         path: &Path,
         permissions: Permissions,
     ) -> Result<(), FunctionError> {
-        self.at("set owner and mode of", path, |location| permissions.apply(&location.handle()?))
+        self.change_at("set owner and mode of", path, |location| {
+            permissions.apply(&location.handle()?)
+        })
     }
 
     /// Sets the owner and mode of `path`, which was found by walking `dir`. No link between `dir`
@@ -270,7 +273,7 @@ impl HostMut {
         path: &Path,
         permissions: Permissions,
     ) -> Result<(), FunctionError> {
-        self.below("set owner and mode of", dir, path, |location| {
+        self.change_below("set owner and mode of", dir, path, |location| {
             permissions.apply(&location.handle()?)
         })
     }
@@ -280,7 +283,7 @@ impl HostMut {
     ///
     /// Fails if `path` is not inside `dir` or cannot be removed.
     pub fn remove_below(&self, dir: &Path, path: &Path) -> Result<(), FunctionError> {
-        self.below("remove", dir, path, Place::remove_all)
+        self.change_below("remove", dir, path, ResolvedPath::remove_all)
     }
 
     /// Creates `dir`, a directory within [`CACHE_DIR`], so that only the minion can enter it.
@@ -296,12 +299,12 @@ impl HostMut {
     ///
     /// Links are not followed because the owner of `dir` may have added one since the directory was
     /// walked, in order to redirect root to a directory such as `/etc`.
-    fn below<'a>(
+    fn change_below<'a>(
         &'a self,
         verb: &str,
         dir: &Path,
         path: &Path,
-        work: impl FnOnce(&Place<'a>) -> io::Result<()>,
+        work: impl FnOnce(&ResolvedPath<'a>) -> io::Result<()>,
     ) -> Result<(), FunctionError> {
         let locate_and_run = || {
             let relative = path.strip_prefix(dir).map_err(io::Error::other)?;
@@ -318,7 +321,7 @@ impl HostMut {
             }
             work(&location)
         };
-        self.change(|| present(locate_and_run()).map(drop).map_err(cannot(verb, path)))
+        self.change(|| none_if_missing(locate_and_run()).map(drop).map_err(cannot(verb, path)))
     }
 
     /// Resolves `path` and runs `work` on it as a change to the host. A symbolic link in the last
@@ -326,11 +329,11 @@ impl HostMut {
     ///
     /// Fails if the run was stopped. Also fails, with `Cannot VERB PATH: …`, if the path cannot be
     /// resolved or `work` fails.
-    pub fn at<'a, T>(
+    pub fn change_at<'a, T>(
         &'a self,
         verb: &str,
         path: &Path,
-        work: impl FnOnce(&Place<'a>) -> io::Result<T>,
+        work: impl FnOnce(&ResolvedPath<'a>) -> io::Result<T>,
     ) -> Result<T, FunctionError> {
         self.change(|| {
             let location = self.resolver().locate(path, LastLink::Keep);
@@ -344,14 +347,14 @@ impl HostMut {
 /// The name starts with a dot and ends with `~`, so `run-parts`, `sudo` and `*.conf` globs ignore
 /// it. It is derived from the file's name, which lets this function find and remove a temporary
 /// file left by a killed run.
-fn successor<'a>(location: &Place<'a>) -> io::Result<TemporaryName<'a>> {
+fn temporary_sibling<'a>(location: &ResolvedPath<'a>) -> io::Result<TemporaryName<'a>> {
     let name = blake3::hash(location.path().file_name().unwrap_or_default().as_bytes()).to_hex();
     let successor = location.sibling(format!(".saltern-{:.16}~", name.as_str()));
     let leftover = successor.open(OFlags::RDONLY);
     let is_in_use = leftover.is_ok_and(|leftover| {
         matches!(leftover.try_lock_shared(), Err(fs::TryLockError::WouldBlock))
     });
-    if is_in_use || present(successor.remove_file()).is_err() {
+    if is_in_use || none_if_missing(successor.remove_file()).is_err() {
         // Another job is writing the same file, or a user has taken the name. Use a random name.
         return Ok(TemporaryName::new(location.sibling(TemporaryName::random("~")?)));
     }
@@ -360,7 +363,7 @@ fn successor<'a>(location: &Place<'a>) -> io::Result<TemporaryName<'a>> {
 
 /// Overwrites the existing file at `location` in place, which is not atomic.
 fn overwrite(
-    location: &Place<'_>,
+    location: &ResolvedPath<'_>,
     content: &mut dyn Read,
     permissions: Permissions,
 ) -> io::Result<()> {
@@ -372,7 +375,7 @@ fn overwrite(
 
 /// Copies ACLs, the SELinux label and `user.*` extended attributes from `old` to `new`, ignoring
 /// errors. File capabilities are not copied, because they apply only to the old content.
-fn copy_attributes(old: &Place<'_>, new: &File) {
+fn copy_attributes(old: &ResolvedPath<'_>, new: &File) {
     // Remove the ACL that the new file inherited from its directory. The old file may not have had
     // one.
     let _ = rustix::fs::fremovexattr(new, "system.posix_acl_access");

@@ -19,7 +19,7 @@ mod place;
 mod temporary;
 mod walk;
 
-pub use place::Place;
+pub use place::ResolvedPath;
 pub(crate) use place::pinned_path;
 pub use temporary::TemporaryFile;
 pub(crate) use temporary::TemporaryName;
@@ -35,7 +35,7 @@ use walk::Walk;
 
 /// The flags for opening a descriptor that only identifies a file, directory or link. Such an open
 /// needs no permission on the file and never blocks.
-const HANDLE: OFlags = OFlags::PATH.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+const HANDLE_FLAGS: OFlags = OFlags::PATH.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// The mode bits that let a group or all users write. An ACL that lets a user write also sets the
 /// group's bit.
@@ -71,16 +71,16 @@ pub struct Resolver<'a> {
 pub struct UnsafePathError(String);
 
 /// A resolved path that will be passed to a program, and whether it is safe to pass by name.
-pub(crate) struct Examined<'a> {
+pub(crate) struct ExaminedPath<'a> {
     /// The resolved path, or `None` if its parent directory does not exist.
-    pub(crate) place: Option<Place<'a>>,
+    pub(crate) location: Option<ResolvedPath<'a>>,
     /// Whether another user could make the same path lead elsewhere before the program opens it.
     pub(crate) can_be_redirected: bool,
 }
 
 impl UnsafePathError {
     /// Returns whether `error` wraps an `UnsafePathError`, as opposed to an operating system error.
-    pub fn caused(error: &io::Error) -> bool {
+    pub fn is_cause_of(error: &io::Error) -> bool {
         error.get_ref().is_some_and(|cause| cause.is::<Self>())
     }
 
@@ -110,18 +110,18 @@ impl<'a> Resolver<'a> {
     ///
     /// Fails with [`ErrorKind::NotFound`] or [`ErrorKind::NotADirectory`] if the parent directory
     /// does not exist, and with an [`UnsafePathError`] if a link is unsafe.
-    pub fn locate(self, path: &Path, last: LastLink) -> io::Result<Place<'a>> {
+    pub fn locate(self, path: &Path, last: LastLink) -> io::Result<ResolvedPath<'a>> {
         // Fast path: if the path contains no link to follow, one system call opens its directory.
         if let Some((parent, name)) = path.parent().zip(path.file_name())
             && let Some(directory) = self.open_without_links(parent, OFlags::DIRECTORY)
         {
-            let location = Place::new(self, directory?, name.into(), absolute(path));
-            if last == LastLink::Keep || location.holds_no_link() {
+            let location = ResolvedPath::new(self, directory?, name.into(), absolute(path));
+            if last == LastLink::Keep || location.is_not_symlink() {
                 return Ok(location);
             }
         }
 
-        Walk::along(self, path, last)?.into_place()
+        Walk::resolve(self, path, last)?.into_resolved_path()
     }
 
     /// Returns an `O_PATH` descriptor of the file at `path`, suitable for `fstat` and `fstatfs`.
@@ -133,7 +133,7 @@ impl<'a> Resolver<'a> {
             LastLink::Keep => OFlags::NOFOLLOW,
         };
         self.open_without_links(path, flags)
-            .unwrap_or_else(|| Walk::along(self, path, last)?.into_handle())
+            .unwrap_or_else(|| Walk::resolve(self, path, last)?.into_handle())
     }
 
     /// Returns the absolute path that `path` leads to, without links, `.` and `..`. Components that
@@ -144,7 +144,7 @@ impl<'a> Resolver<'a> {
         if self.open_without_links(path, OFlags::empty()).is_some() {
             return Ok(absolute(path));
         }
-        Ok(Walk::along(self, path, LastLink::Follow)?.path())
+        Ok(Walk::resolve(self, path, LastLink::Follow)?.path())
     }
 
     /// Returns the absolute path that `path` leads to, following even unsafe links. Only compare or
@@ -153,7 +153,7 @@ impl<'a> Resolver<'a> {
         if self.open_without_links(path, OFlags::empty()).is_some() {
             return absolute(path);
         }
-        Walk::unchecked(self, path).map_or_else(|_| absolute(path), |walk| walk.path())
+        Walk::resolve_unchecked(self, path).map_or_else(|_| absolute(path), |walk| walk.path())
     }
 
     /// Checks that `path` and every symbolic link in the tree below it are safe. Use this before
@@ -169,7 +169,7 @@ impl<'a> Resolver<'a> {
                 continue;
             }
 
-            let names = present(
+            let names = none_if_missing(
                 self.locate(&directory, LastLink::Follow).and_then(|location| location.list()),
             )?;
             for name in names.unwrap_or_default() {
@@ -181,10 +181,13 @@ impl<'a> Resolver<'a> {
     }
 
     /// Resolves `path`, and determines whether another user could redirect it.
-    pub(crate) fn examine(self, path: &Path, last: LastLink) -> io::Result<Examined<'a>> {
-        let walk = Walk::along(self, path, last)?;
+    pub(crate) fn examine(self, path: &Path, last: LastLink) -> io::Result<ExaminedPath<'a>> {
+        let walk = Walk::resolve(self, path, last)?;
         let can_be_redirected = walk.can_be_redirected();
-        Ok(Examined { place: present(walk.into_place())?, can_be_redirected })
+        Ok(ExaminedPath {
+            location: none_if_missing(walk.into_resolved_path())?,
+            can_be_redirected,
+        })
     }
 
     /// Checks that no other user can change, replace or create the file at `path`.
@@ -195,8 +198,8 @@ impl<'a> Resolver<'a> {
     ///
     /// Fails with an [`UnsafePathError`] whose message ends in `remedy`.
     pub(crate) fn require_private(self, path: &Path, remedy: &str) -> io::Result<()> {
-        let walk = Walk::along(self, path, LastLink::Follow)?;
-        match walk.exposure().filter(|_| rustix::process::geteuid().is_root()) {
+        let walk = Walk::resolve(self, path, LastLink::Follow)?;
+        match walk.describe_exposure().filter(|_| rustix::process::geteuid().is_root()) {
             None => Ok(()),
             Some(exposure) => Err(UnsafePathError::error(format!("{exposure}. {remedy}"))),
         }
@@ -250,7 +253,7 @@ impl<'a> Resolver<'a> {
 }
 
 /// Converts the errors that mean "no such file" to `None`.
-pub(crate) fn present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub(crate) fn none_if_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
             Ok(None)

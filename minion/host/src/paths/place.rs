@@ -1,6 +1,6 @@
 //! A resolved path and the file operations on it. No operation follows a symbolic link.
 
-use super::{HANDLE, Resolver, UnsafePathError, is_writable_by_others};
+use super::{HANDLE_FLAGS, Resolver, UnsafePathError, is_writable_by_others};
 use rustix::fs::{AtFlags, Dir, Mode, OFlags, Timestamps, openat, unlinkat};
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
@@ -18,14 +18,14 @@ use std::sync::Arc;
 /// Operations go through the directory's descriptor and never follow a symbolic link, so another
 /// user cannot redirect them.
 #[derive(Debug, Clone)]
-pub struct Place<'a> {
+pub struct ResolvedPath<'a> {
     resolver: Resolver<'a>,
     directory: Arc<File>,
     name: OsString,
     path: PathBuf,
 }
 
-impl<'a> Place<'a> {
+impl<'a> ResolvedPath<'a> {
     pub(super) fn new(
         resolver: Resolver<'a>,
         directory: File,
@@ -51,7 +51,7 @@ impl<'a> Place<'a> {
     /// Fails if this path is not a directory. A link to a directory does not count.
     pub fn child(&self, name: &OsStr) -> io::Result<Self> {
         let directory =
-            openat(&self.directory, &self.name, HANDLE | OFlags::DIRECTORY, Mode::empty())?;
+            openat(&self.directory, &self.name, HANDLE_FLAGS | OFlags::DIRECTORY, Mode::empty())?;
         Ok(Self::new(self.resolver, directory.into(), name.into(), self.path.join(name)))
     }
 
@@ -59,7 +59,7 @@ impl<'a> Place<'a> {
     ///
     /// Fails if the file does not exist or cannot be accessed.
     pub fn metadata(&self) -> io::Result<Metadata> {
-        File::from(openat(&self.directory, &self.name, HANDLE, Mode::empty())?).metadata()
+        File::from(openat(&self.directory, &self.name, HANDLE_FLAGS, Mode::empty())?).metadata()
     }
 
     /// Returns the target of the symbolic link at this path.
@@ -126,7 +126,7 @@ impl<'a> Place<'a> {
     ///
     /// Fails if `source` is itself a hard link that another user could have created, or if
     /// linkat(2) fails.
-    pub fn create_hard_link(&self, source: &Place<'_>) -> io::Result<()> {
+    pub fn create_hard_link(&self, source: &ResolvedPath<'_>) -> io::Result<()> {
         source.handle()?;
         Ok(rustix::fs::linkat(
             &source.directory,
@@ -140,7 +140,7 @@ impl<'a> Place<'a> {
     /// Moves the file at this path to `destination`.
     ///
     /// Fails in the same cases as rename(2).
-    pub fn rename(&self, destination: &Place<'_>) -> io::Result<()> {
+    pub fn rename(&self, destination: &ResolvedPath<'_>) -> io::Result<()> {
         Ok(rustix::fs::renameat(
             &self.directory,
             &self.name,
@@ -189,11 +189,11 @@ impl<'a> Place<'a> {
                 continue;
             };
 
-            if super::present(child.metadata())?.is_some_and(|metadata| metadata.is_dir()) {
+            if super::none_if_missing(child.metadata())?.is_some_and(|metadata| metadata.is_dir()) {
                 let grandchildren = child.children()?;
                 levels.push((child, grandchildren));
             } else {
-                super::present(child.remove_file())?;
+                super::none_if_missing(child.remove_file())?;
             }
         }
 
@@ -211,7 +211,7 @@ impl<'a> Place<'a> {
 
     /// Returns whether this path is certainly not a symbolic link, because it is another kind of
     /// file or does not exist.
-    pub(super) fn holds_no_link(&self) -> bool {
+    pub(super) fn is_not_symlink(&self) -> bool {
         matches!(
             rustix::fs::readlinkat(&self.directory, &self.name, Vec::new()),
             Err(Errno::INVAL | Errno::NOENT)

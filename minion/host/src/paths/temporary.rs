@@ -1,7 +1,7 @@
 //! Temporary files in a directory chosen by a job. They are created and removed through the
 //! directory's descriptor, so that links cannot redirect them.
 
-use super::{LastLink, Place, Resolver, is_writable_by_others};
+use super::{LastLink, ResolvedPath, Resolver, is_writable_by_others};
 use rustix::fs::OFlags;
 use std::ffi::OsString;
 use std::fs::{File, Permissions};
@@ -12,7 +12,7 @@ use std::path::Path;
 /// A guard that removes the file or empty directory at a path when it is dropped.
 #[derive(Debug)]
 pub(crate) struct TemporaryName<'a> {
-    pub(crate) place: Place<'a>,
+    pub(crate) location: ResolvedPath<'a>,
     /// Whether removal on drop has been disabled.
     is_kept: bool,
 }
@@ -28,8 +28,8 @@ pub struct TemporaryFile {
 }
 
 impl<'a> TemporaryName<'a> {
-    pub(crate) fn new(location: Place<'a>) -> Self {
-        Self { place: location, is_kept: false }
+    pub(crate) fn new(location: ResolvedPath<'a>) -> Self {
+        Self { location, is_kept: false }
     }
 
     /// Returns an unguessable name that begins with `.saltern-` and ends with `suffix`. Fails if
@@ -50,8 +50,8 @@ impl<'a> TemporaryName<'a> {
     }
 
     /// Renames the file to `destination` and disables its removal.
-    pub(crate) fn persist(mut self, destination: &Place<'_>) -> io::Result<()> {
-        self.place.rename(destination)?;
+    pub(crate) fn persist(mut self, destination: &ResolvedPath<'_>) -> io::Result<()> {
+        self.location.rename(destination)?;
         self.is_kept = true;
         Ok(())
     }
@@ -60,7 +60,7 @@ impl<'a> TemporaryName<'a> {
 impl Drop for TemporaryName<'_> {
     fn drop(&mut self) {
         if !self.is_kept {
-            let _ = self.place.remove_file().or_else(|_| self.place.remove_directory());
+            let _ = self.location.remove_file().or_else(|_| self.location.remove_directory());
         }
     }
 }
@@ -105,7 +105,7 @@ impl TemporaryFile {
 
     /// Returns the absolute path of the file.
     pub fn path(&self) -> &Path {
-        self.name.place.path()
+        self.name.location.path()
     }
 
     /// Disables the removal on drop, so that the file stays permanently.

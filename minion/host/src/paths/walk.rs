@@ -5,7 +5,8 @@
 //! user owns its target.
 
 use super::{
-    HANDLE, LastLink, Place, Resolver, UnsafePathError, is_sticky_directory, is_writable_by_others,
+    HANDLE_FLAGS, LastLink, ResolvedPath, Resolver, UnsafePathError, is_sticky_directory,
+    is_writable_by_others,
 };
 use rustix::fs::{FsWord, Mode, OFlags, PROC_SUPER_MAGIC, openat};
 use rustix::io::Errno;
@@ -33,7 +34,7 @@ pub(super) struct Walk<'a> {
     missing: Vec<OsString>,
     links_followed: usize,
     /// Whether unsafe links are rejected.
-    applies_rule: bool,
+    checks_links: bool,
     /// Whether the walk is resolving the target of a link that an untrusted user controls. Such a
     /// link is only checked once its whole target is resolved.
     is_inside_user_link: bool,
@@ -72,15 +73,15 @@ impl Step {
 
 impl<'a> Walk<'a> {
     /// Resolves `path`. Fails if it has an unsafe symbolic link.
-    pub(super) fn along(resolver: Resolver<'a>, path: &Path, last: LastLink) -> io::Result<Self> {
+    pub(super) fn resolve(resolver: Resolver<'a>, path: &Path, last: LastLink) -> io::Result<Self> {
         let mut walk = Self::at_root(resolver)?;
         walk.descend(path, last)?;
         Ok(walk)
     }
 
     /// Resolves `path`, following even unsafe symbolic links.
-    pub(super) fn unchecked(resolver: Resolver<'a>, path: &Path) -> io::Result<Self> {
-        let mut walk = Self { applies_rule: false, ..Self::at_root(resolver)? };
+    pub(super) fn resolve_unchecked(resolver: Resolver<'a>, path: &Path) -> io::Result<Self> {
+        let mut walk = Self { checks_links: false, ..Self::at_root(resolver)? };
         walk.descend(path, LastLink::Follow)?;
         Ok(walk)
     }
@@ -99,7 +100,7 @@ impl<'a> Walk<'a> {
 
     /// Describes who else can change the resolved file or a directory on its path, as in "user ada
     /// can change /srv/app". Returns `None` if no other user can.
-    pub(super) fn exposure(mut self) -> Option<String> {
+    pub(super) fn describe_exposure(mut self) -> Option<String> {
         if self.missing.is_empty() {
             self.note_exposure(true);
         }
@@ -119,14 +120,14 @@ impl<'a> Walk<'a> {
 
     /// Returns the open parent directory and the last component of the resolved path. Fails if the
     /// parent directory does not exist.
-    pub(super) fn into_place(mut self) -> io::Result<Place<'a>> {
+    pub(super) fn into_resolved_path(mut self) -> io::Result<ResolvedPath<'a>> {
         let path = self.path();
         let name = match self.missing.pop() {
             Some(_) if !self.current().metadata.is_dir() => return Err(Errno::NOTDIR.into()),
             Some(name) => name,
             None => self.steps.pop().map_or_else(|| ".".into(), |step| step.name),
         };
-        Ok(Place::new(self.resolver, self.into_handle()?, name, path))
+        Ok(ResolvedPath::new(self.resolver, self.into_handle()?, name, path))
     }
 
     fn at_root(resolver: Resolver<'a>) -> io::Result<Self> {
@@ -142,7 +143,7 @@ impl<'a> Walk<'a> {
             steps: Vec::new(),
             missing: Vec::new(),
             links_followed: 0,
-            applies_rule: true,
+            checks_links: true,
             is_inside_user_link: false,
             first_user_link: None,
             exposed: None,
@@ -176,7 +177,7 @@ impl<'a> Walk<'a> {
             return Ok(());
         }
         match self.steps.pop().and_then(|step| step.reached_by) {
-            Some(link) if !self.is_inside_user_link => self.arrive_by(link),
+            Some(link) if !self.is_inside_user_link => self.check_link_target(link),
             Some(_) | None => Ok(()),
         }
     }
@@ -210,8 +211,9 @@ impl<'a> Walk<'a> {
     fn look_up(&self, name: &OsStr) -> io::Result<Option<Step>> {
         // Try `O_DIRECTORY` first, because only such a lookup triggers an automount.
         let directory = &self.current().handle;
-        let handle = match openat(directory, name, HANDLE | OFlags::DIRECTORY, Mode::empty()) {
-            Err(Errno::NOTDIR) => openat(directory, name, HANDLE, Mode::empty()),
+        let handle = match openat(directory, name, HANDLE_FLAGS | OFlags::DIRECTORY, Mode::empty())
+        {
+            Err(Errno::NOTDIR) => openat(directory, name, HANDLE_FLAGS, Mode::empty()),
             other => other,
         };
         match handle {
@@ -261,7 +263,7 @@ impl<'a> Walk<'a> {
         self.is_inside_user_link = was_inside;
 
         // Now that the target is known, check that the users who control the link own it.
-        user_link.map_or(Ok(()), |link| self.arrive_by(link))
+        user_link.map_or(Ok(()), |link| self.check_link_target(link))
     }
 
     /// Fails if `link` is in `/proc` and the walk has already followed a link that an untrusted
@@ -271,12 +273,14 @@ impl<'a> Walk<'a> {
     /// mounted inside the user's directory.
     fn refuse_proc_behind_user_link(&self, link: &Step) -> io::Result<()> {
         match &self.first_user_link {
-            Some(first) if self.is_on(PROC_SUPER_MAGIC) => Err(UnsafePathError::error(format!(
-                "{first:?} is a symbolic link that another user controls, \
+            Some(first) if self.is_on_file_system(PROC_SUPER_MAGIC) => {
+                Err(UnsafePathError::error(format!(
+                    "{first:?} is a symbolic link that another user controls, \
                  and it leads through the kernel's link {:?}. \
                  Remove the link, or use the path of its target",
-                self.path().join(&link.name),
-            ))),
+                    self.path().join(&link.name),
+                )))
+            }
             Some(_) | None => Ok(()),
         }
     }
@@ -286,13 +290,15 @@ impl<'a> Walk<'a> {
     fn as_user_link(&self, link: &Step, target: &Path) -> Option<UserLink> {
         let owner = self.untrusted_owner(&link.metadata);
         let directory_owner = self.untrusted_owner(&self.current().metadata);
-        if !self.applies_rule || owner.or(directory_owner).is_none() {
+        if !self.checks_links || owner.or(directory_owner).is_none() {
             return None;
         }
 
         // Trust the kernel's own links (`/proc/self` and all of `/sys`). In a user namespace, they
         // appear to belong to the overflow user.
-        if self.is_on(SYSFS_MAGIC) || (self.steps.len() == 1 && self.is_on(PROC_SUPER_MAGIC)) {
+        if self.is_on_file_system(SYSFS_MAGIC)
+            || (self.steps.len() == 1 && self.is_on_file_system(PROC_SUPER_MAGIC))
+        {
             return None;
         }
 
@@ -306,7 +312,7 @@ impl<'a> Walk<'a> {
 
     /// Checks that each user who controls `link` owns the file that the walk has reached, and
     /// records the link in the current step.
-    fn arrive_by(&mut self, link: UserLink) -> io::Result<()> {
+    fn check_link_target(&mut self, link: UserLink) -> io::Result<()> {
         let target_owner = self.current().metadata.uid();
         for (controller, relation) in
             [(link.owner, "that belongs to"), (link.directory_owner, "in a directory of")]
@@ -359,11 +365,11 @@ impl<'a> Walk<'a> {
     fn is_in_proc(&self) -> bool {
         self.steps.first().is_some_and(|step| step.name == "proc")
             && self.resolver.root == Path::new("/")
-            && self.is_on(PROC_SUPER_MAGIC)
+            && self.is_on_file_system(PROC_SUPER_MAGIC)
     }
 
     /// Returns whether the current step is on a file system of the given statfs(2) type.
-    fn is_on(&self, file_system: FsWord) -> bool {
+    fn is_on_file_system(&self, file_system: FsWord) -> bool {
         rustix::fs::fstatfs(&self.current().handle).is_ok_and(|stat| stat.f_type == file_system)
     }
 }

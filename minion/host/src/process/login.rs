@@ -23,7 +23,7 @@ use tokio::process::Command;
 pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The locale variables that Salt sets to `C`, so that the output of commands can be parsed.
-const LOCALE: &str = "LANGUAGE LC_ADDRESS LC_COLLATE LC_CTYPE LC_IDENTIFICATION LC_MEASUREMENT \
+const LOCALE_VARIABLES: &str = "LANGUAGE LC_ADDRESS LC_COLLATE LC_CTYPE LC_IDENTIFICATION LC_MEASUREMENT \
                       LC_MESSAGES LC_MONETARY LC_NAME LC_NUMERIC LC_PAPER LC_TELEPHONE LC_TIME";
 
 /// The name of the minion's environment variable that lists which of its other variables are passed
@@ -33,7 +33,7 @@ const PASS_VARIABLE: &str = "SALTERN_PASS_ENVIRONMENT";
 /// The user, working directory, umask and environment with which one command starts.
 pub(super) struct Login {
     /// The `runuser` command line that switches the user. Empty if no switch is needed.
-    switch: Vec<String>,
+    runuser: Vec<String>,
     /// The UID that `runuser` switches to, or `None` if there is no switch.
     pub(super) uid: Option<u32>,
     /// The working directory.
@@ -56,7 +56,7 @@ impl Login {
     /// Builds the login from the program's `runas`, `group`, `cwd`, `umask`, `env` and `clean_env`.
     ///
     /// Fails if the user is unknown, or if the umask or the name of a variable is invalid.
-    pub(super) async fn read(program: &Program) -> Result<Self, FunctionError> {
+    pub(super) async fn for_program(program: &Program) -> Result<Self, FunctionError> {
         let runas = &program.runas;
         let group = &program.group;
 
@@ -106,7 +106,7 @@ impl Login {
         })?;
 
         let requested_env = program.env.clone();
-        if let Some((name, _)) = requested_env.iter().find(|(name, _)| !is_variable(name)) {
+        if let Some((name, _)) = requested_env.iter().find(|(name, _)| !is_variable_name(name)) {
             return Err(ArgumentError(format!(
                 "{name:?} is no name of a variable: use letters, digits and _"
             ))
@@ -115,9 +115,10 @@ impl Login {
 
         let uid = user.uid.parse().ok().filter(|_| !runuser.is_empty());
         let mut variables = if program.clean_env { Vec::new() } else { user.environment() };
-        variables
-            .extend(LOCALE.split(' ').map(|name| (name.into(), "C".into())).chain(requested_env));
-        Ok(Self { switch: runuser, uid, dir, umask, variables })
+        variables.extend(
+            LOCALE_VARIABLES.split(' ').map(|name| (name.into(), "C".into())).chain(requested_env),
+        );
+        Ok(Self { runuser, uid, dir, umask, variables })
     }
 
     /// Builds the command that runs the checked command line with this login's user, directory,
@@ -136,7 +137,7 @@ impl Login {
             self.umask
         );
         let argv =
-            [&self.switch[..], &["/bin/sh".into(), "-c".into(), script, "sh".into()]].concat();
+            [&self.runuser[..], &["/bin/sh".into(), "-c".into(), script, "sh".into()]].concat();
         let mut command = Command::new(&argv[0]);
         command
             .args(&argv[1..])
@@ -190,10 +191,11 @@ impl User {
     /// Returns this user's login environment: `/etc/environment`, the variables that the minion
     /// passes on, and `HOME`, `SHELL`, `USER` and `LOGNAME`.
     fn environment(self) -> Vec<(String, String)> {
-        let mut variables =
-            variables_in(&std::fs::read_to_string("/etc/environment").unwrap_or_default());
+        let mut variables = parse_environment_file(
+            &std::fs::read_to_string("/etc/environment").unwrap_or_default(),
+        );
         let passed = std::env::var(PASS_VARIABLE).unwrap_or_default();
-        let passed = list_items(&passed).filter(|name| is_variable(name));
+        let passed = list_items(&passed).filter(|name| is_variable_name(name));
         variables.extend(passed.filter_map(|name| Some((name.into(), std::env::var(name).ok()?))));
 
         let identity = [
@@ -210,14 +212,14 @@ impl User {
 
 /// Parses the text of `/etc/environment` as pam_env(8) does. Omits `LC_ALL`, which would override
 /// the `C` locale.
-fn variables_in(text: &str) -> Vec<(String, String)> {
+fn parse_environment_file(text: &str) -> Vec<(String, String)> {
     let pairs =
         text.lines().filter_map(|line| line.trim().trim_start_matches("export ").split_once('='));
-    let pairs = pairs.filter(|(name, _)| is_variable(name) && *name != "LC_ALL");
+    let pairs = pairs.filter(|(name, _)| is_variable_name(name) && *name != "LC_ALL");
     pairs.map(|(name, value)| (name.into(), value.trim_matches(['"', '\'']).into())).collect()
 }
 
-fn is_variable(name: &str) -> bool {
+fn is_variable_name(name: &str) -> bool {
     name.starts_with(|first: char| !first.is_ascii_digit())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
@@ -227,9 +229,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hosts_variables_are_read_as_a_login_reads_them() {
-        let read =
-            variables_in("# a=1\nexport https_proxy=\"http://p:3128\"\nLC_ALL=de_DE\n\nA=b=c\n");
+    fn the_environment_file_is_parsed_like_pam_env_without_lc_all() {
+        let read = parse_environment_file(
+            "# a=1\nexport https_proxy=\"http://p:3128\"\nLC_ALL=de_DE\n\nA=b=c\n",
+        );
         assert_eq!(
             read,
             [("https_proxy".into(), "http://p:3128".into()), ("A".into(), "b=c".into())]

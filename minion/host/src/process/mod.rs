@@ -11,12 +11,12 @@ mod program;
 
 pub use login::PATH;
 pub use paths::{Access, PathUse};
-pub use program::{Program, Ran};
+pub use program::{Program, ProgramOutput};
 
 use crate::remains::{self, JOB_VARIABLE};
 use crate::{Context, FunctionError};
 use login::Login;
-use output::Output;
+use output::OutputBuffer;
 use paths::CheckedPaths;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::os::unix::process::ExitStatusExt;
@@ -27,18 +27,18 @@ use tokio::net::unix::pipe;
 use tokio::process::{ChildStdin, Command};
 
 /// The time that a command gets to exit after SIGTERM, before it is sent SIGKILL.
-const GRACE: Duration = Duration::from_secs(2);
+const GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// Runs `program` until it exits or times out, and returns its output and exit code.
 ///
 /// Fails if the program's user, umask or environment is invalid, one of its paths is unsafe, or it
 /// cannot be started. A non-zero exit code or a timeout is not an error.
-pub async fn run(context: &Context, program: &Program) -> Result<Ran, FunctionError> {
-    let login = Login::read(program).await?;
-    let mark = mark(context);
-    let checked = CheckedPaths::of(program, &login)?;
+pub async fn run(context: &Context, program: &Program) -> Result<ProgramOutput, FunctionError> {
+    let login = Login::for_program(program).await?;
+    let mark = job_mark(context);
+    let checked = CheckedPaths::check(program, &login)?;
 
-    let mut command = command(program, &login, &checked, &mark);
+    let mut command = build_command(program, &login, &checked, &mark);
     let (reader, stdout) = open_pipe(&login)?;
     let mut readers = vec![reader];
     let stderr = if program.merges_output {
@@ -64,21 +64,21 @@ pub async fn run(context: &Context, program: &Program) -> Result<Ran, FunctionEr
 /// Fails if the program's user, umask or environment is invalid, one of its paths is unsafe, or it
 /// cannot be started.
 pub async fn start(context: &Context, program: &Program) -> Result<Option<u32>, FunctionError> {
-    let login = Login::read(program).await?;
-    let checked = CheckedPaths::of(program, &login)?;
-    let mut command = command(program, &login, &checked, &mark(context));
+    let login = Login::for_program(program).await?;
+    let checked = CheckedPaths::check(program, &login)?;
+    let mut command = build_command(program, &login, &checked, &job_mark(context));
     let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     Ok(child.map_err(|error| program.failed_to_start(&error))?.id())
 }
 
 /// Returns the value of [`JOB_VARIABLE`], which identifies a program's processes. It is the job's
 /// ID, or a unique string outside a job.
-fn mark(context: &Context) -> String {
+fn job_mark(context: &Context) -> String {
     let local = || format!("local-{}-{}", std::process::id(), context.clock.wall_unix_micros());
     context.job.map_or_else(local, |jid| jid.to_string())
 }
 
-fn command(program: &Program, login: &Login, checked: &CheckedPaths, mark: &str) -> Command {
+fn build_command(program: &Program, login: &Login, checked: &CheckedPaths, mark: &str) -> Command {
     let mut command = login.command(checked);
     command.env(JOB_VARIABLE, mark).process_group(0);
     command.stdin(if program.stdin.is_some() { Stdio::piped() } else { Stdio::null() });
@@ -87,9 +87,9 @@ fn command(program: &Program, login: &Login, checked: &CheckedPaths, mark: &str)
 
 /// A guard that kills the process group of a running command on drop. Setting the field to `None`
 /// disarms it.
-struct Group(Option<Pid>);
+struct ProcessGroupGuard(Option<Pid>);
 
-impl Group {
+impl ProcessGroupGuard {
     fn signal(&self, signal: Signal) {
         if let Some(pid) = self.0 {
             // Ignore errors: the group may have exited already.
@@ -98,7 +98,7 @@ impl Group {
     }
 }
 
-impl Drop for Group {
+impl Drop for ProcessGroupGuard {
     fn drop(&mut self) {
         self.signal(Signal::KILL);
     }
@@ -114,18 +114,18 @@ async fn execute(
     mark: &str,
     mut command: Command,
     readers: Vec<pipe::Receiver>,
-) -> Result<Ran, FunctionError> {
+) -> Result<ProgramOutput, FunctionError> {
     let mut child = command.spawn().map_err(|error| program.failed_to_start(&error))?;
 
     // `command` holds the write ends of the pipes. Close them, or the readers would never reach the
     // end of the output.
     drop(command);
     let pid = child.id().unwrap_or(0);
-    let mut group = Group(i32::try_from(pid).ok().and_then(Pid::from_raw));
+    let mut group = ProcessGroupGuard(i32::try_from(pid).ok().and_then(Pid::from_raw));
 
     // Feed stdin, collect the output and wait for the exit, all concurrently.
-    let mut outputs: Vec<Output> =
-        readers.iter().map(|_| Output::new(program.output_bytes_max)).collect();
+    let mut outputs: Vec<OutputBuffer> =
+        readers.iter().map(|_| OutputBuffer::new(program.output_bytes_max)).collect();
     let stdin = child.stdin.take();
     let mut timed_out = None;
     let status = {
@@ -138,7 +138,7 @@ async fn execute(
 
         let work = async {
             let (status, _, ()) =
-                tokio::join!(child.wait(), reading, write(stdin, program.stdin.as_deref()));
+                tokio::join!(child.wait(), reading, write_stdin(stdin, program.stdin.as_deref()));
             status
         };
         tokio::pin!(work);
@@ -151,14 +151,14 @@ async fn execute(
                     // Send SIGTERM first, and SIGKILL after the grace period.
                     timed_out = Some(limit);
                     group.signal(Signal::TERM);
-                    let after_sigterm = tokio::time::timeout(GRACE, &mut work).await;
+                    let after_sigterm = tokio::time::timeout(GRACE_PERIOD, &mut work).await;
                     group.signal(Signal::KILL);
 
                     match after_sigterm {
                         Ok(status) => status,
                         // A process that left the group may still hold a pipe open. Do not wait for
                         // its output beyond a second grace period.
-                        Err(_) => match tokio::time::timeout(GRACE, &mut work).await {
+                        Err(_) => match tokio::time::timeout(GRACE_PERIOD, &mut work).await {
                             Ok(status) => status,
                             Err(_) => Ok(std::process::ExitStatus::from_raw(Signal::KILL.as_raw())),
                         },
@@ -174,12 +174,16 @@ async fn execute(
     // The program has finished, so disarm the guard. Only a timeout kills the remaining processes.
     group.0 = None;
     let timed_out = timed_out.map(|limit| {
-        format!("Timed out after {} seconds. {}", limit.as_secs_f64(), remains::end_own(mark))
+        format!(
+            "Timed out after {} seconds. {}",
+            limit.as_secs_f64(),
+            remains::kill_in_own_session(mark)
+        )
     });
 
     // As in Python, death by a signal gives a negative code. A timeout gives 1, and appends a note
     // to the last output stream.
-    let mut outputs: Vec<String> = outputs.into_iter().map(Output::into_text).collect();
+    let mut outputs: Vec<String> = outputs.into_iter().map(OutputBuffer::into_text).collect();
     let mut retcode = status.code().or(status.signal().map(|signal| -signal)).unwrap_or(1);
     if let (Some(note), Some(last)) = (&timed_out, outputs.last_mut()) {
         last.extend([if last.is_empty() { "" } else { "\n" }, note]);
@@ -189,7 +193,7 @@ async fn execute(
     let mut outputs = outputs.into_iter();
     let stdout = outputs.next().unwrap_or_default();
     let stderr = outputs.next().unwrap_or_default();
-    Ok(Ran {
+    Ok(ProgramOutput {
         program: program.name().to_owned(),
         pid,
         retcode,
@@ -200,7 +204,7 @@ async fn execute(
 }
 
 /// Reads `reader` into `output` until the end of the stream. A read error counts as the end.
-async fn drain(mut reader: impl AsyncRead + Unpin, output: &mut Output) {
+async fn drain(mut reader: impl AsyncRead + Unpin, output: &mut OutputBuffer) {
     let mut buffer = vec![0; 16 * 1024];
     loop {
         match reader.read(&mut buffer).await {
@@ -212,7 +216,7 @@ async fn drain(mut reader: impl AsyncRead + Unpin, output: &mut Output) {
 
 /// Writes `text` to the command's standard input and closes it. It is not an error if the command
 /// does not read all of it.
-async fn write(stdin: Option<ChildStdin>, text: Option<&str>) {
+async fn write_stdin(stdin: Option<ChildStdin>, text: Option<&str>) {
     if let (Some(mut stdin), Some(text)) = (stdin, text) {
         let _ = stdin.write_all(text.as_bytes()).await;
     }

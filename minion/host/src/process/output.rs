@@ -6,20 +6,20 @@ use std::collections::VecDeque;
 /// A buffer that retains the first `limit / 2` and the last `limit / 2` bytes of a stream. Writing
 /// never fails and never grows it beyond the limit.
 #[derive(Debug)]
-pub(crate) struct Output {
+pub(crate) struct OutputBuffer {
     /// The capacity of each of `head` and `tail`, in bytes.
     half: usize,
     head: Vec<u8>,
     tail: VecDeque<u8>,
     /// The number of bytes dropped between `head` and `tail`.
-    cut: u64,
+    dropped: u64,
     limit: usize,
 }
 
-impl Output {
+impl OutputBuffer {
     /// Creates an empty buffer that retains up to `limit` bytes.
     pub(crate) fn new(limit: usize) -> Self {
-        Self { half: limit / 2, head: Vec::new(), tail: VecDeque::new(), cut: 0, limit }
+        Self { half: limit / 2, head: Vec::new(), tail: VecDeque::new(), dropped: 0, limit }
     }
 
     /// Appends the next bytes of the stream.
@@ -31,10 +31,10 @@ impl Output {
         // Only the last `half` bytes of the remainder can fit into the tail. They push out older
         // bytes.
         let skip = rest.len().saturating_sub(self.half);
-        self.cut += skip as u64;
+        self.dropped += skip as u64;
         let rest = &rest[skip..];
         let overflow = (self.tail.len() + rest.len()).saturating_sub(self.half);
-        self.cut += overflow as u64;
+        self.dropped += overflow as u64;
         self.tail.drain(..overflow);
         self.tail.extend(rest);
     }
@@ -43,7 +43,7 @@ impl Output {
     /// bytes were dropped. Invalid UTF-8 becomes replacement characters.
     pub(crate) fn into_text(self) -> String {
         let tail: Vec<u8> = self.tail.into();
-        let mut text = if self.cut == 0 {
+        let mut text = if self.dropped == 0 {
             let mut bytes = self.head;
             bytes.extend_from_slice(&tail);
             String::from_utf8_lossy(&bytes).into_owned()
@@ -58,7 +58,7 @@ impl Output {
             format!(
                 "{}\n[… {} bytes were cut here: output_bytes_max is {} …]\n{}",
                 String::from_utf8_lossy(&self.head[..end]),
-                self.cut + (self.head.len() - end + start) as u64,
+                self.dropped + (self.head.len() - end + start) as u64,
                 self.limit,
                 String::from_utf8_lossy(&tail[start..])
             )
@@ -74,8 +74,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_fits_is_whole() {
-        let mut output = Output::new(10);
+    fn output_within_the_limit_is_complete() {
+        let mut output = OutputBuffer::new(10);
         for piece in ["abc", "defg", "hi\n"] {
             output.feed(piece.as_bytes());
         }
@@ -83,10 +83,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_is_counted() {
+    fn dropped_bytes_are_counted_and_both_ends_are_retained() {
         for chunk_len in [1, 3, 7, 1000] {
             let all: Vec<u8> = (0..1000).map(|at| b'a' + (at % 26) as u8).collect();
-            let mut output = Output::new(100);
+            let mut output = OutputBuffer::new(100);
             all.chunks(chunk_len).for_each(|chunk| output.feed(chunk));
             let text = output.into_text();
             assert!(text.contains("900 bytes were cut") && text.contains("100"), "{text}");

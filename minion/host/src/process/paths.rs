@@ -8,9 +8,9 @@
 //! kernel limits it to that user's permissions.
 
 use super::login::{Login, PATH};
-use super::{Program, Ran};
+use super::{Program, ProgramOutput};
 use crate::FunctionError;
-use crate::paths::{LastLink, Place, Resolver, pinned_path, present};
+use crate::paths::{LastLink, ResolvedPath, Resolver, none_if_missing, pinned_path};
 use rustix::fs::OFlags;
 use std::fs::{File, Permissions};
 use std::io::{self, ErrorKind};
@@ -50,7 +50,7 @@ pub struct PathUse {
     pub(super) access: Access,
     /// The index of the command-line word that ends with the path, or `None` if the path is not on
     /// the command line.
-    pub(super) word: Option<usize>,
+    pub(super) word_index: Option<usize>,
 }
 
 /// A program's command line and working directory, after their paths were checked. It owns the
@@ -69,7 +69,7 @@ struct Pin {
     alias: String,
     /// The path as the job gave it.
     original: String,
-    _place: Place<'static>,
+    _place: ResolvedPath<'static>,
     _file: Option<File>,
 }
 
@@ -78,7 +78,7 @@ impl CheckedPaths {
     /// those that another user could redirect.
     ///
     /// Fails if a path is unsafe or cannot be resolved.
-    pub(super) fn of(program: &Program, login: &Login) -> Result<Self, FunctionError> {
+    pub(super) fn check(program: &Program, login: &Login) -> Result<Self, FunctionError> {
         let mut checked = Self { words: program.words.clone(), directory: None, pins: Vec::new() };
 
         // Paths can only be pinned for the minion's own user. For another user they are just
@@ -95,7 +95,7 @@ impl CheckedPaths {
 
         if program.cwd.is_some() {
             let directory = match other_user {
-                Some(uid) => check_for(uid, &login.dir, Access::Open).map(|()| None),
+                Some(uid) => check_for_user(uid, &login.dir, Access::Open).map(|()| None),
                 None => pin_directory(&login.dir),
             };
             checked.directory = directory.map_err(|error| path_error(&login.dir, error))?;
@@ -104,7 +104,7 @@ impl CheckedPaths {
         for path_use in &program.paths {
             let path = login.dir.join(&path_use.path);
             let result = match other_user {
-                Some(uid) => check_for(uid, &path, path_use.access),
+                Some(uid) => check_for_user(uid, &path, path_use.access),
                 None => checked.check_and_pin(&path, path_use, login.umask),
             };
             result.map_err(|error| path_error(&path, error))?;
@@ -121,7 +121,7 @@ impl CheckedPaths {
     }
 
     /// Replaces the pinned `/proc` paths in the program's output with the job's original paths.
-    pub(super) fn restore_names(mut self, mut output: Ran) -> Ran {
+    pub(super) fn restore_names(mut self, mut output: ProgramOutput) -> ProgramOutput {
         // Replace the longest first, because `…/fd/1` is a prefix of `…/fd/12`.
         self.pins.sort_by_key(|pin| std::cmp::Reverse(pin.alias.len()));
         for pin in &self.pins {
@@ -135,7 +135,7 @@ impl CheckedPaths {
     /// the path, opens it and substitutes a `/proc` path on the command line.
     fn check_and_pin(&mut self, path: &Path, path_use: &PathUse, umask: u32) -> io::Result<()> {
         let resolver = Resolver::machine();
-        let (last, word) = match (path_use.access, path_use.word) {
+        let (last, word) = match (path_use.access, path_use.word_index) {
             (Access::Open | Access::Create, Some(word)) => (LastLink::Follow, word),
             (Access::Entry, Some(word)) => (LastLink::Keep, word),
             (Access::Execute, _) => return check_executable(path),
@@ -150,11 +150,11 @@ impl CheckedPaths {
         }
 
         // Pin the file itself, or only its directory for `Access::Entry`.
-        let location = examined.place.ok_or_else(not_found)?;
-        let file = match (path_use.access, present(location.handle())?) {
+        let location = examined.location.ok_or_else(not_found)?;
+        let file = match (path_use.access, none_if_missing(location.handle())?) {
             (Access::Entry, _) => None,
             (Access::Create, None) => Some(create(&location, umask)?),
-            (_, handle) => Some(not_a_link(handle.ok_or_else(not_found)?)?),
+            (_, handle) => Some(reject_symlink(handle.ok_or_else(not_found)?)?),
         };
 
         // Replace the path at the end of its word, and retain a prefix such as `--file=`.
@@ -181,7 +181,7 @@ fn check(resolver: Resolver<'_>, path: &Path, access: Access) -> io::Result<()> 
 
 /// Checks `path` for a program that runs as user `uid`. That user's own links are allowed, because
 /// they give the program no additional access.
-fn check_for(uid: u32, path: &Path, access: Access) -> io::Result<()> {
+fn check_for_user(uid: u32, path: &Path, access: Access) -> io::Result<()> {
     match check(Resolver::machine().trusting(Some(uid)), path, access) {
         // On NFS and FUSE, a user may be able to reach files that root cannot.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
@@ -208,17 +208,17 @@ fn pin_directory(path: &Path) -> io::Result<Option<File>> {
     if !examined.can_be_redirected {
         return Ok(None);
     }
-    examined.place.ok_or_else(not_found)?.open(OFlags::PATH | OFlags::DIRECTORY).map(Some)
+    examined.location.ok_or_else(not_found)?.open(OFlags::PATH | OFlags::DIRECTORY).map(Some)
 }
 
-fn create(location: &Place<'_>, umask: u32) -> io::Result<File> {
+fn create(location: &ResolvedPath<'_>, umask: u32) -> io::Result<File> {
     let file = location.open(OFlags::RDONLY | OFlags::CREATE | OFlags::EXCL)?;
     file.set_permissions(Permissions::from_mode(0o666 & !umask))?;
     Ok(file)
 }
 
 /// Returns `handle`, or fails if a symbolic link has replaced the file since the path was resolved.
-fn not_a_link(handle: File) -> io::Result<File> {
+fn reject_symlink(handle: File) -> io::Result<File> {
     if handle.metadata()?.is_symlink() { Err(rustix::io::Errno::LOOP.into()) } else { Ok(handle) }
 }
 

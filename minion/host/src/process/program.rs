@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// The default limit on the retained output of a program, in bytes. It is large enough for the file
 /// list of a large archive.
-const PARSED_BYTES_MAX: usize = 256 << 20;
+const DEFAULT_OUTPUT_BYTES_MAX: usize = 256 << 20;
 
 /// The maximum number of characters of a failed program's output to quote in the error. The end is
 /// quoted, because it is the most informative part.
@@ -50,7 +50,11 @@ pub struct Program {
 impl Program {
     /// Creates a program with the given name or path, and no arguments.
     pub fn new(name: impl Into<String>) -> Self {
-        Self { words: vec![name.into()], output_bytes_max: PARSED_BYTES_MAX, ..Self::default() }
+        Self {
+            words: vec![name.into()],
+            output_bytes_max: DEFAULT_OUTPUT_BYTES_MAX,
+            ..Self::default()
+        }
     }
 
     /// Adds an argument.
@@ -71,7 +75,7 @@ impl Program {
     /// an unsafe link.
     pub fn path_arg(mut self, prefix: &str, path: impl AsRef<Path>, access: Access) -> Self {
         let path = path.as_ref();
-        self.paths.push(PathUse { path: path.into(), access, word: Some(self.words.len()) });
+        self.paths.push(PathUse { path: path.into(), access, word_index: Some(self.words.len()) });
         self.arg(format!("{prefix}{}", path.display()))
     }
 
@@ -82,7 +86,7 @@ impl Program {
         self.paths.extend(paths.into_iter().map(|path| PathUse {
             path: path.into(),
             access,
-            word: None,
+            word_index: None,
         }));
         self
     }
@@ -132,7 +136,7 @@ impl Program {
 
 /// The exit status and output of a program that has finished.
 #[derive(Debug, Clone, Default)]
-pub struct Ran {
+pub struct ProgramOutput {
     /// The program's name. The arguments are omitted, because they may contain secrets.
     pub program: String,
     /// The program's process ID.
@@ -148,7 +152,7 @@ pub struct Ran {
     pub stderr: String,
 }
 
-impl Ran {
+impl ProgramOutput {
     /// Returns the standard output if the program succeeded.
     ///
     /// Fails if the exit code is not 0. The error quotes the end of the standard error, or of the
@@ -199,7 +203,7 @@ mod tests {
     #[test]
     fn a_failure_quotes_whole_lines_or_none() {
         let error_message = |stderr: String| {
-            let output = Ran {
+            let output = ProgramOutput {
                 program: "tool".into(),
                 pid: 1,
                 retcode: 1,

@@ -5,7 +5,7 @@
 
 /// The first of the 256 code points that represent invalid UTF-8 bytes. Such a byte is decoded as
 /// this value plus the byte. The range is at the end of the last private-use plane.
-const ESCAPED: u32 = 0x10_ff00;
+const ESCAPE_BASE: u32 = 0x10_ff00;
 
 /// A character encoding for reading and writing text files.
 #[derive(Debug, Clone, Copy)]
@@ -24,7 +24,7 @@ pub enum Encoding {
     },
     /// An encoding in which each byte is its own code point, up to the given maximum: ASCII or
     /// Latin-1.
-    UpTo(u8),
+    SingleByte(u8),
     /// Another encoding from the WHATWG Encoding Standard.
     Other(&'static encoding_rs::Encoding),
 }
@@ -40,8 +40,8 @@ impl Encoding {
             "utf16" => Self::Utf16 { bom: true, big_endian: false },
             "utf16le" => Self::Utf16 { bom: false, big_endian: false },
             "utf16be" => Self::Utf16 { bom: false, big_endian: true },
-            "ascii" | "usascii" => Self::UpTo(0x7f),
-            "latin1" | "iso88591" => Self::UpTo(0xff),
+            "ascii" | "usascii" => Self::SingleByte(0x7f),
+            "latin1" | "iso88591" => Self::SingleByte(0xff),
             _ => Self::Other(
                 encoding_rs::Encoding::for_label(name.as_bytes())
                     .filter(|it| it.is_ascii_compatible())?,
@@ -56,12 +56,12 @@ impl Encoding {
             encoding.decode_without_bom_handling_and_without_replacement(bytes).map(String::from)
         };
         let text = match self {
-            Self::Utf8 { .. } => escape(bytes),
+            Self::Utf8 { .. } => decode_utf8_lossless(bytes),
             Self::Utf16 { big_endian, .. } if big_endian || bytes.starts_with(b"\xfe\xff") => {
                 strict(encoding_rs::UTF_16BE)?
             }
             Self::Utf16 { .. } => strict(encoding_rs::UTF_16LE)?,
-            Self::UpTo(last) => bytes
+            Self::SingleByte(last) => bytes
                 .iter()
                 .map(|byte| (*byte <= last).then_some(char::from(*byte)))
                 .collect::<Option<_>>()?,
@@ -77,7 +77,7 @@ impl Encoding {
     pub fn encode(self, text: &str, errors: &str) -> Result<Vec<u8>, char> {
         let mut bytes = Vec::with_capacity(text.len());
         for character in self.bom().chars().chain(text.chars()) {
-            if self.put(character, &mut bytes).is_none() {
+            if self.encode_char(character, &mut bytes).is_none() {
                 let substitute = match (errors, u32::from(character)) {
                     ("ignore", _) => String::new(),
                     ("replace", _) => "?".into(),
@@ -104,11 +104,11 @@ impl Encoding {
 
     /// Appends the encoding of `character` to `bytes`. Returns `None` if the encoding cannot
     /// represent it.
-    fn put(self, character: char, bytes: &mut Vec<u8>) -> Option<()> {
+    fn encode_char(self, character: char, bytes: &mut Vec<u8>) -> Option<()> {
         let mut buffer = [0; 4];
         let utf8 = character.encode_utf8(&mut buffer);
         match self {
-            Self::Utf8 { .. } if u32::from(character) >= ESCAPED => {
+            Self::Utf8 { .. } if u32::from(character) >= ESCAPE_BASE => {
                 bytes.push(u32::from(character).to_le_bytes()[0])
             }
             Self::Utf8 { .. } => bytes.extend(utf8.bytes()),
@@ -116,7 +116,7 @@ impl Encoding {
                 bytes.extend(utf8.encode_utf16().flat_map(u16::to_be_bytes))
             }
             Self::Utf16 { .. } => bytes.extend(utf8.encode_utf16().flat_map(u16::to_le_bytes)),
-            Self::UpTo(last) => {
+            Self::SingleByte(last) => {
                 bytes.push(u8::try_from(character).ok().filter(|byte| *byte <= last)?)
             }
             Self::Other(encoding) => match encoding.encode(utf8) {
@@ -131,13 +131,13 @@ impl Encoding {
 
 /// Decodes UTF-8 losslessly. Each invalid byte becomes a code point from [`ESCAPE_BASE`] upwards.
 /// Valid characters in that range are escaped byte by byte too, so that they survive encoding.
-fn escape(bytes: &[u8]) -> String {
-    let escaped = |byte: &u8| char::from_u32(ESCAPED + u32::from(*byte));
+fn decode_utf8_lossless(bytes: &[u8]) -> String {
+    let escaped = |byte: &u8| char::from_u32(ESCAPE_BASE + u32::from(*byte));
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
             match u32::from(character) {
-                ..ESCAPED => text.push(character),
+                ..ESCAPE_BASE => text.push(character),
                 _ => text.extend(character.to_string().as_bytes().iter().filter_map(escaped)),
             }
         }

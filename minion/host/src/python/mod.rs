@@ -28,7 +28,7 @@ pub fn is_true(value: &Value) -> bool {
 }
 
 /// Splits `text` as Python's `splitlines()` does, and returns it with a line feed after each line.
-pub fn whole_lines(text: &str) -> String {
+pub fn normalize_line_endings(text: &str) -> String {
     let breaks =
         ['\n', '\r', '\x0b', '\x0c', '\x1c', '\x1d', '\x1e', '\u{85}', '\u{2028}', '\u{2029}'];
     text.replace("\r\n", "\n").split_terminator(breaks).flat_map(|line| [line, "\n"]).collect()

@@ -86,14 +86,14 @@ impl Regex {
     /// Returns whether the pattern matches anywhere in `text`, like Python's `re.search`.
     ///
     /// Fails if the search exceeds the backtracking limit.
-    pub fn is_in(&self, text: &str) -> Result<bool, FunctionError> {
+    pub fn is_match(&self, text: &str) -> Result<bool, FunctionError> {
         Ok(self.search(text, 0)?.is_some())
     }
 
     /// Returns whether the pattern matches at the start of `text`, like Python's `re.match`.
     ///
     /// Fails if the search exceeds the backtracking limit.
-    pub fn begins(&self, text: &str) -> Result<bool, FunctionError> {
+    pub fn matches_at_start(&self, text: &str) -> Result<bool, FunctionError> {
         Ok(self
             .search(text, 0)?
             .and_then(|groups| groups.get(0))

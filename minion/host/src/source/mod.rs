@@ -16,7 +16,7 @@ use std::cell::{Cell, OnceCell};
 
 /// The source from which a state takes a file's content, with the arguments for verifying and
 /// rendering it.
-pub struct Origin {
+pub struct ContentSource {
     /// The URL or path as the state gives it. It may contain a password.
     pub url: String,
     args: Args,
@@ -27,7 +27,7 @@ pub struct Origin {
     downloaded: Cell<Option<Fetched>>,
 }
 
-impl Origin {
+impl ContentSource {
     /// Selects the source from the argument `source`. If that is a list, the first source that
     /// exists is selected. A list item may be a mapping from a source to its hash.
     ///
@@ -74,7 +74,7 @@ impl Origin {
 
     /// Returns an error message if the source is a local file that does not exist. An earlier state
     /// could still create it.
-    pub fn lacking(&self, host: &Host) -> Option<String> {
+    pub fn missing_local_file(&self, host: &Host) -> Option<String> {
         let Source::Local(path) = self.source() else { return None };
         // A path with an unsafe link does not count as missing. Fetching the source reports the
         // link.
@@ -106,7 +106,7 @@ impl Origin {
             return Ok(self.checksum.get());
         }
 
-        let Some(source_hash) = self.args.filled_text("source_hash")? else {
+        let Some(source_hash) = self.args.non_empty_text("source_hash")? else {
             if self.is_remote() && !self.args.flag("use_etag", false)? {
                 let url = without_password(&self.url);
                 return Err(FunctionError::Failed(format!(
@@ -120,7 +120,7 @@ impl Origin {
         // A value with a slash is the URL of a list. Look the file up in it by `source_hash_name`,
         // then by the destination's name, then by the source's name.
         let checksum = if source_hash.contains('/') {
-            let list = self.get(host, &source_hash)?;
+            let list = self.fetch_unverified(host, &source_hash)?;
             self.check_signature(host, &list, "source_hash_sig")?;
             let hash_name = self.args.text("source_hash_name")?.unwrap_or_default();
             let name = self.args.text("name")?.unwrap_or_default();
@@ -145,7 +145,8 @@ impl Origin {
     ///
     /// Fails if the source cannot be fetched or does not pass verification.
     pub fn fetch(&self, host: &Host) -> Result<Fetched, FunctionError> {
-        let fetched = self.downloaded.take().map_or_else(|| self.get(host, &self.url), Ok)?;
+        let fetched =
+            self.downloaded.take().map_or_else(|| self.fetch_unverified(host, &self.url), Ok)?;
         if self.is_remote() {
             self.check_hash(host, &fetched)?;
         }
@@ -187,7 +188,7 @@ impl Origin {
     }
 
     /// Fetches `url` with the state's `saltenv` and `verify_ssl`, without verifying it.
-    fn get(&self, host: &Host, url: &str) -> Result<Fetched, FunctionError> {
+    fn fetch_unverified(&self, host: &Host, url: &str) -> Result<Fetched, FunctionError> {
         host.fetch_with(url, self.args.saltenv(), self.args.flag("verify_ssl", true)?)
     }
 
@@ -197,9 +198,10 @@ impl Origin {
         Ok(match self.source() {
             Source::Tree { saltenv, path } => host.tree().file(saltenv, path)?.is_some(),
             Source::Local(path) => host.check_parents(path).map(|()| host.is_file(path))?,
-            Source::Remote => {
-                self.get(host, &self.url).map(|fetched| self.downloaded.set(Some(fetched))).is_ok()
-            }
+            Source::Remote => self
+                .fetch_unverified(host, &self.url)
+                .map(|fetched| self.downloaded.set(Some(fetched)))
+                .is_ok(),
         })
     }
 
@@ -212,9 +214,10 @@ impl Origin {
         signed: &Fetched,
         argument: &str,
     ) -> Result<(), FunctionError> {
-        let Some(signature) = self.args.filled(argument) else { return Ok(()) };
+        let Some(signature) = self.args.non_empty(argument) else { return Ok(()) };
         self.args.choice("sig_backend", &["gpg"])?;
-        let detached = signature.as_str().map(|url| self.get(host, url)).transpose()?;
+        let detached =
+            signature.as_str().map(|url| self.fetch_unverified(host, url)).transpose()?;
         let keyring = self
             .args
             .text("keyring")?

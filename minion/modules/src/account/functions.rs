@@ -1,21 +1,21 @@
 //! The `user.*` and `group.*` execution functions.
 
-use super::{Group, NAME_SIGNS, Row, User, group, name, names, user};
-use crate::{Access, Args, Function, Host, HostMut, Outcomes, Program};
+use super::{ACCOUNT_NAME_CHARS, AccountEntry, Group, User, group, name, names, user};
+use crate::{Access, Args, Function, FunctionResult, Host, HostMut, Program};
 use saltern_wire::Value;
 use serde_json::json;
 use std::collections::BTreeSet;
 
 pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("group.add", |host, args| run(host, &group::groupadd(host, args)?)),
-    Function::writes("group.adduser", |host, args| membership(host, args, true)),
+    Function::writes("group.adduser", |host, args| set_membership(host, args, true)),
     Function::writes("group.chgid", |host, args| {
         run(host, &host.tool("groupmod").args(group::gid_options(args)?).arg(name(args)?))
     }),
     Function::writes("group.delete", |host, args| {
         run(host, &host.tool("groupdel").arg(name(args)?))
     }),
-    Function::writes("group.deluser", |host, args| membership(host, args, false)),
+    Function::writes("group.deluser", |host, args| set_membership(host, args, false)),
     Function::reads("group.getent", |host, _| {
         Ok(Group::all(host)?.iter().map(Group::info).collect::<Value>().into())
     }),
@@ -64,17 +64,17 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("user.rename", usermod),
 ];
 
-fn run(host: &HostMut, program: &Program) -> Outcomes {
+fn run(host: &HostMut, program: &Program) -> FunctionResult {
     host.run(program)?.checked().map(|_| json!(true).into())
 }
 
-fn user_info(host: &Host, args: &Args) -> Outcomes {
+fn user_info(host: &Host, args: &Args) -> FunctionResult {
     Ok(User::find(host, &args.required_text("name")?, false)?
         .map_or(Ok(json!({})), |user| user.info(host))?
         .into())
 }
 
-fn group_info(host: &Host, args: &Args) -> Outcomes {
+fn group_info(host: &Host, args: &Args) -> FunctionResult {
     Ok(Group::find(host, &args.required_text("name")?, false)?
         .map_or(json!({}), |group| group.info())
         .into())
@@ -83,7 +83,7 @@ fn group_info(host: &Host, args: &Args) -> Outcomes {
 /// Implements `user.chuid`, `user.chgid`, `user.chgroups`, `user.chhome`, `user.chshell` and
 /// `user.rename` with one `usermod` call. Each function's signature only admits its own arguments,
 /// so only those become options.
-fn usermod(host: &HostMut, args: &Args) -> Outcomes {
+fn usermod(host: &HostMut, args: &Args) -> FunctionResult {
     let options = [
         ("uid", "--uid"),
         ("gid", "--gid"),
@@ -96,22 +96,22 @@ fn usermod(host: &HostMut, args: &Args) -> Outcomes {
     let usermod = host
         .tool("usermod")
         .args(args.options(&options)?)
-        .uses(args.filled_line("home")?, Access::ByName)
+        .uses(args.non_empty_line("home")?, Access::ByName)
         .args(args.get("groups").map(|_| groups))
         .args(args.switches(&[("persist", "--move-home"), ("append", "--append")])?);
     run(host, &usermod.arg(name(args)?))
 }
 
-fn change_gecos(host: &HostMut, args: &Args) -> Outcomes {
+fn change_gecos(host: &HostMut, args: &Args) -> FunctionResult {
     let User { name, gecos, .. } = User::existing(host, &name(args)?)?;
     run(host, &host.tool("usermod").args([user::comment_option(&user::gecos(gecos, args)?), name]))
 }
 
 /// Adds the user `username` to the group `name`, or removes the user if `should_be_member` is
 /// false. Does nothing if the membership is already correct.
-fn membership(host: &HostMut, args: &Args, should_be_member: bool) -> Outcomes {
+fn set_membership(host: &HostMut, args: &Args, should_be_member: bool) -> FunctionResult {
     let group = Group::existing(host, &name(args)?)?;
-    let user = args.word("username", NAME_SIGNS)?;
+    let user = args.word("username", ACCOUNT_NAME_CHARS)?;
     if group.members.contains(&user) == should_be_member {
         return Ok(json!(true).into());
     }

@@ -1,48 +1,50 @@
 //! The `group.present` and `group.absent` states.
 
-use super::{Group, Row, Update, attributes, name, names, number};
+use super::{
+    AccountEntry, AccountUpdate, Group, id_argument, name, names, pending_changes_comment,
+};
 use crate::{
-    Args, ArgumentError, Found, FunctionError, Host, Looked, Program, State, StateResult,
-    parameters,
+    Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, Program, StateFunction,
+    StateResult, parameters,
 };
 use serde_json::json;
 use std::collections::BTreeSet;
 
-pub(crate) const STATES: &[State] = &[
-    State {
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction {
         name: "group.absent",
         doc: "A group does not exist.",
         parameters: parameters!("name, local=False"),
-        look: absent,
+        check: absent,
         watch: None,
     },
-    State {
+    StateFunction {
         name: "group.present",
         doc: "A group exists, with exactly members, or with addusers and without delusers.",
         parameters: parameters!(
             "name, gid=None, system=False, addusers=None, delusers=None, members=None, \
              non_unique=False, local=False"
         ),
-        look: present,
+        check: present,
         watch: None,
     },
 ];
 
 /// Checks `group.present`: the group exists and has the requested GID and members.
-fn present(host: &Host, args: &Args) -> Looked {
+fn present(host: &Host, args: &Args) -> CheckResult {
     let name = name(args)?;
     let Some(group) = Group::find(host, &name, args.flag("local", false)?)? else {
         // The group is missing. Plan to create it, and then to update it like an empty existing
         // group.
         let empty_group = Group {
             name: name.clone(),
-            gid: number(args, "gid")?.unwrap_or(0),
+            gid: id_argument(args, "gid")?.unwrap_or(0),
             members: Vec::new(),
         };
-        let mut creation = update(host, &empty_group, args)?;
+        let mut creation = plan_update(host, &empty_group, args)?;
         creation.programs.insert(0, groupadd(host, args)?);
 
-        return Found::differs(
+        return CheckOutcome::needs_change(
             StateResult::new(format!("Group {name} set to be added"), json!({"name": name})),
             move |host| {
                 creation.apply(host)?;
@@ -54,13 +56,13 @@ fn present(host: &Host, args: &Args) -> Looked {
         );
     };
 
-    let update = update(host, &group, args)?;
+    let update = plan_update(host, &group, args)?;
     if update.changes.is_empty() {
-        return Found::as_wanted(format!("Group {name} is present and up to date"));
+        return CheckOutcome::in_sync(format!("Group {name} is present and up to date"));
     }
 
-    Found::differs(
-        StateResult::new(attributes("group", &update.changes), update.changes.clone()),
+    CheckOutcome::needs_change(
+        StateResult::new(pending_changes_comment("group", &update.changes), update.changes.clone()),
         move |host| {
             update.apply(host)?;
             Ok(StateResult::new(format!("Updated group {name}"), update.changes))
@@ -68,14 +70,14 @@ fn present(host: &Host, args: &Args) -> Looked {
     )
 }
 
-fn absent(host: &Host, args: &Args) -> Looked {
+fn absent(host: &Host, args: &Args) -> CheckResult {
     let name = name(args)?;
     if Group::find(host, &name, args.flag("local", false)?)?.is_none() {
-        return Found::as_wanted("Group not present");
+        return CheckOutcome::in_sync("Group not present");
     }
 
     let changes = json!({&name: ""});
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("Group {name} is set for removal"), changes.clone()),
         move |host| {
             host.run(&host.tool("groupdel").arg(&name))?.checked()?;
@@ -93,7 +95,7 @@ pub(super) fn groupadd(host: &Host, args: &Args) -> Result<Program, FunctionErro
 }
 
 pub(super) fn gid_options(args: &Args) -> Result<Vec<String>, ArgumentError> {
-    let Some(gid) = number(args, "gid")? else { return Ok(Vec::new()) };
+    let Some(gid) = id_argument(args, "gid")? else { return Ok(Vec::new()) };
     Ok([format!("--gid={gid}")]
         .into_iter()
         .chain(args.flag("non_unique", false)?.then(|| "--non-unique".into()))
@@ -101,7 +103,7 @@ pub(super) fn gid_options(args: &Args) -> Result<Vec<String>, ArgumentError> {
 }
 
 /// Plans the changes that give `group` the GID and members that the arguments request.
-fn update(host: &Host, group: &Group, args: &Args) -> Result<Update, FunctionError> {
+fn plan_update(host: &Host, group: &Group, args: &Args) -> Result<AccountUpdate, FunctionError> {
     args.at_most_one(&["members", "addusers"])?;
     args.at_most_one(&["members", "delusers"])?;
     let members = names(args, "members")?;
@@ -115,8 +117,8 @@ fn update(host: &Host, group: &Group, args: &Args) -> Result<Update, FunctionErr
         .into());
     }
 
-    let mut update = Update::default();
-    if let Some(gid) = number(args, "gid")?.filter(|gid| *gid != group.gid) {
+    let mut update = AccountUpdate::default();
+    if let Some(gid) = id_argument(args, "gid")?.filter(|gid| *gid != group.gid) {
         update.add("gid", gid, host.tool("groupmod").args(gid_options(args)?).arg(&group.name));
     }
 

@@ -12,7 +12,7 @@ pub(crate) mod user;
 
 pub(crate) use functions::FUNCTIONS;
 
-use crate::words::{file_of, word};
+use crate::words::{checked_word, join_lines};
 use crate::{Args, ArgumentError, FunctionError, Host, HostMut, Program};
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 
 /// The characters allowed in user and group names besides letters and digits. Names from a
 /// directory service can contain spaces and backslashes.
-pub(crate) const NAME_SIGNS: &str = r"._-@$\ ";
+pub(crate) const ACCOUNT_NAME_CHARS: &str = r"._-@$\ ";
 
 /// Salt's names for the comma-separated parts of a user's comment (GECOS) field.
 const GECOS: [&str; 5] = ["fullname", "roomnumber", "workphone", "homephone", "other"];
@@ -45,7 +45,7 @@ struct Group {
 }
 
 /// An entry of an account database that `getent` can query: a user or a group.
-trait Row: Sized {
+trait AccountEntry: Sized {
     const DATABASE: &str;
 
     fn parse(row: &str) -> Option<Self>;
@@ -95,7 +95,7 @@ trait Row: Sized {
     }
 }
 
-impl Row for User {
+impl AccountEntry for User {
     const DATABASE: &str = "passwd";
 
     fn parse(row: &str) -> Option<Self> {
@@ -111,7 +111,7 @@ impl Row for User {
     }
 }
 
-impl Row for Group {
+impl AccountEntry for Group {
     const DATABASE: &str = "group";
 
     fn parse(row: &str) -> Option<Self> {
@@ -159,36 +159,39 @@ impl Group {
 }
 
 fn name(args: &Args) -> Result<String, ArgumentError> {
-    args.word("name", NAME_SIGNS)
+    args.word("name", ACCOUNT_NAME_CHARS)
 }
 
 /// Returns the validated user or group names in the list argument `parameter`.
 fn names(args: &Args, parameter: &str) -> Result<Vec<String>, ArgumentError> {
-    args.items(parameter)?.iter().map(|name| word(parameter, name, NAME_SIGNS)).collect()
+    args.items(parameter)?
+        .iter()
+        .map(|name| checked_word(parameter, name, ACCOUNT_NAME_CHARS))
+        .collect()
 }
 
 /// Returns the UID or GID in the argument `parameter`. An empty string gives `None`, because Salt
 /// formulas write that for an unset value.
-fn number(args: &Args, parameter: &str) -> Result<Option<u32>, ArgumentError> {
-    args.filled_line(parameter)?.map_or(Ok(None), |_| args.integer(parameter))
+fn id_argument(args: &Args, parameter: &str) -> Result<Option<u32>, ArgumentError> {
+    args.non_empty_line(parameter)?.map_or(Ok(None), |_| args.integer(parameter))
 }
 
 /// Formats the comment that Salt gives under `test=True` for pending `changes` to an account.
 /// `kind` is "user" or "group".
-fn attributes(kind: &str, changes: &Map) -> String {
+fn pending_changes_comment(kind: &str, changes: &Map) -> String {
     let shown = |value: &Value| value.as_str().map_or_else(|| value.to_string(), Into::into);
-    let lines = file_of(changes.iter().map(|(name, value)| format!("{name}: {}", shown(value))));
+    let lines = join_lines(changes.iter().map(|(name, value)| format!("{name}: {}", shown(value))));
     format!("The following {kind} attributes are set to be changed:\n{lines}")
 }
 
 /// A planned update of an account: the changes to report, and the programs that make them.
 #[derive(Default)]
-struct Update {
+struct AccountUpdate {
     changes: Map,
     programs: Vec<Program>,
 }
 
-impl Update {
+impl AccountUpdate {
     /// Records that `attribute` changes to `value`, and queues the `program` that changes it.
     fn add(&mut self, attribute: &str, value: impl Into<Value>, program: Program) {
         self.changes.insert(attribute.into(), value.into());

@@ -1,12 +1,12 @@
 //! The part of `user.present` that manages a user's entry in shadow(5): the password, its lock and
 //! its ageing.
 
-use super::Update;
+use super::AccountUpdate;
 use crate::{Args, ArgumentError, FunctionError, Host};
 
 /// The password ageing fields, as (state parameter, `chage` option), in the order of their columns
 /// in shadow(5).
-const AGES: [(&str, &str); 6] = [
+const AGEING_FIELDS: [(&str, &str); 6] = [
     ("date", "--lastday"),
     ("mindays", "--mindays"),
     ("maxdays", "--maxdays"),
@@ -20,7 +20,7 @@ const REDACTED: &str = "<redacted>";
 
 /// The desired content of a user's shadow(5) entry. A field that is `None` is left unchanged.
 #[derive(Default, PartialEq)]
-pub(super) struct Password {
+pub(super) struct PasswordSettings {
     /// The password hash, or the password itself if `is_plain` is set. An empty string removes the
     /// password.
     secret: Option<String>,
@@ -34,17 +34,17 @@ pub(super) struct Password {
     ages: [Option<i64>; 6],
 }
 
-impl Password {
+impl PasswordSettings {
     pub(super) fn read(args: &Args) -> Result<Self, ArgumentError> {
         let mut ages = [None; 6];
-        for (age, (name, _)) in ages.iter_mut().zip(AGES) {
+        for (age, (name, _)) in ages.iter_mut().zip(AGEING_FIELDS) {
             // As in Salt, `expire: 0` does not expire the account.
             *age = args.integer(name)?.filter(|days| (name, *days) != ("expire", 0));
         }
 
         let is_empty = args.flag("empty_password", false)?;
         Ok(Self {
-            secret: if is_empty { Some(String::new()) } else { args.filled_line("password")? },
+            secret: if is_empty { Some(String::new()) } else { args.non_empty_line("password")? },
             is_plain: !is_empty && args.flag("hash_password", false)?,
             is_initial: !is_empty && !args.flag("enforce_password", true)?,
             locked: args.optional_flag("password_lock")?,
@@ -58,7 +58,7 @@ impl Password {
         &self,
         host: &Host,
         user: &str,
-        update: &mut Update,
+        update: &mut AccountUpdate,
     ) -> Result<(), FunctionError> {
         if *self == Self::default() {
             return Ok(());
@@ -74,7 +74,7 @@ impl Password {
         let stored_hash = stored.trim_start_matches('!');
         let desired = match &self.secret {
             Some(_) if self.is_initial && !stored_hash.is_empty() => stored.into(),
-            Some(plain) if self.is_plain => hash(host, plain, stored_hash)?,
+            Some(plain) if self.is_plain => hash_password(host, plain, stored_hash)?,
             Some(hash) => hash.clone(),
             None => stored.into(),
         };
@@ -105,7 +105,7 @@ impl Password {
             Some(_) | None => {}
         }
 
-        for ((name, option), age) in AGES.into_iter().zip(self.ages) {
+        for ((name, option), age) in AGEING_FIELDS.into_iter().zip(self.ages) {
             let current = columns.next().and_then(|days| days.parse().ok()).unwrap_or(-1);
             // Setting a password also resets the date of the last change, so set the date again.
             if let Some(days) =
@@ -126,7 +126,7 @@ impl Password {
 /// Hashes the password `plain`. If `stored` is an MD5, SHA-256 or SHA-512 crypt hash, its method
 /// and salt are reused, so that an unchanged password gives the same hash. Otherwise uses SHA-512
 /// crypt with a new salt.
-fn hash(host: &Host, plain: &str, stored: &str) -> Result<String, FunctionError> {
+fn hash_password(host: &Host, plain: &str, stored: &str) -> Result<String, FunctionError> {
     let setting =
         stored.strip_prefix('$').and_then(|rest| rest.rsplit_once('$')?.0.split_once('$'));
     let openssl = match setting {

@@ -3,28 +3,31 @@
 //! A new user is first added with basic settings, and then updated like an existing user. If a run
 //! is killed between the two steps, the next run finishes the work.
 
-use super::password::Password;
-use super::{GECOS, Group, Row, Update, User, attributes, name, names, number};
+use super::password::PasswordSettings;
+use super::{
+    AccountEntry, AccountUpdate, GECOS, Group, User, id_argument, name, names,
+    pending_changes_comment,
+};
 use crate::host::Permissions;
 use crate::{
-    Access, Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, Program, State,
-    StateResult, parameters,
+    Access, Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
+    StateFunction, StateResult, parameters,
 };
 use saltern_wire::Value;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-pub(crate) const STATES: &[State] = &[
-    State {
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction {
         name: "user.absent",
         doc: "A user does not exist. purge removes the home directory too, \
               force also a user that is logged in.",
         parameters: parameters!("name, purge=False, force=False, local=False"),
-        look: absent,
+        check: absent,
         watch: None,
     },
-    State {
+    StateFunction {
         name: "user.present",
         doc: "A user exists, with the given attributes. \
               As in Salt, loginclass and win_* mean nothing on Linux.",
@@ -38,7 +41,7 @@ pub(crate) const STATES: &[State] = &[
              win_logonscript=None, win_description=None, nologinit=False, allow_uid_change=False, \
              allow_gid_change=False, password_lock=None, local=False"
         ),
-        look: present,
+        check: present,
         watch: None,
     },
 ];
@@ -47,16 +50,16 @@ pub(crate) const STATES: &[State] = &[
 const NO_HOME: &str = "homeDoesNotExist";
 
 /// Checks `user.present`: the user exists and has the requested attributes.
-fn present(host: &Host, args: &Args) -> Looked {
+fn present(host: &Host, args: &Args) -> CheckResult {
     let name = name(args)?;
     let args = args.clone();
     let Some(user) = User::find(host, &name, args.flag("local", false)?)? else {
         // The user is missing. Validate the arguments now, so that `test=True` reports mistakes
         // too.
-        Password::read(&args)?;
+        PasswordSettings::read(&args)?;
         useradd(host, &args)?;
 
-        return Found::differs(
+        return CheckOutcome::needs_change(
             StateResult::new(format!("User {name} set to be added"), json!({"name": name})),
             move |host| {
                 Ok(StateResult::new(format!("New user {name} created"), create(host, &args)?))
@@ -64,13 +67,13 @@ fn present(host: &Host, args: &Args) -> Looked {
         );
     };
 
-    let update = compare(host, &user, &args)?;
+    let update = plan_update(host, &user, &args)?;
     if update.changes.is_empty() {
-        return Found::as_wanted(format!("User {name} is present and up to date"));
+        return CheckOutcome::in_sync(format!("User {name} is present and up to date"));
     }
 
-    Found::differs(
-        StateResult::new(attributes("user", &update.changes), update.changes.clone()),
+    CheckOutcome::needs_change(
+        StateResult::new(pending_changes_comment("user", &update.changes), update.changes.clone()),
         move |host| {
             require_groups(host, &args)?;
             apply(host, &name, &update, &args)?;
@@ -79,10 +82,10 @@ fn present(host: &Host, args: &Args) -> Looked {
     )
 }
 
-fn absent(host: &Host, args: &Args) -> Looked {
+fn absent(host: &Host, args: &Args) -> CheckResult {
     let name = name(args)?;
     let Some(user) = User::find(host, &name, args.flag("local", false)?)? else {
-        return Found::as_wanted(format!("User {name} is not present"));
+        return CheckOutcome::in_sync(format!("User {name} is not present"));
     };
 
     let userdel = host
@@ -92,7 +95,7 @@ fn absent(host: &Host, args: &Args) -> Looked {
 
     let mut changes = json!({&name: "removed"});
     let group = host.group_name(user.gid);
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("User {name} set for removal"), changes.clone()),
         move |host| {
             host.run(&userdel)?.checked()?;
@@ -111,7 +114,7 @@ pub(super) fn create(host: &HostMut, args: &Args) -> Result<Value, FunctionError
     host.run(&useradd(host, args)?)?.checked()?;
 
     // Set the attributes that `useradd` does not cover, such as groups and the password.
-    let update = compare(host, &User::existing(host, &name)?, args)?;
+    let update = plan_update(host, &User::existing(host, &name)?, args)?;
     apply(host, &name, &update, args)?;
     User::existing(host, &name)?.info(host)
 }
@@ -134,14 +137,14 @@ fn useradd(host: &Host, args: &Args) -> Result<Program, FunctionError> {
         .args(uid_options(args)?)
         .args(group)
         .args(args.options(&[("home", "--home-dir"), ("shell", "--shell")])?)
-        .uses(args.filled_line("home")?, Access::ByName)
+        .uses(args.non_empty_line("home")?, Access::ByName)
         .args(args.switches(&[("system", "--system"), ("nologinit", "--no-log-init")])?)
         .arg(if args.flag("createhome", true)? { "--create-home" } else { "--no-create-home" })
         .args([comment_option(&gecos(Default::default(), args)?), name]))
 }
 
 fn uid_options(args: &Args) -> Result<Vec<String>, ArgumentError> {
-    let Some(uid) = number(args, "uid")? else { return Ok(Vec::new()) };
+    let Some(uid) = id_argument(args, "uid")? else { return Ok(Vec::new()) };
     Ok([format!("--uid={uid}")]
         .into_iter()
         .chain((!args.flag("unique", true)?).then(|| "--non-unique".into()))
@@ -153,7 +156,7 @@ fn uid_options(args: &Args) -> Result<Vec<String>, ArgumentError> {
 fn primary_group(host: &Host, args: &Args) -> Result<Option<String>, ArgumentError> {
     let name = name(args)?;
     Ok(args
-        .filled_line("gid")?
+        .non_empty_line("gid")?
         .or((args.flag("usergroup", false)? && host.gid(&name).is_some()).then_some(name)))
 }
 
@@ -191,12 +194,12 @@ fn require_groups(host: &Host, args: &Args) -> Result<(), FunctionError> {
 
 /// Compares `user` with the requested attributes, and plans the changes. Fails if the UID or GID
 /// would change without the matching `allow_*_change` argument.
-fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionError> {
-    let mut update = Update::default();
+fn plan_update(host: &Host, user: &User, args: &Args) -> Result<AccountUpdate, FunctionError> {
+    let mut update = AccountUpdate::default();
     let usermod = |options: Vec<String>| host.tool("usermod").args(options).arg(&user.name);
 
-    if let Some(uid) = number(args, "uid")?.filter(|uid| *uid != user.uid) {
-        permit("uid", user.uid, &uid.to_string(), args)?;
+    if let Some(uid) = id_argument(args, "uid")?.filter(|uid| *uid != user.uid) {
+        require_id_change_allowed("uid", user.uid, &uid.to_string(), args)?;
         update.add("uid", uid, usermod(uid_options(args)?));
     }
 
@@ -205,7 +208,7 @@ fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionErro
     let primary = primary_group(host, args)?;
     let gid = primary.as_ref().map_or(Some(user.gid), |group| host.gid(group));
     if let Some(group) = primary.filter(|_| gid != Some(user.gid)) {
-        permit("gid", user.gid, &group, args)?;
+        require_id_change_allowed("gid", user.gid, &group, args)?;
         update.add(
             "gid",
             gid.map_or(json!(group), Value::from),
@@ -213,7 +216,7 @@ fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionErro
         );
     }
 
-    if let Some(groups) = other_groups(host, user, gid, args)? {
+    if let Some(groups) = changed_supplementary_groups(host, user, gid, args)? {
         update.add(
             "groups",
             groups.clone(),
@@ -221,7 +224,7 @@ fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionErro
         );
     }
 
-    let home = args.filled_line("home")?.unwrap_or_else(|| user.home.clone());
+    let home = args.non_empty_line("home")?.unwrap_or_else(|| user.home.clone());
     if home != user.home {
         let move_home = args.flag("persist_home", false)?.then(|| "--move-home".into());
         let program = usermod([format!("--home={home}")].into_iter().chain(move_home).collect());
@@ -232,7 +235,7 @@ fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionErro
     if args.flag("createhome", true)? && host.file_type(&home)?.is_none() {
         update.changes.insert(NO_HOME.into(), home.into());
     }
-    if let Some(shell) = args.filled_line("shell")?.filter(|shell| *shell != user.shell) {
+    if let Some(shell) = args.non_empty_line("shell")?.filter(|shell| *shell != user.shell) {
         update.add("shell", shell.as_str(), usermod(vec![format!("--shell={shell}")]));
     }
 
@@ -246,7 +249,7 @@ fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionErro
         update.programs.push(usermod(vec![comment_option(&gecos)]));
     }
 
-    Password::read(args)?.compare(host, &user.name, &mut update)?;
+    PasswordSettings::read(args)?.compare(host, &user.name, &mut update)?;
     Ok(update)
 }
 
@@ -254,7 +257,7 @@ fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionErro
 ///
 /// Membership in the primary group `primary_gid` does not count as a difference. The user is never
 /// removed from the group that has the user's name.
-fn other_groups(
+fn changed_supplementary_groups(
     host: &Host,
     user: &User,
     primary_gid: Option<u32>,
@@ -287,7 +290,12 @@ fn other_groups(
 
 /// Fails unless the argument `allow_uid_change` or `allow_gid_change` is set. `id` is "uid" or
 /// "gid".
-fn permit(id: &str, old: u32, new: &str, args: &Args) -> Result<(), FunctionError> {
+fn require_id_change_allowed(
+    id: &str,
+    old: u32,
+    new: &str,
+    args: &Args,
+) -> Result<(), FunctionError> {
     if args.flag(&format!("allow_{id}_change"), false)? {
         return Ok(());
     }
@@ -299,7 +307,12 @@ fn permit(id: &str, old: u32, new: &str, args: &Args) -> Result<(), FunctionErro
 
 /// Applies `update` to the user `name`, and creates a missing home directory. Fails if the user
 /// still differs from the requested attributes afterwards.
-fn apply(host: &HostMut, name: &str, update: &Update, args: &Args) -> Result<(), FunctionError> {
+fn apply(
+    host: &HostMut,
+    name: &str,
+    update: &AccountUpdate,
+    args: &Args,
+) -> Result<(), FunctionError> {
     update.apply(host)?;
     let user = User::existing(host, name)?;
     if update.changes.contains_key(NO_HOME) {
@@ -313,7 +326,7 @@ fn apply(host: &HostMut, name: &str, update: &Update, args: &Args) -> Result<(),
         )?;
     }
 
-    match compare(host, &user, args)?.changes {
+    match plan_update(host, &user, args)?.changes {
         remaining if remaining.is_empty() => Ok(()),
         remaining => Err(FunctionError::Failed(format!(
             "These values could not be changed: {}",

@@ -7,12 +7,13 @@
 //! While the archive is being unpacked, the record has the version "unfinished". If a full disk or
 //! a killed run leaves a partly written file, the next run sees that marker and unpacks again.
 
-use super::format::{Format, Kind, Member, top_level};
-use crate::file::{Ownership, absolute};
+use super::format::{ArchiveFormat, ArchiveMember, MemberKind, top_level};
+use crate::file::{Ownership, absolute_path_arg};
 use crate::host::{CACHE_DIR, Permissions, cannot, without_password};
-use crate::source::Origin;
+use crate::source::ContentSource;
 use crate::{
-    Args, ArgumentError, Change, Fetched, Found, FunctionError, Host, HostMut, Looked, StateResult,
+    Args, ArgumentError, Change, CheckOutcome, CheckResult, Fetched, FunctionError, Host, HostMut,
+    StateResult,
 };
 use serde_json::json;
 use std::cell::OnceCell;
@@ -24,7 +25,7 @@ const UNFINISHED: &str = "unfinished";
 /// A cache file that describes the archive last unpacked from one source into one directory.
 ///
 /// The first line of the file is the archive's version. The rest is the listing of its members.
-struct Record {
+struct ExtractionRecord {
     /// The path of the cache file.
     path: PathBuf,
     /// The archive's version, or [`UNFINISHED`]. `None` if there is no record yet.
@@ -38,15 +39,15 @@ struct Record {
 struct Extraction {
     args: Args,
     dir: PathBuf,
-    origin: Origin,
-    format: Format,
+    origin: ContentSource,
+    format: ArchiveFormat,
     owner: Ownership,
-    record: Record,
+    record: ExtractionRecord,
     /// The archive as a local file. It is fetched on first use.
     archive: OnceCell<Fetched>,
 }
 
-impl Record {
+impl ExtractionRecord {
     /// Reads the record for the state's `name`, `source` and `options`. Returns an empty record if
     /// the cache has none.
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
@@ -64,38 +65,38 @@ impl Record {
         host.write(&self.path, format!("{version}\n{list}"), 0o600)
     }
 
-    fn is(&self, version: &str) -> bool {
+    fn has_version(&self, version: &str) -> bool {
         self.version.as_deref() == Some(version)
     }
 }
 
 /// Checks the `archive.extracted` state, and returns the change that would unpack the archive if
 /// that is needed.
-pub(super) fn look(host: &Host, args: &Args) -> Looked {
+pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
     args.at_most_one(&["skip_files_list_verify", "skip_verify"])?;
     args.at_most_one(&["clean", "clean_parent"])?;
-    let name = absolute(host, args, "name")?;
-    let record = Record::read(host, args)?;
+    let name = absolute_path_arg(host, args, "name")?;
+    let record = ExtractionRecord::read(host, args)?;
     if host.metadata(&name)?.is_some_and(|metadata| metadata.is_file()) {
         return Err(cannot("extract to", name)("it is a file"));
     }
 
     // The path in `if_missing` proves nothing if the last extraction was interrupted.
-    if args.filled("if_missing").is_some() && !record.is(UNFINISHED) {
-        let path = absolute(host, args, "if_missing")?;
+    if args.non_empty("if_missing").is_some() && !record.has_version(UNFINISHED) {
+        let path = absolute_path_arg(host, args, "if_missing")?;
         if host.file_type(&path)?.is_some() {
-            return Found::as_wanted(format!("Path {path} exists"));
+            return CheckOutcome::in_sync(format!("Path {path} exists"));
         }
     }
 
     // An earlier state may still provide the source or install unzip.
-    let origin = Origin::choose(host, args)?;
-    let format = Format::of(args, origin.file_name())?;
+    let origin = ContentSource::choose(host, args)?;
+    let format = ArchiveFormat::detect(args, origin.file_name())?;
     let owner = Ownership::read(args)?;
-    let missing_unzip = (format == Format::Zip && host.which("unzip").is_none())
+    let missing_unzip = (format == ArchiveFormat::Zip && host.which("unzip").is_none())
         .then(|| "unzip is not installed".into());
-    if let Some(problem) = origin.lacking(host).or(missing_unzip) {
-        return Found::lacking(problem);
+    if let Some(problem) = origin.missing_local_file(host).or(missing_unzip) {
+        return CheckOutcome::missing_prerequisite(problem);
     }
 
     let extraction = Extraction {
@@ -112,7 +113,9 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     // change is applied, but report a bad `source_hash` now.
     if extraction.origin.is_remote() && !host.is_dir(&extraction.dir) {
         extraction.origin.checksum(host)?;
-        return Found::differs(extraction.foretold(), |host| extraction.compare(host)?.act(host));
+        return CheckOutcome::needs_change(extraction.predicted_result(), |host| {
+            extraction.compare(host)?.apply(host)
+        });
     }
 
     extraction.compare(host)
@@ -121,12 +124,12 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
 impl Extraction {
     /// Compares the directory with the archive's members, and returns the change that is needed:
     /// unpack the archive, correct only the ownership and the cached record, or nothing.
-    fn compare(self, host: &Host) -> Looked {
+    fn compare(self, host: &Host) -> CheckResult {
         let args = &self.args;
         let version = self.version(host)?;
-        let is_recorded = self.record.is(&version);
+        let is_recorded = self.record.has_version(&version);
         if is_recorded && args.flag("skip_files_list_verify", false)? && host.is_dir(&self.dir) {
-            return Found::as_wanted("The archive has the hash of the one that was extracted");
+            return CheckOutcome::in_sync("The archive has the hash of the one that was extracted");
         }
 
         // Use the cached listing if it is for this version, which avoids fetching the archive.
@@ -135,21 +138,21 @@ impl Extraction {
         } else {
             self.format.list(host, args, self.archive(host)?.path())?
         };
-        let members = self.format.members(&list)?;
+        let members = self.format.parse_members(&list)?;
         self.check_top_level(&members)?;
 
-        let (is_complete, conflicts) = self.survey(host, &members)?;
+        let (is_complete, conflicts) = self.find_existing_members(host, &members)?;
         let is_outdated = !is_recorded
             && self.record.version.is_some()
             && args.flag("source_hash_update", false)?;
-        let wrong_owner = self.foreign(host, &members)?;
+        let wrong_owner = self.paths_with_wrong_owner(host, &members)?;
 
         if !is_complete
             || is_outdated
-            || self.record.is(UNFINISHED)
+            || self.record.has_version(UNFINISHED)
             || args.flag("overwrite", false)?
         {
-            return Found::differs(self.foretold(), move |host| {
+            return CheckOutcome::needs_change(self.predicted_result(), move |host| {
                 let report = self.extract(host, &members, conflicts)?;
                 self.record.write(host, &version, &list).map(|()| report)
             });
@@ -160,20 +163,20 @@ impl Extraction {
             if wrong_owner.is_empty() { json!({}) } else { json!({"updated ownership": true}) };
         let report = StateResult::new("All files in archive are already present", changes);
         if is_recorded && wrong_owner.is_empty() {
-            return Found::as_wanted(report.comment);
+            return CheckOutcome::in_sync(report.comment);
         }
 
         // An update of the record alone counts as success in a dry run, not as a pending change.
         let predicted =
             StateResult { result: wrong_owner.is_empty().then_some(true), ..report.clone() };
-        Ok(Found::Differs(Change::new(predicted, move |host| {
-            self.give_to_owner(host, &wrong_owner)?;
+        Ok(CheckOutcome::NeedsChange(Change::new(predicted, move |host| {
+            self.set_owner(host, &wrong_owner)?;
             self.record.write(host, &version, &list).map(|()| report)
         })))
     }
 
     /// Returns the result that a dry run reports when the archive would be extracted.
-    fn foretold(&self) -> StateResult {
+    fn predicted_result(&self) -> StateResult {
         let url = without_password(&self.origin.url);
         let dir = self.dir.display();
         StateResult::new(
@@ -216,7 +219,7 @@ impl Extraction {
 
     /// Fails if the archive is empty. With `enforce_toplevel` (the default), also fails if the top
     /// level of the archive has a file or more than one directory.
-    fn check_top_level(&self, members: &[Member]) -> Result<(), FunctionError> {
+    fn check_top_level(&self, members: &[ArchiveMember]) -> Result<(), FunctionError> {
         let top = top_level(members);
         let count = |kind| top.iter().filter(|member| member.kind == kind).count();
         if top.is_empty() {
@@ -224,7 +227,7 @@ impl Extraction {
         }
 
         if self.args.flag("enforce_toplevel", true)?
-            && (count(Kind::Directory) > 1 || count(Kind::File) > 0)
+            && (count(MemberKind::Directory) > 1 || count(MemberKind::File) > 0)
         {
             return Err(FunctionError::Failed(
                 "Archive does not have a single top-level directory: set enforce_toplevel to False"
@@ -240,19 +243,19 @@ impl Extraction {
     /// Returns whether all members exist with the right file type, and the paths that are occupied
     /// by a file of another type. Fails if there is such a path and none of `force`, `clean` and
     /// `clean_parent` allows its removal.
-    fn survey(
+    fn find_existing_members(
         &self,
         host: &Host,
-        members: &[Member],
+        members: &[ArchiveMember],
     ) -> Result<(bool, Vec<PathBuf>), FunctionError> {
         let mut is_complete = true;
         let mut conflicts = Vec::new();
         for member in members {
             let path = self.dir.join(&member.path);
             let has_right_type = host.symlink_metadata(&path)?.map(|metadata| match member.kind {
-                Kind::Directory => metadata.is_dir(),
-                Kind::Link => metadata.is_symlink(),
-                Kind::File => !metadata.is_dir(),
+                MemberKind::Directory => metadata.is_dir(),
+                MemberKind::Link => metadata.is_symlink(),
+                MemberKind::File => !metadata.is_dir(),
             });
             is_complete &= has_right_type == Some(true);
             if has_right_type == Some(false) {
@@ -267,7 +270,7 @@ impl Extraction {
         // tar creates an empty file in place of a link, and replaces it only when it finishes. Such
         // a leftover from an interrupted extraction may always be removed.
         let is_placeholder = |path: &Path| {
-            self.record.is(UNFINISHED)
+            self.record.has_version(UNFINISHED)
                 && matches!(
                     host.symlink_metadata(path),
                     Ok(Some(metadata)) if metadata.is_file() && metadata.len() == 0
@@ -284,7 +287,7 @@ impl Extraction {
     }
 
     /// Returns the paths in the target directory of the archive's top-level members.
-    fn tops(&self, members: &[Member]) -> Vec<PathBuf> {
+    fn top_level_paths(&self, members: &[ArchiveMember]) -> Vec<PathBuf> {
         top_level(members).iter().map(|member| self.dir.join(&member.path)).collect()
     }
 
@@ -293,10 +296,14 @@ impl Extraction {
     ///
     /// If `enforce_ownership_on` is set, only that path and its contents are examined. Fails if
     /// that path is outside the target directory.
-    fn foreign(&self, host: &Host, members: &[Member]) -> Result<Vec<PathBuf>, FunctionError> {
-        let mut roots = self.tops(members);
-        if self.args.filled("enforce_ownership_on").is_some() {
-            roots = vec![absolute(host, &self.args, "enforce_ownership_on")?.into()];
+    fn paths_with_wrong_owner(
+        &self,
+        host: &Host,
+        members: &[ArchiveMember],
+    ) -> Result<Vec<PathBuf>, FunctionError> {
+        let mut roots = self.top_level_paths(members);
+        if self.args.non_empty("enforce_ownership_on").is_some() {
+            roots = vec![absolute_path_arg(host, &self.args, "enforce_ownership_on")?.into()];
             if !roots[0].starts_with(&self.dir) {
                 return Err(ArgumentError(format!(
                     "enforce_ownership_on must be within {}",
@@ -325,7 +332,7 @@ impl Extraction {
     }
 
     /// Changes the owner and group of `paths` to those that the state requests.
-    fn give_to_owner(&self, host: &HostMut, paths: &[PathBuf]) -> Result<(), FunctionError> {
+    fn set_owner(&self, host: &HostMut, paths: &[PathBuf]) -> Result<(), FunctionError> {
         let owner = self.owner.permissions(host)?;
 
         // Change each directory after its contents. Once a directory belongs to the user, hard
@@ -342,7 +349,7 @@ impl Extraction {
     fn extract(
         &self,
         host: &HostMut,
-        members: &[Member],
+        members: &[ArchiveMember],
         mut removed: Vec<PathBuf>,
     ) -> Result<StateResult, FunctionError> {
         let args = &self.args;
@@ -350,8 +357,10 @@ impl Extraction {
         let mut changes = json!({});
         let archive = self.archive(host)?;
         let owner = self.owner.permissions(host)?;
-        let names =
-            super::trimmed(args, members.iter().map(|member| member.path.display().to_string()))?;
+        let names = super::trim_names(
+            args,
+            members.iter().map(|member| member.path.display().to_string()),
+        )?;
 
         // Mark the record before the first change, so that an interrupted extraction is repeated.
         self.record.write(host, UNFINISHED, "")?;
@@ -361,7 +370,7 @@ impl Extraction {
             host.remove(dir)?;
             removed = vec![dir.clone()];
         } else if args.flag("clean", false)? {
-            removed = self.tops(members);
+            removed = self.top_level_paths(members);
         }
 
         if !removed.is_empty() {
@@ -376,17 +385,17 @@ impl Extraction {
         self.format.unpack(host, args, archive.path(), members, dir)?;
 
         // Without `extract_perms`, replace the modes from the zip file with the defaults.
-        if self.format == Format::Zip && !args.flag("extract_perms", true)? {
+        if self.format == ArchiveFormat::Zip && !args.flag("extract_perms", true)? {
             for member in members {
-                let mode =
-                    if member.kind == Kind::Directory { 0o777 } else { 0o666 } & !host.umask();
+                let mode = if member.kind == MemberKind::Directory { 0o777 } else { 0o666 }
+                    & !host.umask();
                 host.set_permissions_below(dir, &dir.join(&member.path), Permissions::mode(mode))?;
             }
         }
 
-        let wrong_owner = self.foreign(host, members)?;
+        let wrong_owner = self.paths_with_wrong_owner(host, members)?;
         if !wrong_owner.is_empty() {
-            self.give_to_owner(host, &wrong_owner)?;
+            self.set_owner(host, &wrong_owner)?;
             changes["updated ownership"] = true.into();
         }
 

@@ -8,33 +8,33 @@ use std::path::{Component, Path, PathBuf};
 
 /// The format of an archive. Compression is not part of it, because `tar` detects that itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Format {
+pub(super) enum ArchiveFormat {
     Tar,
     Zip,
 }
 
 /// A file, directory or link in an archive.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Member {
+pub(super) struct ArchiveMember {
     pub(super) path: PathBuf,
-    pub(super) kind: Kind,
+    pub(super) kind: MemberKind,
 }
 
 /// The file type of an archive member. Links in a zip file count as files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum MemberKind {
     Directory,
     File,
     Link,
 }
 
-impl Format {
+impl ArchiveFormat {
     /// Returns the format given by the `archive_format` argument, or else by one of the last two
     /// extensions of `file_name`.
     ///
     /// Fails if `archive_format` is neither `tar` nor `zip`, or if it is absent and the extension
     /// is unknown.
-    pub(super) fn of(args: &Args, file_name: &str) -> Result<Self, ArgumentError> {
+    pub(super) fn detect(args: &Args, file_name: &str) -> Result<Self, ArgumentError> {
         let name = file_name.to_lowercase();
         let mut extensions = args
             .choice("archive_format", &["tar", "zip"])?
@@ -65,11 +65,11 @@ impl Format {
         let program = match self {
             Self::Tar => {
                 // A value that is not an option is a command that decompresses the archive.
-                let list_options = match args.filled_text("list_options")? {
+                let list_options = match args.non_empty_text("list_options")? {
                     Some(line) if !line.starts_with('-') => {
                         vec![format!("--use-compress-program={line}")]
                     }
-                    _ => args.words("list_options")?,
+                    _ => args.shell_words("list_options")?,
                 };
 
                 tar(args, archive)?.args(list_options).args([
@@ -89,19 +89,23 @@ impl Format {
     ///
     /// Fails if any member has an absolute path or a `..` component, since it could be unpacked
     /// outside the target directory.
-    pub(super) fn members(self, list: &str) -> Result<Vec<Member>, FunctionError> {
+    pub(super) fn parse_members(self, list: &str) -> Result<Vec<ArchiveMember>, FunctionError> {
         let mut members = Vec::new();
         for line in list.lines() {
             // In tar's listing, the first character is the type: `V` is a volume label.
             let (path, kind) = match self {
-                Self::Zip => {
-                    (line.into(), if line.ends_with('/') { Kind::Directory } else { Kind::File })
-                }
+                Self::Zip => (
+                    line.into(),
+                    if line.ends_with('/') { MemberKind::Directory } else { MemberKind::File },
+                ),
                 Self::Tar if line.starts_with('V') => continue,
-                Self::Tar if line.starts_with('d') => (unquoted(line), Kind::Directory),
-                Self::Tar => {
-                    (unquoted(line), if line.starts_with('l') { Kind::Link } else { Kind::File })
+                Self::Tar if line.starts_with('d') => {
+                    (parse_quoted_path(line), MemberKind::Directory)
                 }
+                Self::Tar => (
+                    parse_quoted_path(line),
+                    if line.starts_with('l') { MemberKind::Link } else { MemberKind::File },
+                ),
             };
 
             if path.has_root() || path.components().any(|part| part == Component::ParentDir) {
@@ -115,7 +119,7 @@ impl Format {
             let path: PathBuf =
                 path.components().filter(|part| *part != Component::CurDir).collect();
             if path.file_name().is_some() {
-                members.push(Member { path, kind });
+                members.push(ArchiveMember { path, kind });
             }
         }
 
@@ -134,7 +138,7 @@ impl Format {
         host: &HostMut,
         args: &Args,
         archive: &Path,
-        members: &[Member],
+        members: &[ArchiveMember],
         dir: &Path,
     ) -> Result<(), FunctionError> {
         let program = match self {
@@ -142,7 +146,7 @@ impl Format {
             Self::Zip => {
                 // Pass the password in the environment, where other users cannot read it. Always
                 // pass a password, so that unzip never prompts for one.
-                let password = args.filled_text("password")?.unwrap_or_else(|| "none".into());
+                let password = args.non_empty_text("password")?.unwrap_or_else(|| "none".into());
                 let password =
                     if password.contains(char::is_whitespace) || password.starts_with('"') {
                         format!("-P \"{}\"", password.replace('\\', r"\\").replace('"', "\\\""))
@@ -150,11 +154,11 @@ impl Format {
                         format!("-P {password}")
                     };
 
-                let excluded = super::names(args, "excludes")?;
+                let excluded = super::comma_separated(args, "excludes")?;
                 let unzip = unzip()
                     .env("UNZIP", password)
                     .arg("-o")
-                    .args(args.words("options")?)
+                    .args(args.shell_words("options")?)
                     .args(["-d", "."]);
                 unzip
                     .path_arg("", archive, Access::Open)
@@ -165,25 +169,33 @@ impl Format {
 
         let program = program
             .uses(parents(members.iter().map(|member| member.path.as_path())), Access::ByName);
-        let program =
-            program.runas(args.text("runas")?).cwd(Some(host.followed(dir).display().to_string()));
+        let program = program
+            .runas(args.text("runas")?)
+            .cwd(Some(host.followed_path(dir).display().to_string()));
         host.run(&program)?.checked().map(drop)
     }
 }
 
-impl Member {
+impl ArchiveMember {
     /// Returns the member's path as a string, with a trailing slash for a directory.
     pub(super) fn name(&self) -> String {
-        format!("{}{}", self.path.display(), if self.kind == Kind::Directory { "/" } else { "" })
+        format!(
+            "{}{}",
+            self.path.display(),
+            if self.kind == MemberKind::Directory { "/" } else { "" }
+        )
     }
 }
 
 /// Returns the top-level files and directories of an archive, sorted. A directory is included even
 /// if the archive has entries only for its contents.
-pub(super) fn top_level(members: &[Member]) -> Vec<Member> {
-    let top = |member: &Member| {
+pub(super) fn top_level(members: &[ArchiveMember]) -> Vec<ArchiveMember> {
+    let top = |member: &ArchiveMember| {
         let path: PathBuf = member.path.iter().take(1).collect();
-        Member { kind: if path == member.path { member.kind } else { Kind::Directory }, path }
+        ArchiveMember {
+            kind: if path == member.path { member.kind } else { MemberKind::Directory },
+            path,
+        }
     };
     members.iter().map(top).collect::<BTreeSet<_>>().into_iter().collect()
 }
@@ -207,7 +219,7 @@ pub(super) fn parents<'a>(members: impl Iterator<Item = &'a Path>) -> BTreeSet<&
 ///
 /// Fails if `options` cannot be split.
 pub(super) fn tar_options(args: &Args, dropped: &str) -> Result<Vec<String>, ArgumentError> {
-    let mut words = args.words("options")?;
+    let mut words = args.shell_words("options")?;
     for (index, word) in words.iter_mut().enumerate() {
         let letters = if matches!(word.as_str(), "--extract" | "--get") {
             Some("x")
@@ -239,7 +251,7 @@ fn unzip() -> Program {
 
 /// Returns the first double-quoted string in `line` as a path, with its C escape sequences decoded.
 /// This is how `tar --quoting-style=c` prints names.
-pub(super) fn unquoted(line: &str) -> PathBuf {
+pub(super) fn parse_quoted_path(line: &str) -> PathBuf {
     let mut rest = line.split_once('"').unwrap_or_default().1.as_bytes();
     let mut name = Vec::new();
     loop {

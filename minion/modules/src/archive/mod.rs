@@ -8,18 +8,18 @@ mod extracted;
 mod format;
 
 use crate::args::check_options;
-use crate::file::absolute;
+use crate::file::absolute_path_arg;
 use crate::{
-    Access, Args, ArgumentError, Function, FunctionError, Host, HostMut, Outcomes, Program, State,
-    parameters,
+    Access, Args, ArgumentError, Function, FunctionError, FunctionResult, Host, HostMut, Program,
+    StateFunction, parameters,
 };
-use format::{Format, Kind, Member};
+use format::{ArchiveFormat, ArchiveMember, MemberKind};
 use saltern_wire::Value;
 use saltern_wire::target::Glob;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
-pub(super) const STATES: &[State] = &[State {
+pub(super) const STATES: &[StateFunction] = &[StateFunction {
     name: "archive.extracted",
     doc: "Unpacks a tar or zip file into a directory, unless all its members are there.",
     parameters: parameters!(
@@ -32,7 +32,7 @@ pub(super) const STATES: &[State] = &[State {
          signed_by_any=None, signed_by_all=None, keyring=None, gnupghome=None, sig_backend='gpg', \
          **kwargs"
     ),
-    look: extracted::look,
+    check: extracted::check,
     watch: None,
 }];
 
@@ -51,7 +51,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
 const TRIMMED_NAMES: usize = 100;
 
 /// Reads an argument that is either a list of names or one comma-separated string.
-fn names(args: &Args, argument: &str) -> Result<Vec<String>, ArgumentError> {
+fn comma_separated(args: &Args, argument: &str) -> Result<Vec<String>, ArgumentError> {
     match args.get(argument).and_then(Value::as_str) {
         Some(text) => Ok(text.split(',').map(|name| name.trim().into()).collect()),
         None => args.texts(argument),
@@ -61,7 +61,7 @@ fn names(args: &Args, argument: &str) -> Result<Vec<String>, ArgumentError> {
 /// Collects `names` into a JSON list, shortened as the `trim_output` argument requests.
 ///
 /// `trim_output` is either a boolean or the maximum number of names. Zero means no limit.
-fn trimmed(args: &Args, names: impl Iterator<Item = String>) -> Result<Value, ArgumentError> {
+fn trim_names(args: &Args, names: impl Iterator<Item = String>) -> Result<Value, ArgumentError> {
     let limit = match args.get("trim_output").and_then(Value::as_bool) {
         Some(is_trimmed) => is_trimmed.then_some(TRIMMED_NAMES),
         None => args.integer("trim_output")?.filter(|limit| *limit > 0),
@@ -73,9 +73,9 @@ fn trimmed(args: &Args, names: impl Iterator<Item = String>) -> Result<Value, Ar
 ///
 /// A relative pattern is expanded only if `cwd` is given, and its matches are relative to `cwd`. A
 /// pattern that matches nothing is returned unchanged.
-fn sources(host: &Host, args: &Args) -> Result<Vec<String>, FunctionError> {
+fn expand_sources(host: &Host, args: &Args) -> Result<Vec<String>, FunctionError> {
     let mut paths = Vec::new();
-    for name in names(args, "sources")? {
+    for name in comma_separated(args, "sources")? {
         let base = args.text("cwd")?.filter(|_| !name.starts_with('/')).unwrap_or_default();
         let pattern = Path::new(&base).join(&name);
         let is_pattern = pattern.has_root() && name.contains(['*', '?', '[']);
@@ -103,14 +103,14 @@ fn run(host: &HostMut, args: &Args, program: Program) -> Result<String, Function
 }
 
 /// Runs `program` and returns its combined stdout and stderr as a list of lines.
-fn lines(host: &HostMut, args: &Args, program: Program) -> Outcomes {
+fn run_for_lines(host: &HostMut, args: &Args, program: Program) -> FunctionResult {
     let program =
         Program { merges_output: true, output_bytes_max: host.context.output_bytes_max, ..program };
     Ok(Value::from_iter(run(host, args, program)?.lines()).into())
 }
 
 /// Implements `archive.tar`, which runs `tar` with the caller's options if all of them are allowed.
-fn tar(host: &HostMut, args: &Args) -> Outcomes {
+fn tar(host: &HostMut, args: &Args) -> FunctionResult {
     let options = format::tar_options(args, "f")?;
     let allowed_long_options = [
         "exclude",
@@ -151,7 +151,7 @@ fn tar(host: &HostMut, args: &Args) -> Outcomes {
 
     // Declare the other paths that tar uses: the directories that it extracts into, or the sources
     // that it reads. With -h, tar follows the links among the sources.
-    let sources = sources(host, args)?;
+    let sources = expand_sources(host, args)?;
     if has_any_flag("x") {
         let members = members_to_extract(host, args, &tarfile)?;
         let parents = format::parents(members.iter().map(PathBuf::as_path));
@@ -161,7 +161,7 @@ fn tar(host: &HostMut, args: &Args) -> Outcomes {
         tar = tar.uses(sources.iter().map(|source| dest.join(source)), access);
     }
 
-    lines(host, args, tar.args(&options).arg("--").args(sources))
+    run_for_lines(host, args, tar.args(&options).arg("--").args(sources))
 }
 
 /// Returns the names under which `tar` with these options would extract the members of `tarfile`.
@@ -175,18 +175,18 @@ fn members_to_extract(
         .path_arg("--file=", tarfile, Access::Open)
         .args(format::tar_options(args, "xvf")?)
         .args(["--list", "--quoting-style=c", "--show-transformed-names"]);
-    Ok(run(host, args, list)?.lines().map(format::unquoted).collect())
+    Ok(run(host, args, list)?.lines().map(format::parse_quoted_path).collect())
 }
 
 /// Implements `archive.gzip` and `archive.gunzip`. Runs `program` on the file that the argument
 /// called `argument` names.
-fn gzip(host: &HostMut, args: &Args, program: &str, argument: &str) -> Outcomes {
-    let options = args.words("options")?;
+fn gzip(host: &HostMut, args: &Args, program: &str, argument: &str) -> FunctionResult {
+    let options = args.shell_words("options")?;
     check_options(&options, "fknNqv123456789", &["best", "fast", "force", "keep", "verbose"])?;
 
     // With -f, gzip follows the file if it is a symlink, so the link's target must be checked too.
-    let file = absolute(host, args, argument)?;
-    lines(
+    let file = absolute_path_arg(host, args, argument)?;
+    run_for_lines(
         host,
         args,
         Program::new(program)
@@ -197,36 +197,41 @@ fn gzip(host: &HostMut, args: &Args, program: &str, argument: &str) -> Outcomes 
 }
 
 /// Implements `archive.zip` and `archive.cmd_zip`, which add `sources` recursively to `zip_file`.
-fn zip(host: &HostMut, args: &Args) -> Outcomes {
-    let archive = absolute(host, args, "zip_file")?;
-    let sources = sources(host, args)?;
+fn zip(host: &HostMut, args: &Args) -> FunctionResult {
+    let archive = absolute_path_arg(host, args, "zip_file")?;
+    let sources = expand_sources(host, args)?;
 
     // zip adds an extension to a name that has none, and follows every link among its sources.
     let zip = Program::new("zip").uses([archive.clone(), format!("{archive}.zip")], Access::ByName);
     let zip = zip.arg("-r").path_arg("", &archive, Access::Entry).uses(&sources, Access::Tree);
-    lines(host, args, zip.arg("--").args(sources))
+    run_for_lines(host, args, zip.arg("--").args(sources))
 }
 
 /// Implements `archive.unzip` and `archive.cmd_unzip`. Unpacks `zip_file` into `dest` and returns
 /// the names of the extracted members.
-fn unzip(host: &HostMut, args: &Args) -> Outcomes {
-    check_options(&args.words("options")?, "ajnoquDL", &[])?;
-    let archive = host.fetch(&absolute(host, args, "zip_file")?, "")?;
-    let dir = absolute(host, args, "dest")?;
+fn unzip(host: &HostMut, args: &Args) -> FunctionResult {
+    check_options(&args.shell_words("options")?, "ajnoquDL", &[])?;
+    let archive = host.fetch(&absolute_path_arg(host, args, "zip_file")?, "")?;
+    let dir = absolute_path_arg(host, args, "dest")?;
 
-    let members = Format::Zip.members(&Format::Zip.list(host, args, archive.path())?)?;
-    let excluded: Vec<Glob> = names(args, "excludes")?.iter().map(|name| Glob::new(name)).collect();
-    let names = trimmed(
+    let members = ArchiveFormat::Zip.parse_members(&ArchiveFormat::Zip.list(
+        host,
+        args,
+        archive.path(),
+    )?)?;
+    let excluded: Vec<Glob> =
+        comma_separated(args, "excludes")?.iter().map(|name| Glob::new(name)).collect();
+    let names = trim_names(
         args,
         members
             .iter()
-            .map(Member::name)
+            .map(ArchiveMember::name)
             .filter(|name| !excluded.iter().any(|glob| glob.matches(name))),
     )?;
 
     let mkdir = Program::new("mkdir").arg("-p").path_arg("", host.path(&dir), Access::ByName);
     host.run(&mkdir.runas(args.text("runas")?))?.checked()?;
-    Format::Zip.unpack(host, args, archive.path(), &members, dir.as_ref())?;
+    ArchiveFormat::Zip.unpack(host, args, archive.path(), &members, dir.as_ref())?;
     Ok(names.into())
 }
 
@@ -234,11 +239,14 @@ fn unzip(host: &HostMut, args: &Args) -> Outcomes {
 ///
 /// With `verbose`, returns separate lists of directories, files and links instead, both for the
 /// whole archive and for its top level.
-fn list(host: &Host, args: &Args) -> Outcomes {
+fn list(host: &Host, args: &Args) -> FunctionResult {
     let name = args.required_text("name")?;
-    let format = Format::of(args, name.split('?').next().unwrap_or(&name))?;
-    let mut members =
-        format.members(&format.list(host, args, host.fetch(&name, args.saltenv())?.path())?)?;
+    let format = ArchiveFormat::detect(args, name.split('?').next().unwrap_or(&name))?;
+    let mut members = format.parse_members(&format.list(
+        host,
+        args,
+        host.fetch(&name, args.saltenv())?.path(),
+    )?)?;
 
     // Remove the leading path components, and drop the members that have no name left.
     let stripped = args.integer("strip_components")?.unwrap_or(0);
@@ -249,15 +257,21 @@ fn list(host: &Host, args: &Args) -> Outcomes {
     members.sort();
 
     if !args.flag("verbose", false)? {
-        return Ok(Value::from_iter(members.iter().map(Member::name)).into());
+        return Ok(Value::from_iter(members.iter().map(ArchiveMember::name)).into());
     }
 
     let mut lists = json!({});
     for (prefix, members) in [("", &members), ("top_level_", &format::top_level(&members))] {
-        for (key, kind) in [("dirs", Kind::Directory), ("files", Kind::File), ("links", Kind::Link)]
-        {
-            lists[format!("{prefix}{key}")] =
-                members.iter().filter(|member| member.kind == kind).map(Member::name).collect();
+        for (key, kind) in [
+            ("dirs", MemberKind::Directory),
+            ("files", MemberKind::File),
+            ("links", MemberKind::Link),
+        ] {
+            lists[format!("{prefix}{key}")] = members
+                .iter()
+                .filter(|member| member.kind == kind)
+                .map(ArchiveMember::name)
+                .collect();
         }
     }
 

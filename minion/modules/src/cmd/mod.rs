@@ -8,8 +8,10 @@ mod states;
 
 pub(super) use states::STATES;
 
-use crate::process::{self, PATH, Program, Ran};
-use crate::{Args, ArgumentError, Context, Function, FunctionError, HostMut, Outcomes, Returned};
+use crate::process::{self, PATH, Program, ProgramOutput};
+use crate::{
+    Args, ArgumentError, Context, Function, FunctionError, FunctionOutput, FunctionResult, HostMut,
+};
 use futures::FutureExt;
 use saltern_wire::Value;
 use serde_json::json;
@@ -18,14 +20,20 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::reads("cmd.has_exec", |host, args| {
         Ok(json!(host.which(&args.required_text("cmd")?).is_some()).into())
     }),
-    Function::later("cmd.retcode", |context, args| part(context, args, "retcode").boxed()),
-    Function::later("cmd.run", |context, args| run(context, args).boxed()),
-    Function::later("cmd.run_all", |context, args| run_all(context, args).boxed()),
-    Function::later("cmd.run_bg", |context, args| run_bg(context, args).boxed()),
-    Function::later("cmd.run_stderr", |context, args| part(context, args, "stderr").boxed()),
-    Function::later("cmd.run_stdout", |context, args| part(context, args, "stdout").boxed()),
+    Function::asynchronous("cmd.retcode", |context, args| {
+        run_for_field(context, args, "retcode").boxed()
+    }),
+    Function::asynchronous("cmd.run", |context, args| run(context, args).boxed()),
+    Function::asynchronous("cmd.run_all", |context, args| run_all(context, args).boxed()),
+    Function::asynchronous("cmd.run_bg", |context, args| run_bg(context, args).boxed()),
+    Function::asynchronous("cmd.run_stderr", |context, args| {
+        run_for_field(context, args, "stderr").boxed()
+    }),
+    Function::asynchronous("cmd.run_stdout", |context, args| {
+        run_for_field(context, args, "stdout").boxed()
+    }),
     Function::writes("cmd.script", run_script),
-    Function::later("cmd.shell", |context, args| run(context, args).boxed()),
+    Function::asynchronous("cmd.shell", |context, args| run(context, args).boxed()),
     Function::reads("cmd.which", |host, args| {
         Ok(json!(host.which(&args.required_text("cmd")?)).into())
     }),
@@ -37,7 +45,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
 /// `python_shell` or `shell` is false.
 ///
 /// Fails if the command is empty, has an unclosed quote, or contains a zero byte.
-fn words(args: &Args) -> Result<Vec<String>, ArgumentError> {
+fn command_argv(args: &Args) -> Result<Vec<String>, ArgumentError> {
     let words = match args.get("cmd") {
         Some(Value::Array(words)) => {
             let word = |word: &Value| word.as_str().map_or_else(|| word.to_string(), str::to_owned);
@@ -73,9 +81,13 @@ fn words(args: &Args) -> Result<Vec<String>, ArgumentError> {
 
 /// Builds a [`Program`] that runs the command line `words` with the user, working directory,
 /// environment, stdin and timeout that `args` specify.
-fn program(context: &Context, args: &Args, words: Vec<String>) -> Result<Program, ArgumentError> {
+fn build_program(
+    context: &Context,
+    args: &Args,
+    words: Vec<String>,
+) -> Result<Program, ArgumentError> {
     let mut env = args.texts_by_name("env")?;
-    if let Some(prefix) = args.filled_text("prepend_path")? {
+    if let Some(prefix) = args.non_empty_text("prepend_path")? {
         let rest = env.iter().rfind(|(name, _)| name == "PATH").map_or(PATH, |(_, path)| path);
         env.push(("PATH".into(), format!("{prefix}:{rest}")));
     }
@@ -98,14 +110,17 @@ fn program(context: &Context, args: &Args, words: Vec<String>) -> Result<Program
 
 /// Wraps `value` as the function's return, with the command's exit code as its retcode. With
 /// `ignore_retcode`, the retcode is 0 unless the command timed out.
-fn returned(args: &Args, output: &Ran, value: Value) -> Outcomes {
+fn return_with_retcode(args: &Args, output: &ProgramOutput, value: Value) -> FunctionResult {
     let is_ignored = args.flag("ignore_retcode", false)? && !output.timed_out;
-    Ok(Returned { value, retcode: if is_ignored { 0 } else { output.retcode } })
+    Ok(FunctionOutput { value, retcode: if is_ignored { 0 } else { output.retcode } })
 }
 
 /// Sets the exit code of a finished command to 0 if `success_retcodes`, `success_stdout` or
 /// `success_stderr` matches. For a command that timed out, only `ignore_timeout` has that effect.
-fn judged(args: &Args, finished: Ran) -> Result<Ran, ArgumentError> {
+fn apply_success_rules(
+    args: &Args,
+    finished: ProgramOutput,
+) -> Result<ProgramOutput, ArgumentError> {
     let contains_any = |output: &str, argument| {
         args.texts(argument).map(|texts| texts.iter().any(|text| output.contains(text)))
     };
@@ -116,7 +131,7 @@ fn judged(args: &Args, finished: Ran) -> Result<Ran, ArgumentError> {
             || contains_any(&finished.stdout, "success_stdout")?
             || contains_any(&finished.stderr, "success_stderr")?
     };
-    Ok(Ran { retcode: if is_success { 0 } else { finished.retcode }, ..finished })
+    Ok(ProgramOutput { retcode: if is_success { 0 } else { finished.retcode }, ..finished })
 }
 
 /// Runs the program of a `cmd` state or of `cmd.script`, and applies the `success_*` arguments to
@@ -124,10 +139,16 @@ fn judged(args: &Args, finished: Ran) -> Result<Ran, ArgumentError> {
 ///
 /// Trailing whitespace is trimmed from stdout and stderr. With `hide_output`, both are returned
 /// empty.
-fn run_judged(host: &HostMut, args: &Args, program: &Program) -> Result<Ran, FunctionError> {
+fn run_with_success_rules(
+    host: &HostMut,
+    args: &Args,
+    program: &Program,
+) -> Result<ProgramOutput, FunctionError> {
     let is_hidden = args.flag("hide_output", false)?;
-    let mut finished =
-        judged(args, host.change(|| host.wait(process::run(&host.context, program)))?)?;
+    let mut finished = apply_success_rules(
+        args,
+        host.change(|| host.block_on(process::run(&host.context, program)))?,
+    )?;
     for output in [&mut finished.stdout, &mut finished.stderr] {
         output.truncate(if is_hidden { 0 } else { output.trim_end().len() });
     }
@@ -136,44 +157,50 @@ fn run_judged(host: &HostMut, args: &Args, program: &Program) -> Result<Ran, Fun
 
 /// Implements `cmd.script`: fetches a script into a temporary file and runs it. The script's
 /// arguments are interpreted by the shell only with `python_shell`.
-fn run_script(host: &HostMut, args: &Args) -> Outcomes {
+fn run_script(host: &HostMut, args: &Args) -> FunctionResult {
     let shell = args.text("shell")?.unwrap_or_else(|| "/bin/sh".into());
-    let program = host.with_login(program(&host.context, args, vec![shell, "-c".into()])?);
+    let program = host.with_login(build_program(&host.context, args, vec![shell, "-c".into()])?);
     let (shell_args, literal_args) = if args.flag("python_shell", false)? {
         (args.text("args")?.unwrap_or_default(), Vec::new())
     } else {
         (String::new(), script::arguments(args)?)
     };
 
-    let file = script::write(host, &program, &script::content(host, args)?)?;
-    let output =
-        run_judged(host, args, &script::command(program, &file, &shell_args, literal_args))?;
-    returned(args, &output, output.to_value())
+    let file = script::write(host, &program, &script::fetch_content(host, args)?)?;
+    let output = run_with_success_rules(
+        host,
+        args,
+        &script::command(program, &file, &shell_args, literal_args),
+    )?;
+    return_with_retcode(args, &output, output.to_value())
 }
 
 /// Implements `cmd.run` and `cmd.shell`, which return the combined stdout and stderr of a command.
-async fn run(context: Context, args: Args) -> Outcomes {
-    let program = Program { merges_output: true, ..program(&context, &args, words(&args)?)? };
-    let output = judged(&args, process::run(&context, &program).await?)?;
-    returned(&args, &output, json!(output.stdout))
+async fn run(context: Context, args: Args) -> FunctionResult {
+    let program =
+        Program { merges_output: true, ..build_program(&context, &args, command_argv(&args)?)? };
+    let output = apply_success_rules(&args, process::run(&context, &program).await?)?;
+    return_with_retcode(&args, &output, json!(output.stdout))
 }
 
 /// Implements `cmd.run_all`, which returns a command's pid, exit code, stdout and stderr.
-async fn run_all(context: Context, args: Args) -> Outcomes {
-    let output =
-        judged(&args, process::run(&context, &program(&context, &args, words(&args)?)?).await?)?;
-    returned(&args, &output, output.to_value())
+async fn run_all(context: Context, args: Args) -> FunctionResult {
+    let output = apply_success_rules(
+        &args,
+        process::run(&context, &build_program(&context, &args, command_argv(&args)?)?).await?,
+    )?;
+    return_with_retcode(&args, &output, output.to_value())
 }
 
 /// Runs a command like `cmd.run_all`, but returns only the field `key` of the result.
-async fn part(context: Context, args: Args, key: &str) -> Outcomes {
+async fn run_for_field(context: Context, args: Args, key: &str) -> FunctionResult {
     let all = run_all(context, args).await?;
-    Ok(Returned { value: all.value[key].clone(), ..all })
+    Ok(FunctionOutput { value: all.value[key].clone(), ..all })
 }
 
 /// Implements `cmd.run_bg`, which starts a command in the background and returns its pid.
-async fn run_bg(context: Context, args: Args) -> Outcomes {
-    let program = program(&context, &args, words(&args)?)?;
+async fn run_bg(context: Context, args: Args) -> FunctionResult {
+    let program = build_program(&context, &args, command_argv(&args)?)?;
     if program.stdin.is_some() || program.timeout.is_some() {
         return Err(ArgumentError(
             "a command in the background has no stdin and no timeout: use cmd.run with --async"

@@ -3,7 +3,7 @@
 
 use crate::host::{Permissions, cannot};
 use crate::paths::{TemporaryFile, UnsafePathError};
-use crate::source::Origin;
+use crate::source::ContentSource;
 use crate::{Args, FunctionError, Host, Program};
 use saltern_wire::Value;
 use std::io::Write;
@@ -13,12 +13,12 @@ use std::path::Path;
 /// hash is required if `source_hash` is absent.
 ///
 /// Fails if the script cannot be fetched or rendered.
-pub(crate) fn content(host: &Host, args: &Args) -> Result<Vec<u8>, FunctionError> {
-    let origin = Origin::choose(
+pub(crate) fn fetch_content(host: &Host, args: &Args) -> Result<Vec<u8>, FunctionError> {
+    let origin = ContentSource::choose(
         host,
-        &args.clone().with("skip_verify", args.filled("source_hash").is_none()),
+        &args.clone().with("skip_verify", args.non_empty("source_hash").is_none()),
     )?;
-    match args.filled("template") {
+    match args.non_empty("template") {
         Some(_) => Ok(origin.render(host, args.keywords().clone())?.into()),
         None => origin.fetch(host)?.bytes(),
     }
@@ -47,7 +47,7 @@ pub(super) fn write(
 
     if let Some(cwd) = program.cwd.as_deref().map(Path::new).filter(|cwd| cwd.is_absolute()) {
         match write_into(cwd) {
-            Err(error) if UnsafePathError::caused(&error) => {}
+            Err(error) if UnsafePathError::is_cause_of(&error) => {}
             written => return written.map_err(cannot("write the script to", cwd)),
         }
     }
@@ -66,7 +66,7 @@ pub(super) fn arguments(args: &Args) -> Result<Vec<String>, FunctionError> {
     Ok(if args.get("args").is_some_and(Value::is_array) {
         args.texts("args")?
     } else {
-        args.words("args")?
+        args.shell_words("args")?
     })
 }
 

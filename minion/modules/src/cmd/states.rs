@@ -8,13 +8,13 @@ use super::script;
 use crate::host::without_password;
 use crate::process;
 use crate::{
-    Access, Args, Change, Found, FunctionError, Host, HostMut, Looked, Program, State, StateResult,
-    parameters, python,
+    Access, Args, Change, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
+    StateFunction, StateResult, parameters, python,
 };
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
-const RUN: State = State {
+const RUN: StateFunction = StateFunction {
     name: "cmd.run",
     doc: "Runs a command in a shell.",
     parameters: parameters!(
@@ -23,11 +23,11 @@ const RUN: State = State {
          timeout=None, ignore_timeout=False, use_vt=False, success_retcodes=None, \
          success_stdout=None, success_stderr=None, **kwargs"
     ),
-    look: look_at_command,
-    watch: Some(look_at_command),
+    check: check_command,
+    watch: Some(check_command),
 };
 
-const SCRIPT: State = State {
+const SCRIPT: StateFunction = StateFunction {
     name: "cmd.script",
     doc: "Fetches a script and runs it.",
     parameters: parameters!(
@@ -36,56 +36,61 @@ const SCRIPT: State = State {
          hide_output=False, defaults=None, context=None, success_retcodes=None, \
          success_stdout=None, success_stderr=None, **kwargs"
     ),
-    look: look_at_script,
-    watch: Some(look_at_script),
+    check: check_script,
+    watch: Some(check_script),
 };
 
-const WAIT: State = State {
+const WAIT: StateFunction = StateFunction {
     name: "cmd.wait",
     doc: "Runs a command when a watched state has changed.",
-    look: |_, _| Found::as_wanted(""),
+    check: |_, _| CheckOutcome::in_sync(""),
     ..RUN
 };
 
-pub(crate) const STATES: &[State] = &[
+pub(crate) const STATES: &[StateFunction] = &[
     RUN,
     SCRIPT,
     WAIT,
-    State {
+    StateFunction {
         name: "cmd.wait_script",
         doc: "Runs a script when a watched state has changed.",
-        look: WAIT.look,
+        check: WAIT.check,
         ..SCRIPT
     },
-    State { name: "cmd.watch", ..WAIT },
+    StateFunction { name: "cmd.watch", ..WAIT },
 ];
 
 /// A function that runs the command or script given by the state's `name` argument.
-type Execute = fn(&HostMut, &Args) -> Result<StateResult, FunctionError>;
+type ExecuteFn = fn(&HostMut, &Args) -> Result<StateResult, FunctionError>;
 
 /// Checks the `cmd.run` state.
-fn look_at_command(host: &Host, args: &Args) -> Looked {
-    look(host, args, '"', |host, args| {
+fn check_command(host: &Host, args: &Args) -> CheckResult {
+    check_execution(host, args, '"', |host, args| {
         let name = command_line(args);
-        execute(host, args, shell(host, args)?.arg(&name), format!("Command \"{name}\" run"))
+        execute(
+            host,
+            args,
+            shell_program(host, args)?.arg(&name),
+            format!("Command \"{name}\" run"),
+        )
     })
 }
 
 /// Checks the `cmd.script` state. Without `source`, the first word of `name` is the script's URL.
 /// Without `args`, the rest of `name` holds its arguments.
-fn look_at_script(host: &Host, args: &Args) -> Looked {
-    look(host, args, '\'', |host, args| {
+fn check_script(host: &Host, args: &Args) -> CheckResult {
+    check_execution(host, args, '\'', |host, args| {
         let name = command_line(args);
         let (source, inline_args) = name.split_once(' ').unwrap_or((&name, ""));
-        let program = shell(host, args)?;
+        let program = shell_program(host, args)?;
         let file = script::write(
             host,
             &program,
-            &script::content(host, &args.clone().or("source", source))?,
+            &script::fetch_content(host, &args.clone().with_default("source", source))?,
         )?;
 
         // The shell interprets arguments that are given as a string, but not those in a list.
-        let (shell_args, literal_args) = match args.filled("args") {
+        let (shell_args, literal_args) = match args.non_empty("args") {
             Some(Value::Array(_)) => (String::new(), args.texts("args")?),
             given => (given.map_or_else(|| inline_args.into(), python::text), Vec::new()),
         };
@@ -105,8 +110,8 @@ fn look_at_script(host: &Host, args: &Args) -> Looked {
 ///
 /// `quote` is the character around the command in the dry run's comment. If `stateful` has a
 /// `test_name`, a dry run executes that command instead.
-fn look(host: &Host, args: &Args, quote: char, execute: Execute) -> Looked {
-    shell(host, args)?;
+fn check_execution(host: &Host, args: &Args, quote: char, execute: ExecuteFn) -> CheckResult {
+    shell_program(host, args)?;
     let name = without_password(&command_line(args));
     let predicted = StateResult::new(
         format!("Command {quote}{name}{quote} would have been executed"),
@@ -118,9 +123,9 @@ fn look(host: &Host, args: &Args, quote: char, execute: Execute) -> Looked {
     let args = args.clone();
     let apply = move |host: &HostMut| execute(host, &args);
     match dry_run_args {
-        None => Found::unknown(predicted, apply),
-        Some(dry_run_args) => Ok(Found::Unknown(
-            Change::new(predicted, apply).with_trial(move |host| execute(host, &dry_run_args)),
+        None => CheckOutcome::may_change(predicted, apply),
+        Some(dry_run_args) => Ok(CheckOutcome::MayChange(
+            Change::new(predicted, apply).with_dry_run(move |host| execute(host, &dry_run_args)),
         )),
     }
 }
@@ -133,14 +138,14 @@ fn command_line(args: &Args) -> String {
 /// Builds the command `SHELL -c` with the user, directory and environment that `args` specify.
 ///
 /// The shell is the `shell` argument, or else the `shell` grain, or else `/bin/sh`.
-fn shell(host: &Host, args: &Args) -> Result<Program, FunctionError> {
+fn shell_program(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     args.required_text("name")?;
     let shell = args
         .get("shell")
         .and_then(Value::as_str)
         .or_else(|| host.grain("shell"))
         .unwrap_or("/bin/sh");
-    let program = super::program(&host.context, args, vec![shell.into(), "-c".into()])?;
+    let program = super::build_program(&host.context, args, vec![shell.into(), "-c".into()])?;
     Ok(host.with_login(program))
 }
 
@@ -182,7 +187,7 @@ fn execute(
     mut program: Program,
     comment: String,
 ) -> Result<StateResult, FunctionError> {
-    if let Some(root) = args.filled_text("root")? {
+    if let Some(root) = args.non_empty_text("root")? {
         program = chroot(program, root);
     }
     if let Some(cwd) = program.cwd.as_ref().filter(|cwd| !std::path::Path::new(cwd).is_dir()) {
@@ -192,14 +197,14 @@ fn execute(
     }
 
     if args.flag("bg", false)? {
-        let pid = host.wait(process::start(&host.context, &program))?;
+        let pid = host.block_on(process::start(&host.context, &program))?;
         return Ok(StateResult::new(
             comment,
             json!({"pid": pid, "retcode": null, "stdout": "", "stderr": ""}),
         ));
     }
 
-    let output = super::run_judged(host, args, &program)?;
+    let output = super::run_with_success_rules(host, args, &program)?;
     let mut report = StateResult {
         result: Some(output.retcode == 0),
         ..StateResult::new(comment, output.to_value())
@@ -210,8 +215,8 @@ fn execute(
             .push("The argument 'user' has no effect, as in Salt: write 'runas'.".into());
     }
 
-    Ok(if args.filled("stateful").is_some() {
-        stateful(report, &output.stdout, &output.stderr)
+    Ok(if args.non_empty("stateful").is_some() {
+        stateful_result(report, &output.stdout, &output.stderr)
     } else {
         report
     })
@@ -221,12 +226,12 @@ fn execute(
 ///
 /// The output must be a JSON object or end with a line of `name=value` pairs. Empty output means
 /// that nothing changed, and any other output makes the state fail.
-fn stateful(report: StateResult, stdout: &str, stderr: &str) -> StateResult {
+fn stateful_result(report: StateResult, stdout: &str, stderr: &str) -> StateResult {
     if stdout.is_empty() {
         return StateResult { comment: stderr.into(), changes: json!({}), ..report };
     }
 
-    let Some((changed, mut fields, stdout)) = statement(stdout) else {
+    let Some((changed, mut fields, stdout)) = parse_stateful_output(stdout) else {
         let comment = "Failed parsing script output! Stdout must be JSON or a line of name=value \
                        pairs."
             .into();
@@ -246,7 +251,7 @@ fn stateful(report: StateResult, stdout: &str, stderr: &str) -> StateResult {
 ///
 /// Returns whether the command reported a change, all the fields that it reported, and the output
 /// before those fields. Returns `None` if the output is malformed or `changed` is not a boolean.
-fn statement(stdout: &str) -> Option<(bool, Map, &str)> {
+fn parse_stateful_output(stdout: &str) -> Option<(bool, Map, &str)> {
     let (fields, before): (Map, &str) = if let Ok(object) = serde_json::from_str(stdout) {
         (object, "")
     } else {

@@ -8,41 +8,41 @@
 
 mod table;
 
-use crate::account::NAME_SIGNS;
+use crate::account::ACCOUNT_NAME_CHARS;
 use crate::host::cannot;
-use crate::words::{line, word};
+use crate::words::{checked_line, checked_word};
 use crate::{
-    Args, ArgumentError, Found, Function, FunctionError, Host, HostMut, Looked, Outcomes, Program,
-    State, StateResult, parameters,
+    Args, ArgumentError, CheckOutcome, CheckResult, Function, FunctionError, FunctionResult, Host,
+    HostMut, Program, StateFunction, StateResult, parameters,
 };
 use saltern_wire::Value;
 use serde_json::json;
 use std::ops::RangeInclusive;
-use table::{Job, Table};
+use table::{CronJob, Crontab};
 
-pub(crate) const STATES: &[State] = &[
-    State {
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction {
         name: "cron.absent",
         doc: "A job is not in a user's crontab.",
         parameters: parameters!("name, user='root', identifier=False, special=None, **kwargs"),
-        look: |host, args| look(host, args, "Cron", remove_job),
+        check: |host, args| check(host, args, "Cron", remove_job),
         watch: None,
     },
-    State {
+    StateFunction {
         name: "cron.env_absent",
         doc: "A variable is not in a user's crontab.",
         parameters: parameters!("name, user='root'"),
-        look: |host, args| look(host, args, "Cron env", remove_variable),
+        check: |host, args| check(host, args, "Cron env", remove_variable),
         watch: None,
     },
-    State {
+    StateFunction {
         name: "cron.env_present",
         doc: "A variable is set in a user's crontab.",
         parameters: parameters!("name, value=None, user='root'"),
-        look: |host, args| look(host, args, "Cron env", set_variable),
+        check: |host, args| check(host, args, "Cron env", set_variable),
         watch: None,
     },
-    State {
+    StateFunction {
         name: "cron.present",
         doc: "A job is in a user's crontab. A time may be `random`, \
               or `10:20` for a random one between these.",
@@ -50,7 +50,7 @@ pub(crate) const STATES: &[State] = &[
             "name, user='root', minute='*', hour='*', daymonth='*', month='*', dayweek='*', \
              comment=None, commented=False, identifier=False, special=None"
         ),
-        look: |host, args| look(host, args, "Cron", set_job),
+        check: |host, args| check(host, args, "Cron", set_job),
         watch: None,
     },
 ];
@@ -58,17 +58,19 @@ pub(crate) const STATES: &[State] = &[
 pub(crate) const FUNCTIONS: &[Function] = &[
     Function::reads("cron.list_tab", list_tab),
     Function::reads("cron.ls", list_tab),
-    Function::reads("cron.raw_cron", |host, args| Ok(json!(read(host, &user(args)?)?).into())),
-    Function::writes("cron.rm_env", |host, args| edit(host, args, remove_variable)),
-    Function::writes("cron.rm_job", |host, args| edit(host, args, remove_job)),
-    Function::writes("cron.rm_special", |host, args| edit(host, args, remove_job)),
-    Function::writes("cron.set_env", |host, args| edit(host, args, set_variable)),
-    Function::writes("cron.set_job", |host, args| edit(host, args, set_job)),
-    Function::writes("cron.set_special", |host, args| edit(host, args, set_job)),
+    Function::reads("cron.raw_cron", |host, args| {
+        Ok(json!(read_crontab(host, &user(args)?)?).into())
+    }),
+    Function::writes("cron.rm_env", |host, args| edit_crontab(host, args, remove_variable)),
+    Function::writes("cron.rm_job", |host, args| edit_crontab(host, args, remove_job)),
+    Function::writes("cron.rm_special", |host, args| edit_crontab(host, args, remove_job)),
+    Function::writes("cron.set_env", |host, args| edit_crontab(host, args, set_variable)),
+    Function::writes("cron.set_job", |host, args| edit_crontab(host, args, set_job)),
+    Function::writes("cron.set_special", |host, args| edit_crontab(host, args, set_job)),
 ];
 
 /// The names of the five time fields of a cron job, each with the range that `random` chooses from.
-const FIELDS: [(&str, RangeInclusive<u8>); 5] = [
+const TIME_FIELDS: [(&str, RangeInclusive<u8>); 5] = [
     ("minute", 0..=59),
     ("hour", 0..=23),
     ("daymonth", 1..=28),
@@ -78,7 +80,7 @@ const FIELDS: [(&str, RangeInclusive<u8>); 5] = [
 
 /// The effect of an edit on a crontab.
 #[derive(Clone, Copy)]
-enum Edited {
+enum EditOutcome {
     /// The job or variable was already there as requested.
     Present,
     /// The job or variable was already missing.
@@ -89,48 +91,53 @@ enum Edited {
 }
 
 /// A function that adds, updates or removes one job or variable in a parsed crontab.
-type Edit = fn(&Host, &mut Table, &Args) -> Result<Edited, ArgumentError>;
+type EditFn = fn(&Host, &mut Crontab, &Args) -> Result<EditOutcome, ArgumentError>;
 
 /// Checks a `cron` state by trying `edit` on an in-memory copy of the user's crontab.
 ///
 /// `noun` names the edited thing in the state's comment, such as "Cron" or "Cron env".
-fn look(host: &Host, args: &Args, noun: &str, edit: Edit) -> Looked {
+fn check(host: &Host, args: &Args, noun: &str, edit: EditFn) -> CheckResult {
     let user = user(args)?;
     let name = args.required_text("name")?.trim().to_owned();
 
     // An earlier state may still install cron or create the user, so assume an empty crontab for
     // now. Applying the change fails if either is still missing.
     let can_exist = host.has_tool("crontab") && host.uid(&user).is_some();
-    let mut table = if can_exist { Table::parse(&read(host, &user)?) } else { Table::default() };
+    let mut table =
+        if can_exist { Crontab::parse(&read_crontab(host, &user)?) } else { Crontab::default() };
     let (verb, suffix) = match edit(host, &mut table, args)? {
-        Edited::Present => return Found::as_wanted(format!("{noun} {name} already present")),
-        Edited::Absent => return Found::as_wanted(format!("{noun} {name} already absent")),
-        Edited::New => ("added", format!(" to {user}'s crontab")),
-        Edited::Updated => ("updated", String::new()),
-        Edited::Removed => ("removed", format!(" from {user}'s crontab")),
+        EditOutcome::Present => {
+            return CheckOutcome::in_sync(format!("{noun} {name} already present"));
+        }
+        EditOutcome::Absent => {
+            return CheckOutcome::in_sync(format!("{noun} {name} already absent"));
+        }
+        EditOutcome::New => ("added", format!(" to {user}'s crontab")),
+        EditOutcome::Updated => ("updated", String::new()),
+        EditOutcome::Removed => ("removed", format!(" from {user}'s crontab")),
     };
 
     let done = StateResult::new(format!("{noun} {name} {verb}{suffix}"), json!({user: name}));
     let args = args.clone();
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("{noun} {name} is set to be {verb}"), done.changes.clone()),
-        move |host| self::edit(host, &args, edit).map(|_| done),
+        move |host| self::edit_crontab(host, &args, edit).map(|_| done),
     )
 }
 
 /// Reads the user's crontab, applies `edit` to it, and installs it if it changed.
 ///
 /// Returns Salt's word for the outcome: "present", "absent", "new", "updated" or "removed".
-fn edit(host: &HostMut, args: &Args, edit: Edit) -> Outcomes {
+fn edit_crontab(host: &HostMut, args: &Args, edit: EditFn) -> FunctionResult {
     let user = user(args)?;
-    let text = read(host, &user)?;
-    let mut table = Table::parse(&text);
+    let text = read_crontab(host, &user)?;
+    let mut table = Crontab::parse(&text);
     let outcome = match edit(host, &mut table, args)? {
-        Edited::Present => return Ok(json!("present").into()),
-        Edited::Absent => return Ok(json!("absent").into()),
-        Edited::New => "new",
-        Edited::Updated => "updated",
-        Edited::Removed => "removed",
+        EditOutcome::Present => return Ok(json!("present").into()),
+        EditOutcome::Absent => return Ok(json!("absent").into()),
+        EditOutcome::New => "new",
+        EditOutcome::Updated => "updated",
+        EditOutcome::Removed => "removed",
     };
 
     // Invalid UTF-8 was replaced when the crontab was read, so writing it back would corrupt it.
@@ -144,7 +151,7 @@ fn edit(host: &HostMut, args: &Args, edit: Edit) -> Outcomes {
 
 /// Returns the validated `user` argument, which defaults to root.
 fn user(args: &Args) -> Result<String, ArgumentError> {
-    word("user", args.text("user")?.as_deref().unwrap_or("root"), NAME_SIGNS)
+    checked_word("user", args.text("user")?.as_deref().unwrap_or("root"), ACCOUNT_NAME_CHARS)
 }
 
 /// Builds a `crontab` command for the crontab of `user`.
@@ -161,7 +168,7 @@ fn crontab(host: &Host, user: &str) -> Program {
 }
 
 /// Returns the text of the crontab of `user`, or an empty string if the user has none.
-fn read(host: &Host, user: &str) -> Result<String, FunctionError> {
+fn read_crontab(host: &Host, user: &str) -> Result<String, FunctionError> {
     let output = host.query(&crontab(host, user).arg("-l"))?;
     if output.stderr.starts_with("no crontab for") {
         Ok(String::new())
@@ -174,41 +181,44 @@ fn read(host: &Host, user: &str) -> Result<String, FunctionError> {
 ///
 /// An execution function passes the command in `cmd`, and a state passes it in `name`. For a state,
 /// the command is also the default identifier.
-fn identity(args: &Args) -> Result<(String, Option<String>), ArgumentError> {
+fn command_and_identifier(args: &Args) -> Result<(String, Option<String>), ArgumentError> {
     let is_state = args.get("name").is_some();
-    let command =
-        line("the command", args.required_text(if is_state { "name" } else { "cmd" })?.trim())?;
-    let identifier = args.filled_line("identifier")?.map(|given| given.trim().into());
+    let command = checked_line(
+        "the command",
+        args.required_text(if is_state { "name" } else { "cmd" })?.trim(),
+    )?;
+    let identifier = args.non_empty_line("identifier")?.map(|given| given.trim().into());
 
     // An explicit `identifier: None` means no identifier, but `False` selects the default.
     let defaults_to_command = is_state
-        && args.get("identifier").map_or(!args.is_named("identifier"), |given| *given == false);
+        && args.get("identifier").map_or(!args.was_passed("identifier"), |given| *given == false);
     Ok((command.clone(), identifier.or(defaults_to_command.then_some(command))))
 }
 
 /// Adds the cron job that `args` describe to `table`, replacing the existing job with the same
 /// identifier or command.
-fn set_job(host: &Host, table: &mut Table, args: &Args) -> Result<Edited, ArgumentError> {
-    let (command, identifier) = identity(args)?;
+fn set_job(host: &Host, table: &mut Crontab, args: &Args) -> Result<EditOutcome, ArgumentError> {
+    let (command, identifier) = command_and_identifier(args)?;
     let old = table.position(&command, identifier.as_deref()).map(|index| table.jobs.remove(index));
-    let times = match args.filled_line("special")? {
+    let times = match args.non_empty_line("special")? {
         Some(special) => {
-            vec![format!("@{}", word("special", special.trim_start_matches('@'), "_")?)]
+            vec![format!("@{}", checked_word("special", special.trim_start_matches('@'), "_")?)]
         }
-        None => times(args, old.as_ref(), &format!("{} {command}", host.context.id))?,
+        None => time_fields(args, old.as_ref(), &format!("{} {command}", host.context.id))?,
     };
 
     // Without a `comment` argument, the job keeps its existing comment.
     let comment = match args.text("comment")? {
-        Some(text) => table::comment(&text),
+        Some(text) => table::normalize_comment(&text),
         None => old.as_ref().and_then(|old| old.comment.clone()),
     };
-    let job = Job { times, command, identifier, comment, disabled: args.flag("commented", false)? };
+    let job =
+        CronJob { times, command, identifier, comment, disabled: args.flag("commented", false)? };
 
     let edited = match old {
-        None => Edited::New,
-        Some(old) if old == job => Edited::Present,
-        Some(_) => Edited::Updated,
+        None => EditOutcome::New,
+        Some(old) if old == job => EditOutcome::Present,
+        Some(_) => EditOutcome::Updated,
     };
     table.jobs.push(job);
     Ok(edited)
@@ -218,7 +228,11 @@ fn set_job(host: &Host, table: &mut Table, args: &Args) -> Result<Edited, Argume
 ///
 /// A field given as `random` or `LOW:HIGH` keeps the number of the existing job `old` if that is in
 /// range. Otherwise, the number is derived from a hash of `seed` and the field's name.
-fn times(args: &Args, old: Option<&Job>, seed: &str) -> Result<Vec<String>, ArgumentError> {
+fn time_fields(
+    args: &Args,
+    old: Option<&CronJob>,
+    seed: &str,
+) -> Result<Vec<String>, ArgumentError> {
     let field = |(index, (name, full_range)): (usize, (&str, RangeInclusive<u8>))| {
         let text = args.text(name)?.unwrap_or("*".into()).trim().to_lowercase();
         let bounds = text
@@ -227,7 +241,7 @@ fn times(args: &Args, old: Option<&Job>, seed: &str) -> Result<Vec<String>, Argu
         let Some(range) =
             bounds.filter(|range| !range.is_empty()).or((text == "random").then_some(full_range))
         else {
-            return word(name, &text, "*,-/~");
+            return checked_word(name, &text, "*,-/~");
         };
 
         let existing = old
@@ -239,27 +253,29 @@ fn times(args: &Args, old: Option<&Job>, seed: &str) -> Result<Vec<String>, Argu
         Ok(existing.map_or(drawn, usize::from).to_string())
     };
 
-    FIELDS.into_iter().enumerate().map(field).collect()
+    TIME_FIELDS.into_iter().enumerate().map(field).collect()
 }
 
 /// Removes the cron jobs that match the identifier or command in `args`.
 ///
 /// Time fields that the caller passed by name must match too. As in Salt, the `cron.absent` state
 /// has only `special` as such a parameter.
-fn remove_job(_: &Host, table: &mut Table, args: &Args) -> Result<Edited, ArgumentError> {
-    let (command, identifier) = identity(args)?;
+fn remove_job(_: &Host, table: &mut Crontab, args: &Args) -> Result<EditOutcome, ArgumentError> {
+    let (command, identifier) = command_and_identifier(args)?;
 
     // `special` is compared with the first field, which is the only one of a job like `@daily`.
     let mut times = Vec::new();
-    for (index, name) in FIELDS.iter().map(|(name, _)| *name).enumerate().chain([(0, "special")]) {
-        if let Some(time) = args.filled_line(name)?
-            && args.is_named(name)
+    for (index, name) in
+        TIME_FIELDS.iter().map(|(name, _)| *name).enumerate().chain([(0, "special")])
+    {
+        if let Some(time) = args.non_empty_line(name)?
+            && args.was_passed(name)
         {
             times.push((index, time));
         }
     }
 
-    let should_remove = |job: &mut Job| {
+    let should_remove = |job: &mut CronJob| {
         let is_same_job = if job.identifier.is_some() {
             job.identifier == identifier
         } else {
@@ -269,15 +285,19 @@ fn remove_job(_: &Host, table: &mut Table, args: &Args) -> Result<Edited, Argume
     };
 
     Ok(if table.jobs.extract_if(.., should_remove).count() == 0 {
-        Edited::Absent
+        EditOutcome::Absent
     } else {
-        Edited::Removed
+        EditOutcome::Removed
     })
 }
 
 /// Sets the environment variable `name` to `value` in `table`, replacing all earlier assignments.
 /// An empty value is written as `""`.
-fn set_variable(host: &Host, table: &mut Table, args: &Args) -> Result<Edited, ArgumentError> {
+fn set_variable(
+    host: &Host,
+    table: &mut Crontab,
+    args: &Args,
+) -> Result<EditOutcome, ArgumentError> {
     let variable = (
         args.word("name", "_")?,
         args.line("value")?
@@ -286,33 +306,37 @@ fn set_variable(host: &Host, table: &mut Table, args: &Args) -> Result<Edited, A
     );
 
     if table.variables.iter().rfind(|(name, _)| *name == variable.0) == Some(&variable) {
-        return Ok(Edited::Present);
+        return Ok(EditOutcome::Present);
     }
 
-    let was_set = matches!(remove_variable(host, table, args)?, Edited::Removed);
+    let was_set = matches!(remove_variable(host, table, args)?, EditOutcome::Removed);
     table.variables.push(variable);
-    Ok(if was_set { Edited::Updated } else { Edited::New })
+    Ok(if was_set { EditOutcome::Updated } else { EditOutcome::New })
 }
 
 /// Removes every assignment of the environment variable `name` from `table`.
-fn remove_variable(_: &Host, table: &mut Table, args: &Args) -> Result<Edited, ArgumentError> {
+fn remove_variable(
+    _: &Host,
+    table: &mut Crontab,
+    args: &Args,
+) -> Result<EditOutcome, ArgumentError> {
     let name = args.word("name", "_")?;
     let removed = table.variables.extract_if(.., |(known, _)| *known == name).count();
-    Ok(if removed == 0 { Edited::Absent } else { Edited::Removed })
+    Ok(if removed == 0 { EditOutcome::Absent } else { EditOutcome::Removed })
 }
 
 /// Implements `cron.list_tab`, which returns a user's crontab in Salt's structure: unmanaged lines
 /// (`pre`), jobs (`crons`), `@` jobs (`special`) and variables (`env`).
-fn list_tab(host: &Host, args: &Args) -> Outcomes {
-    let table = Table::parse(&read(host, &user(args)?)?);
-    let describe = |job: &Job| {
+fn list_tab(host: &Host, args: &Args) -> FunctionResult {
+    let table = Crontab::parse(&read_crontab(host, &user(args)?)?);
+    let describe = |job: &CronJob| {
         let mut described = json!({
             "cmd": job.command,
             "identifier": job.identifier,
             "comment": job.comment,
             "commented": job.disabled
         });
-        for ((name, _), time) in FIELDS.into_iter().zip(&job.times) {
+        for ((name, _), time) in TIME_FIELDS.into_iter().zip(&job.times) {
             described[if job.is_special() { "spec" } else { name }] = json!(time);
         }
         described
@@ -323,6 +347,6 @@ fn list_tab(host: &Host, args: &Args) -> Outcomes {
     };
     let variables: Value =
         table.variables.iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
-    Ok(json!({"pre": table.own, "crons": jobs(false), "special": jobs(true), "env": variables})
+    Ok(json!({"pre": table.unmanaged_lines, "crons": jobs(false), "special": jobs(true), "env": variables})
         .into())
 }

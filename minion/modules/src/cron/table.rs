@@ -8,11 +8,11 @@
 //!
 //! Parsing and printing a crontab loses no lines, except for empty lines below the marker.
 
-use crate::words::file_of;
+use crate::words::join_lines;
 use std::fmt;
 
 /// The line that separates the user's own lines from the managed ones.
-const MARK: &str = "# Lines below here are managed by Salt, do not edit";
+const MANAGED_MARKER: &str = "# Lines below here are managed by Salt, do not edit";
 /// The prefix of a job's identifier in the comment above the job.
 const IDENTIFIER: &str = "SALT_CRON_IDENTIFIER:";
 /// The prefix of a job that is commented out.
@@ -20,19 +20,19 @@ const DISABLED: &str = "#DISABLED#";
 
 /// A parsed crontab.
 #[derive(Debug, Default)]
-pub(super) struct Table {
+pub(super) struct Crontab {
     /// The lines above the marker, which are preserved unchanged.
-    pub(super) own: Vec<String>,
+    pub(super) unmanaged_lines: Vec<String>,
     /// The managed environment variables, as names and values.
     pub(super) variables: Vec<(String, String)>,
-    pub(super) jobs: Vec<Job>,
+    pub(super) jobs: Vec<CronJob>,
     /// The lines below the marker that belong to no job or variable. They are printed last.
-    strays: Vec<String>,
+    other_lines: Vec<String>,
 }
 
 /// A managed job in a crontab.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Job {
+pub(super) struct CronJob {
     /// The schedule: five time fields, or a single keyword such as `@daily`.
     pub(super) times: Vec<String>,
     pub(super) command: String,
@@ -43,16 +43,19 @@ pub(super) struct Job {
     pub(super) disabled: bool,
 }
 
-impl Table {
+impl Crontab {
     /// Parses the text of a crontab. Comment lines below the marker belong to the job that follows
     /// them.
     pub(super) fn parse(text: &str) -> Self {
         let mut lines = text.lines();
-        let own = lines.by_ref().take_while(|line| *line != MARK).map(Into::into).collect();
-        let mut table = Self { own, ..Self::default() };
+        let own =
+            lines.by_ref().take_while(|line| *line != MANAGED_MARKER).map(Into::into).collect();
+        let mut table = Self { unmanaged_lines: own, ..Self::default() };
         let mut comments = Vec::new();
-        for line in lines.map(str::trim_start).filter(|line| !line.is_empty() && *line != MARK) {
-            if let Some(job) = Job::parse(line, &comments) {
+        for line in
+            lines.map(str::trim_start).filter(|line| !line.is_empty() && *line != MANAGED_MARKER)
+        {
+            if let Some(job) = CronJob::parse(line, &comments) {
                 table.jobs.push(job);
                 comments.clear();
             } else if line.starts_with('#') {
@@ -60,11 +63,11 @@ impl Table {
             } else if let Some((name, value)) = line.split_once('=') {
                 table.variables.push((name.trim().into(), value.trim().into()));
             } else {
-                table.strays.push(line.into());
+                table.other_lines.push(line.into());
             }
         }
 
-        table.strays.extend(comments.into_iter().map(Into::into));
+        table.other_lines.extend(comments.into_iter().map(Into::into));
         table
     }
 
@@ -83,22 +86,22 @@ impl Table {
     /// Returns the crontab as the text to install.
     pub(super) fn text(&self) -> String {
         let variables = self.variables.iter().map(|(name, value)| format!("{name}={value}"));
-        let (special, timed): (Vec<&Job>, Vec<&Job>) =
+        let (special, timed): (Vec<&CronJob>, Vec<&CronJob>) =
             self.jobs.iter().partition(|job| job.is_special());
-        let jobs = timed.into_iter().chain(special).map(Job::to_string);
-        file_of(
-            self.own
+        let jobs = timed.into_iter().chain(special).map(CronJob::to_string);
+        join_lines(
+            self.unmanaged_lines
                 .iter()
                 .cloned()
-                .chain([MARK.into()])
+                .chain([MANAGED_MARKER.into()])
                 .chain(variables)
                 .chain(jobs)
-                .chain(self.strays.clone()),
+                .chain(self.other_lines.clone()),
         )
     }
 }
 
-impl Job {
+impl CronJob {
     /// Returns whether the job's schedule is a keyword such as `@daily`.
     pub(super) fn is_special(&self) -> bool {
         self.times.len() == 1
@@ -130,13 +133,13 @@ impl Job {
             times,
             command: rest.trim_end().into(),
             identifier: (!identifier.is_empty()).then(|| identifier.trim().into()),
-            comment: comment(&format!("{before}{after}")),
+            comment: normalize_comment(&format!("{before}{after}")),
             disabled: line.starts_with(DISABLED),
         })
     }
 }
 
-impl fmt::Display for Job {
+impl fmt::Display for CronJob {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let comment = self.comment.iter().map(|comment| comment.replace('\n', "\n# "));
         let head: Vec<String> = comment
@@ -158,7 +161,7 @@ impl fmt::Display for Job {
 
 /// Normalizes a job's comment to the form that it has when it is read back from a crontab: without
 /// `#` prefixes and surrounding whitespace. Returns `None` if nothing is left.
-pub(super) fn comment(text: &str) -> Option<String> {
-    let text = file_of(text.lines().map(|line| line.trim_start_matches(['#', ' ']).trim_end()));
+pub(super) fn normalize_comment(text: &str) -> Option<String> {
+    let text = join_lines(text.lines().map(|line| line.trim_start_matches(['#', ' ']).trim_end()));
     Some(text.trim().to_owned()).filter(|text| !text.is_empty())
 }

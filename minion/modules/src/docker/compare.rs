@@ -26,7 +26,7 @@ const FILLED_BY_DAEMON: [&str; 9] = [
 ///
 /// `body` is the request that would create the container, and `image` is the inspected image, from
 /// which the container inherits defaults.
-pub(super) fn expected(body: &Value, image: &Value) -> Value {
+pub(super) fn expected_config(body: &Value, image: &Value) -> Value {
     let mut config = body.clone();
     for (field, inherited) in image["Config"].as_object().into_iter().flatten() {
         match field.as_str() {
@@ -77,7 +77,8 @@ pub(super) fn differences(actual: &Value, expected: &Value) -> Value {
         .map(|field| ("HostConfig", field));
 
     for (section, field) in CONFIG.iter().map(|setting| ("Config", setting.1)).chain(host_fields) {
-        let [old, new] = [actual, expected].map(|container| plain(container, section, field));
+        let [old, new] =
+            [actual, expected].map(|container| canonical_field(container, section, field));
         let is_in_sync =
             if FILLED_BY_DAEMON.contains(&field) { includes(&old, &new) } else { old == new };
         if !is_in_sync {
@@ -91,14 +92,14 @@ pub(super) fn differences(actual: &Value, expected: &Value) -> Value {
 
 /// Returns a field of an inspected container in a canonical form, so that equivalent settings
 /// compare equal no matter which Docker client created the container.
-fn plain(container: &Value, section: &str, field: &str) -> Value {
+fn canonical_field(container: &Value, section: &str, field: &str) -> Value {
     let value = &container[section][field];
     let host_config = &container["HostConfig"];
 
     let texts = || items(value).into_iter().map(|item| python::text(&item));
     let entries = || value.as_object().into_iter().flatten();
     let basename = |path: &str| path.rsplit('/').next().unwrap_or_default().to_owned();
-    essence(&match field {
+    normalize_json(&match field {
         // Order matters in these lists, so they must not be sorted.
         "Cmd" | "Entrypoint" | "Dns" | "DnsSearch" if python::is_true(value) => {
             return value.clone();
@@ -143,14 +144,14 @@ fn plain(container: &Value, section: &str, field: &str) -> Value {
 
 /// Returns a copy of `value` for comparison, with lists and keys sorted. Empty, zero and false
 /// values become `null`, and are dropped from objects.
-pub(super) fn essence(value: &Value) -> Value {
+pub(super) fn normalize_json(value: &Value) -> Value {
     let mut normalized = if let Some(list) = value.as_array() {
-        let mut list: Vec<Value> = list.iter().map(essence).collect();
+        let mut list: Vec<Value> = list.iter().map(normalize_json).collect();
         list.sort_by_cached_key(Value::to_string);
         list.into()
     } else if let Some(map) = value.as_object() {
         map.iter()
-            .map(|(key, value)| (key, essence(value)))
+            .map(|(key, value)| (key, normalize_json(value)))
             .filter(|(_, value)| !value.is_null())
             .collect()
     } else {

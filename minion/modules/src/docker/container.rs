@@ -4,22 +4,24 @@
 //! its networks. The replacement has a temporary name until then, and the next run deletes any
 //! leftover with that name. The volumes of an existing container are never removed.
 
-use super::daemon::{self, Daemon, id};
+use super::daemon::{self, DockerDaemon, id};
 use super::endpoints::Endpoints;
 use super::{compare, settings};
-use saltern_host::{Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, StateResult};
+use saltern_host::{
+    Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, StateResult,
+};
 use serde_json::{Value, json};
 
 /// The container that a `docker_container.running` state describes.
-struct Wanted {
-    daemon: Daemon,
+struct DesiredContainer {
+    daemon: DockerDaemon,
     name: String,
     image: String,
     /// The body of the API request that creates the container.
     body: Value,
     endpoints: Endpoints,
     /// Whether the container must be running (the `start` argument).
-    starts: bool,
+    should_run: bool,
     /// The number of seconds that the container gets to stop before it is killed. `None` uses the
     /// daemon's default.
     shutdown_timeout_s: Option<u32>,
@@ -29,8 +31,8 @@ struct Wanted {
 ///
 /// A different image or different settings require a new container. Networks and the running status
 /// are changed on the existing container.
-pub(super) fn running(host: &Host, args: &Args) -> Looked {
-    let desired = Wanted::read(host, args)?;
+pub(super) fn running(host: &Host, args: &Args) -> CheckResult {
+    let desired = DesiredContainer::read(host, args)?;
     desired.check_bind_sources(host)?;
     let old = desired.daemon.container(host, &desired.name)?;
     let image = desired.daemon.image(host, &desired.image)?;
@@ -48,7 +50,7 @@ pub(super) fn running(host: &Host, args: &Args) -> Looked {
 
     // Compare the settings, networks and status of an existing container.
     if let Some((old, image)) = old.as_ref().zip(image.as_ref()) {
-        let settings = compare::differences(old, &compare::expected(&desired.body, image));
+        let settings = compare::differences(old, &compare::expected_config(&desired.body, image));
         if settings != json!({}) {
             needs_replacement = true;
             changes["container"] = settings;
@@ -57,23 +59,25 @@ pub(super) fn running(host: &Host, args: &Args) -> Looked {
         for (network, change) in desired.endpoints.differences(old) {
             changes["networks"][network] = change;
         }
-        if desired.starts && status(old) != "running" {
+        if desired.should_run && status(old) != "running" {
             changes["state"] = json!({"old": status(old), "new": "running"});
         }
     }
 
     let subject = format!("Container '{}'", desired.name);
     if changes == json!({}) {
-        return Found::as_wanted(format!("{subject} is already configured as specified"));
+        return CheckOutcome::in_sync(format!("{subject} is already configured as specified"));
     }
 
     match old {
         Some(old) if !needs_replacement => {
-            Found::to_be(&subject, "updated", changes, move |host| desired.keep(host, &old))
+            CheckOutcome::known_change(&subject, "updated", changes, move |host| {
+                desired.update_in_place(host, &old)
+            })
         }
         _ => {
             let verb = if old.is_some() { "replaced" } else { "created" };
-            Found::differs(
+            CheckOutcome::needs_change(
                 StateResult::new(format!("{subject} is set to be {verb}"), changes.clone()),
                 move |host| {
                     if image.is_none() {
@@ -95,14 +99,14 @@ pub(super) fn running(host: &Host, args: &Args) -> Looked {
 ///
 /// By default, the container is replaced. If `watch_action` names a signal, that signal is sent to
 /// the container instead.
-pub(super) fn watched(host: &Host, args: &Args) -> Looked {
-    let signal = args.clone().or("watch_action", "force").word("watch_action", "")?;
+pub(super) fn on_watch(host: &Host, args: &Args) -> CheckResult {
+    let signal = args.clone().with_default("watch_action", "force").word("watch_action", "")?;
     if signal == "force" {
         return running(host, &args.clone().with("force", true));
     }
 
-    let Wanted { daemon, name, .. } = Wanted::read(host, args)?;
-    Found::to_be(
+    let DesiredContainer { daemon, name, .. } = DesiredContainer::read(host, args)?;
+    CheckOutcome::known_change(
         &format!("Container '{name}'"),
         &format!("sent {signal}"),
         json!({"signal": signal}),
@@ -114,15 +118,15 @@ pub(super) fn watched(host: &Host, args: &Args) -> Looked {
     )
 }
 
-impl Wanted {
+impl DesiredContainer {
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         Ok(Self {
-            daemon: Daemon::new(host, args)?,
-            name: daemon::name(&args.required_text("name")?)?,
-            image: daemon::reference(&args.required_text("image")?)?,
-            body: settings::container(args)?,
+            daemon: DockerDaemon::new(host, args)?,
+            name: daemon::validate_name(&args.required_text("name")?)?,
+            image: daemon::image_reference(&args.required_text("image")?)?,
+            body: settings::create_request_body(args)?,
             endpoints: Endpoints::read(args)?,
-            starts: args.flag("start", true)?,
+            should_run: args.flag("start", true)?,
             shutdown_timeout_s: args.integer("shutdown_timeout")?,
         })
     }
@@ -147,10 +151,10 @@ impl Wanted {
     }
 
     /// Updates the networks of an existing container, and starts it if it should be running.
-    fn keep(&self, host: &HostMut, container: &Value) -> Result<(), FunctionError> {
+    fn update_in_place(&self, host: &HostMut, container: &Value) -> Result<(), FunctionError> {
         self.check_networks(host)?;
         self.endpoints.apply(host, &self.daemon, container)?;
-        if self.starts { self.start(host, container) } else { Ok(()) }
+        if self.should_run { self.start(host, container) } else { Ok(()) }
     }
 
     /// Creates the desired container, replaces the container `old` with it if there is one, and
@@ -165,13 +169,13 @@ impl Wanted {
         mut report: StateResult,
     ) -> Result<StateResult, FunctionError> {
         let daemon = &self.daemon;
-        let new = self.create_successor(host)?;
+        let new = self.create_replacement(host)?;
         if let Some(old) = old {
             // The daemon silently drops settings that the kernel does not support. If only such
             // settings differ, keep the old container, or it would be replaced on every run.
-            if is_in_vain(&report.changes, old, &new) {
+            if is_pointless_replacement(&report.changes, old, &new) {
                 daemon.delete(host, &format!("/containers/{}?v=true", id(&new)))?;
-                self.keep(host, old)?;
+                self.update_in_place(host, old)?;
                 let settings = report
                     .changes
                     .as_object_mut()
@@ -199,7 +203,7 @@ impl Wanted {
 
         // As in Salt, a container is started once when it is first created, even with
         // `start: False`.
-        let should_start = self.starts || old.is_none();
+        let should_start = self.should_run || old.is_none();
         if should_start && let Err(failure) = self.start(host, &new) {
             let comment = format!("{}. {failure}", report.comment);
             return Ok(StateResult { comment, ..report }.failed());
@@ -209,7 +213,7 @@ impl Wanted {
 
     /// Creates the new container under a temporary name, connects its networks, and returns its
     /// inspected data. A leftover from an interrupted run is deleted first.
-    fn create_successor(&self, host: &HostMut) -> Result<Value, FunctionError> {
+    fn create_replacement(&self, host: &HostMut) -> Result<Value, FunctionError> {
         let daemon = &self.daemon;
         let name = format!("{}.saltern-new", self.name);
         self.check_networks(host)?;
@@ -238,7 +242,7 @@ impl Wanted {
         let action = if status(container) == "paused" { "unpause" } else { "start" };
         self.daemon.post(host, &format!("/containers/{}/{action}", id(container)), &Value::Null)?;
 
-        if self.starts
+        if self.should_run
             && self.daemon.container(host, &self.name)?.is_none_or(|now| status(&now) != "running")
         {
             return Err(FunctionError::Failed(format!(
@@ -254,7 +258,7 @@ impl Wanted {
 ///
 /// This is the case if the image is the same, the update is not forced, and the two containers
 /// agree on every setting listed in `changes`.
-fn is_in_vain(changes: &Value, old: &Value, new: &Value) -> bool {
+fn is_pointless_replacement(changes: &Value, old: &Value, new: &Value) -> bool {
     let actual_differences = compare::differences(old, new);
     let is_same = |(section, fields): (&String, &Value)| {
         fields
@@ -270,17 +274,19 @@ fn is_in_vain(changes: &Value, old: &Value, new: &Value) -> bool {
 
 /// Checks the `docker_container.stopped` state for the container `name`, or for all of
 /// `containers`.
-pub(super) fn stopped(host: &Host, args: &Args) -> Looked {
-    let daemon = Daemon::new(host, args)?;
+pub(super) fn stopped(host: &Host, args: &Args) -> CheckResult {
+    let daemon = DockerDaemon::new(host, args)?;
     let timeout_s = args.integer("shutdown_timeout")?;
 
     let names = args.texts(if args.get("containers").is_some() { "containers" } else { "name" })?;
     let mut changes = json!({});
     let mut running = Vec::new();
     for name in &names {
-        match daemon.container(host, &daemon::name(name)?)? {
+        match daemon.container(host, &daemon::validate_name(name)?)? {
             None if args.flag("error_on_absent", true)? => {
-                return Found::lacking(format!("Container '{name}' does not exist"));
+                return CheckOutcome::missing_prerequisite(format!(
+                    "Container '{name}' does not exist"
+                ));
             }
             Some(container)
                 if status(&container) == "paused" && !args.flag("unpause", false)? =>
@@ -299,29 +305,29 @@ pub(super) fn stopped(host: &Host, args: &Args) -> Looked {
 
     let subject = format!("Container '{}'", names.join("', '"));
     if running.is_empty() {
-        return Found::as_wanted(format!("{subject} is not running"));
+        return CheckOutcome::in_sync(format!("{subject} is not running"));
     }
 
-    Found::to_be(&subject, "stopped", changes, move |host| {
+    CheckOutcome::known_change(&subject, "stopped", changes, move |host| {
         running.iter().try_for_each(|container| stop(host, &daemon, container, timeout_s))
     })
 }
 
 /// Checks the `docker_container.absent` state. A container that is not stopped is removed only with
 /// `force`.
-pub(super) fn absent(host: &Host, args: &Args) -> Looked {
-    let daemon = Daemon::new(host, args)?;
-    let name = daemon::name(&args.required_text("name")?)?;
+pub(super) fn absent(host: &Host, args: &Args) -> CheckResult {
+    let daemon = DockerDaemon::new(host, args)?;
+    let name = daemon::validate_name(&args.required_text("name")?)?;
     let Some(container) = daemon.container(host, &name)? else {
-        return Found::as_wanted(format!("Container '{name}' does not exist"));
+        return CheckOutcome::in_sync(format!("Container '{name}' does not exist"));
     };
     if status(&container) != "stopped" && !args.flag("force", false)? {
-        return Found::lacking(format!(
+        return CheckOutcome::missing_prerequisite(format!(
             "Container '{name}' has to be stopped first, or removed with force"
         ));
     }
 
-    Found::to_be(
+    CheckOutcome::known_change(
         &format!("Container '{name}'"),
         "removed",
         json!({"removed": [id(&container)]}),
@@ -340,7 +346,7 @@ fn status(container: &Value) -> &str {
 
 fn stop(
     host: &HostMut,
-    daemon: &Daemon,
+    daemon: &DockerDaemon,
     container: &Value,
     timeout_s: Option<u32>,
 ) -> Result<(), FunctionError> {
@@ -349,7 +355,7 @@ fn stop(
 }
 
 /// Removes a container, even if it is running. Its volumes are kept.
-fn remove(host: &HostMut, daemon: &Daemon, container: &Value) -> Result<(), FunctionError> {
+fn remove(host: &HostMut, daemon: &DockerDaemon, container: &Value) -> Result<(), FunctionError> {
     let path = format!("/containers/{}", id(container));
     match daemon.delete(host, &format!("{path}?force=true")) {
         // With `auto_remove`, the daemon is already removing the container. Wait for that, and

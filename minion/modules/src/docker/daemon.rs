@@ -4,7 +4,7 @@
 //! therefore passed on stdin and never appear on a command line.
 
 use saltern_host::host::cannot;
-use saltern_host::words::word;
+use saltern_host::words::checked_word;
 use saltern_host::{Args, ArgumentError, FunctionError, Host, HostMut, Program, python};
 use serde_json::Value;
 use std::time::Duration;
@@ -18,12 +18,12 @@ const CURL: &str = r"curl --disable --silent --show-error --globoff --noproxy * 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A client for one Docker daemon.
-pub(super) struct Daemon {
+pub(super) struct DockerDaemon {
     socket: String,
     timeout: Duration,
 }
 
-impl Daemon {
+impl DockerDaemon {
     /// Creates a client for the socket in the `docker.url` setting, or for Docker's default socket.
     ///
     /// Fails if the URL does not begin with `unix://`, or if `client_timeout` is malformed.
@@ -80,7 +80,7 @@ impl Daemon {
     /// Fails if the daemon is unreachable or returns any other error.
     pub(super) fn get(&self, host: &Host, path: &str) -> Result<Option<Value>, FunctionError> {
         let (status, body) = self.request(host, "GET", path, &Value::Null)?;
-        (status != 404).then(|| checked(status, body)).transpose()
+        (status != 404).then(|| check_status(status, body)).transpose()
     }
 
     /// Sends a POST request and returns the response body. A `null` body is not sent.
@@ -92,7 +92,7 @@ impl Daemon {
         path: &str,
         body: &Value,
     ) -> Result<Value, FunctionError> {
-        self.request(host, "POST", path, body).and_then(|(status, body)| checked(status, body))
+        self.request(host, "POST", path, body).and_then(|(status, body)| check_status(status, body))
     }
 
     /// Sends a DELETE request. An object that does not exist counts as deleted.
@@ -100,7 +100,7 @@ impl Daemon {
     /// Fails if the daemon is unreachable or returns any other error.
     pub(super) fn delete(&self, host: &HostMut, path: &str) -> Result<(), FunctionError> {
         let (status, body) = self.request(host, "DELETE", path, &Value::Null)?;
-        if status == 404 { Ok(()) } else { checked(status, body).map(drop) }
+        if status == 404 { Ok(()) } else { check_status(status, body).map(drop) }
     }
 
     /// Builds a `docker` command for this daemon.
@@ -149,7 +149,7 @@ impl Daemon {
 
 /// Returns `body` if the HTTP status is 2xx or 304 (nothing to change), and otherwise fails with
 /// the daemon's message.
-fn checked(status: u16, body: Value) -> Result<Value, FunctionError> {
+fn check_status(status: u16, body: Value) -> Result<Value, FunctionError> {
     if matches!(status, 200..300 | 304) {
         return Ok(body);
     }
@@ -177,16 +177,16 @@ pub(super) fn id(object: &Value) -> &str {
 /// Validates the name of a container or network, so that it is safe to use in a URL.
 ///
 /// Fails if the name has characters that Docker does not allow.
-pub(super) fn name(given: &str) -> Result<String, ArgumentError> {
-    word("a name in Docker", given, if given.starts_with('.') { "_-" } else { "._-" })
+pub(super) fn validate_name(given: &str) -> Result<String, ArgumentError> {
+    checked_word("a name in Docker", given, if given.starts_with('.') { "_-" } else { "._-" })
 }
 
 /// Validates an image reference or id, so that it is safe to use in a URL. Appends `:latest` to a
 /// name that has no tag or digest.
 ///
 /// Fails if the reference is malformed.
-pub(super) fn reference(given: &str) -> Result<String, ArgumentError> {
-    let reference = word("an image", given, "._-/:@")?;
+pub(super) fn image_reference(given: &str) -> Result<String, ArgumentError> {
+    let reference = checked_word("an image", given, "._-/:@")?;
     if reference.split('/').any(|part| part.is_empty() || part.starts_with('.')) {
         return Err(ArgumentError(format!(
             "{given} is no reference to an image, as library/debian:12 is"

@@ -1,15 +1,15 @@
 //! The `networks` argument of `docker_container.running`. It lists the networks that a container is
 //! connected to. Docker calls each connection, with its aliases and addresses, an endpoint.
 
-use super::compare::essence;
-use super::daemon::{self, Daemon, SHORT_ID_LEN, id};
-use super::settings::{Setting, fields};
+use super::compare::normalize_json;
+use super::daemon::{self, DockerDaemon, SHORT_ID_LEN, id};
+use super::settings::{Setting, api_fields};
 use super::values::{PAIRS, TEXT, TEXTS, items};
 use saltern_host::{Args, ArgumentError, FunctionError, HostMut, parameters, python};
 use serde_json::{Map, Value, json};
 
 /// The endpoint settings other than addresses.
-const NAMES: &[Setting] = &[
+const ENDPOINT_SETTINGS: &[Setting] = &[
     ("aliases", "Aliases", TEXTS),
     ("links", "Links", TEXTS),
     ("driver_opt", "DriverOpts", PAIRS),
@@ -50,9 +50,9 @@ impl Endpoints {
                 &[],
                 &Args::default().with(&network, given).mapping(&network)?,
             )?;
-            let mut endpoint = fields(&given, NAMES)?;
-            endpoint["IPAMConfig"] = fields(&given, ADDRESSES)?;
-            endpoints.insert(daemon::name(&network)?, tidy(&endpoint));
+            let mut endpoint = api_fields(&given, ENDPOINT_SETTINGS)?;
+            endpoint["IPAMConfig"] = api_fields(&given, ADDRESSES)?;
+            endpoints.insert(daemon::validate_name(&network)?, normalize_endpoint(&endpoint));
         }
 
         Ok(Self(Some(endpoints)))
@@ -75,7 +75,7 @@ impl Endpoints {
         let change = |network: &String| {
             let old = endpoint(container, network);
             let new = desired.get(network);
-            let comparable = |endpoint: &Value| without_own_names(container, endpoint);
+            let comparable = |endpoint: &Value| without_automatic_aliases(container, endpoint);
             (old.as_ref().map(comparable) != new.map(comparable))
                 .then(|| (network.clone(), json!({"old": old, "new": new})))
         };
@@ -88,7 +88,7 @@ impl Endpoints {
     pub(super) fn apply(
         &self,
         host: &HostMut,
-        daemon: &Daemon,
+        daemon: &DockerDaemon,
         container: &Value,
     ) -> Result<(), FunctionError> {
         for (network, change) in self.differences(container) {
@@ -107,7 +107,7 @@ impl Endpoints {
 /// connected.
 pub(super) fn endpoint(container: &Value, network: &str) -> Option<Value> {
     let settings = container["NetworkSettings"]["Networks"].get(network)?;
-    Some(tidy(
+    Some(normalize_endpoint(
         &["Aliases", "Links", "DriverOpts", "IPAMConfig"]
             .into_iter()
             .map(|field| (field, settings[field].clone()))
@@ -120,7 +120,7 @@ pub(super) fn endpoint(container: &Value, network: &str) -> Option<Value> {
 /// Fails if the request to the daemon fails.
 pub(super) fn connect(
     host: &HostMut,
-    daemon: &Daemon,
+    daemon: &DockerDaemon,
     network: &str,
     container: &Value,
     endpoint: &Value,
@@ -134,7 +134,7 @@ pub(super) fn connect(
 /// Fails if the request to the daemon fails.
 pub(super) fn disconnect(
     host: &HostMut,
-    daemon: &Daemon,
+    daemon: &DockerDaemon,
     network: &str,
     container: &Value,
 ) -> Result<(), FunctionError> {
@@ -149,7 +149,7 @@ pub(super) fn disconnect(
 
 /// Returns `endpoint` without the aliases that the daemon adds by itself: the container's short id
 /// and its host name.
-fn without_own_names(container: &Value, endpoint: &Value) -> Value {
+fn without_automatic_aliases(container: &Value, endpoint: &Value) -> Value {
     let automatic =
         [json!(id(container).get(..SHORT_ID_LEN)), container["Config"]["Hostname"].clone()];
     let mut stripped = endpoint.clone();
@@ -157,11 +157,11 @@ fn without_own_names(container: &Value, endpoint: &Value) -> Value {
         .into_iter()
         .filter(|alias| !automatic.contains(alias))
         .collect();
-    tidy(&stripped)
+    normalize_endpoint(&stripped)
 }
 
 /// Normalizes endpoint settings for comparison. An endpoint without settings becomes `{}`, because
 /// `null` means not connected.
-fn tidy(endpoint: &Value) -> Value {
-    Some(essence(endpoint)).filter(Value::is_object).unwrap_or(json!({}))
+fn normalize_endpoint(endpoint: &Value) -> Value {
+    Some(normalize_json(endpoint)).filter(Value::is_object).unwrap_or(json!({}))
 }

@@ -1,32 +1,33 @@
 //! The `docker_image.*` states. An image counts as changed if its name now refers to a different
 //! id.
 
-use super::daemon::{self, Daemon, id};
+use super::daemon::{self, DockerDaemon, id};
 use saltern_host::{
-    Access, Args, Found, FunctionError, Host, HostMut, Looked, Program, StateResult, parameters,
+    Access, Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program, StateResult,
+    parameters,
 };
 use serde_json::json;
 use std::path::Path;
 
 /// Checks the `docker_image.present` state. A missing image is pulled, built or loaded from an
 /// archive. With `force`, that is done even if the image exists.
-pub(super) fn present(host: &Host, args: &Args) -> Looked {
-    let daemon = Daemon::new(host, args)?;
+pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
+    let daemon = DockerDaemon::new(host, args)?;
     let name = args.required_text("name")?;
-    let reference = daemon::reference(
-        &args.filled_text("tag")?.map_or(name.clone(), |tag| format!("{name}:{tag}")),
+    let reference = daemon::image_reference(
+        &args.non_empty_text("tag")?.map_or(name.clone(), |tag| format!("{name}:{tag}")),
     )?;
 
     // Choose how to get the image. Loading needs several commands, so it has no single program.
     let (verb, program) = match args.at_most_one(&["build", "load"])? {
-        Some("build") => ("built", Some(build(daemon.client(host), args, &reference)?)),
+        Some("build") => ("built", Some(build_command(daemon.client(host), args, &reference)?)),
         Some(_) => ("loaded", None),
         None => ("pulled", Some(daemon.client(host).args(["pull", &reference]))),
     };
 
     let old = daemon.image(host, &reference)?.map(|image| id(&image).to_owned());
     if old.is_some() && !args.flag("force", false)? {
-        return Found::as_wanted(format!("Image {reference} already present"));
+        return CheckOutcome::in_sync(format!("Image {reference} already present"));
     }
 
     let predicted = StateResult::new(
@@ -48,12 +49,16 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     };
 
     // For an existing image, only fetching it again shows whether its id changes.
-    if is_new { Found::differs(predicted, apply) } else { Found::unknown(predicted, apply) }
+    if is_new {
+        CheckOutcome::needs_change(predicted, apply)
+    } else {
+        CheckOutcome::may_change(predicted, apply)
+    }
 }
 
 /// Extends the command `docker` to build the directory in the `build` argument and to tag the
 /// result as `reference`.
-fn build(docker: Program, args: &Args, reference: &str) -> Result<Program, FunctionError> {
+fn build_command(docker: Program, args: &Args, reference: &str) -> Result<Program, FunctionError> {
     let options = Args::bind(
         parameters!("cache=True, rm=True, buildargs=None"),
         &[],
@@ -64,7 +69,7 @@ fn build(docker: Program, args: &Args, reference: &str) -> Result<Program, Funct
     let mut program = docker
         .args(["build", "--tag", reference])
         .args(
-            args.filled_line("dockerfile")?
+            args.non_empty_line("dockerfile")?
                 .map(|file| format!("--file={}", Path::new(&dir).join(file).display())),
         )
         .args((!options.flag("cache", true)?).then_some("--no-cache"))
@@ -75,7 +80,7 @@ fn build(docker: Program, args: &Args, reference: &str) -> Result<Program, Funct
         program = program.arg(format!("--build-arg={name}")).env(name, value);
     }
 
-    let dockerfile = args.filled_line("dockerfile")?.map(|file| Path::new(&dir).join(file));
+    let dockerfile = args.non_empty_line("dockerfile")?.map(|file| Path::new(&dir).join(file));
     Ok(program.uses(dockerfile, Access::ByName).arg("--").path_arg("", &dir, Access::ByName))
 }
 
@@ -85,7 +90,7 @@ fn build(docker: Program, args: &Args, reference: &str) -> Result<Program, Funct
 /// Fails if the archive has no image of that name and does not hold exactly one image.
 fn load(
     host: &HostMut,
-    daemon: &Daemon,
+    daemon: &DockerDaemon,
     args: &Args,
     reference: &str,
 ) -> Result<(), FunctionError> {
@@ -112,23 +117,23 @@ fn load(
 }
 
 /// Checks the `docker_image.absent` state for the image `name`, or for all of `images`.
-pub(super) fn absent(host: &Host, args: &Args) -> Looked {
-    let daemon = Daemon::new(host, args)?;
+pub(super) fn absent(host: &Host, args: &Args) -> CheckResult {
+    let daemon = DockerDaemon::new(host, args)?;
     let force = args.flag("force", false)?;
     let names = args.texts(if args.get("images").is_some() { "images" } else { "name" })?;
     let mut existing = Vec::new();
     for name in &names {
-        let reference = daemon::reference(name)?;
+        let reference = daemon::image_reference(name)?;
         if daemon.image(host, &reference)?.is_some() {
             existing.push(reference);
         }
     }
 
     if existing.is_empty() {
-        return Found::as_wanted(format!("Image {} is not present", names.join(", ")));
+        return CheckOutcome::in_sync(format!("Image {} is not present", names.join(", ")));
     }
 
-    Found::to_be(
+    CheckOutcome::known_change(
         &format!("Image {}", existing.join(", ")),
         "removed",
         json!({"Tags": existing}),

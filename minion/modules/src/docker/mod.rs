@@ -15,10 +15,10 @@ mod settings;
 mod values;
 
 use crate::server_state;
-use saltern_host::{Found, State, parameters};
+use saltern_host::{CheckOutcome, StateFunction, parameters};
 
 /// The Docker states.
-pub const STATES: &[State] = &[
+pub const STATES: &[StateFunction] = &[
     server_state!(
         "docker_container.absent",
         "There is no such container.",
@@ -31,7 +31,7 @@ pub const STATES: &[State] = &[
         &settings::PARAMETERS,
         container::running,
     )
-    .on_watch(|host, args| Found::or_lacking(container::watched(host, args))),
+    .on_watch(|host, args| CheckOutcome::or_missing_prerequisite(container::on_watch(host, args))),
     server_state!(
         "docker_container.stopped",
         "Containers do not run.",
@@ -41,7 +41,7 @@ pub const STATES: &[State] = &[
         ),
         container::stopped,
     )
-    .on_watch(|host, args| Found::or_lacking(container::stopped(host, args))),
+    .on_watch(|host, args| CheckOutcome::or_missing_prerequisite(container::stopped(host, args))),
     server_state!(
         "docker_image.absent",
         "There are no such images.",
@@ -59,7 +59,10 @@ pub const STATES: &[State] = &[
         image::present,
     )
     .on_watch(|host, args| {
-        Found::or_lacking(image::present(host, &args.clone().with("force", true)))
+        CheckOutcome::or_missing_prerequisite(image::present(
+            host,
+            &args.clone().with("force", true),
+        ))
     }),
     server_state!(
         "docker_network.absent",

@@ -6,12 +6,14 @@
 //! If a run is killed during such a replacement, the list of connected containers is lost. The next
 //! run reconnects only the containers that a state names.
 
-use super::compare::{essence, includes};
-use super::daemon::{self, Daemon, id};
+use super::compare::{includes, normalize_json};
+use super::daemon::{self, DockerDaemon, id};
 use super::endpoints::{connect, disconnect, endpoint};
-use super::settings::{Setting, fields, without_aliases};
+use super::settings::{Setting, api_fields, resolve_aliases};
 use super::values::{FLAG, LABELS, PAIRS, RECORD, TEXT, items};
-use saltern_host::{Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, parameters};
+use saltern_host::{
+    Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, parameters,
+};
 use serde_json::{Value, json};
 
 /// The settings of a network.
@@ -50,13 +52,13 @@ const ALIASES: &[(&str, &str)] = &[
 
 /// A network name and the daemon that manages the network. The network need not exist.
 struct Network {
-    daemon: Daemon,
+    daemon: DockerDaemon,
     name: String,
 }
 
 /// Checks the `docker_network.present` state. The change creates or replaces the network if its
 /// settings differ, and connects the containers that the state lists.
-pub(super) fn present(host: &Host, args: &Args) -> Looked {
+pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
     let network = Network::read(host, args)?;
     let body = settings(args)?;
     let old = network.daemon.network(host, &network.name)?;
@@ -69,7 +71,8 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     for name in args.items("containers")? {
         // As in Salt, a container that does not exist is skipped, because its own state usually
         // runs later.
-        let Some(container) = network.daemon.container(host, &daemon::name(&name)?)? else {
+        let Some(container) = network.daemon.container(host, &daemon::validate_name(&name)?)?
+        else {
             continue;
         };
         if needs_creation || endpoint(&container, &network.name).is_none() {
@@ -80,13 +83,13 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
 
     let subject = format!("Network '{}'", network.name);
     if changes == json!({}) {
-        return Found::as_wanted(format!(
+        return CheckOutcome::in_sync(format!(
             "{subject} already exists, and is configured as specified"
         ));
     }
 
     let reconnects = args.get("containers").is_none() && args.flag("reconnect", true)?;
-    Found::to_be(
+    CheckOutcome::known_change(
         &subject,
         if old.is_some() { "updated" } else { "created" },
         changes,
@@ -107,25 +110,27 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
 }
 
 /// Checks the `docker_network.absent` state.
-pub(super) fn absent(host: &Host, args: &Args) -> Looked {
+pub(super) fn absent(host: &Host, args: &Args) -> CheckResult {
     let network = Network::read(host, args)?;
     let subject = format!("Network '{}'", network.name);
     let Some(old) = network.daemon.network(host, &network.name)? else {
-        return Found::as_wanted(format!("{subject} already absent"));
+        return CheckOutcome::in_sync(format!("{subject} already absent"));
     };
 
-    Found::to_be(&subject, "removed", json!({"removed": true}), move |host| {
+    CheckOutcome::known_change(&subject, "removed", json!({"removed": true}), move |host| {
         network.remove(host, &old).map(drop)
     })
 }
 
 /// Translates the arguments of `docker_network.present` into the network settings of Docker's API.
 fn settings(args: &Args) -> Result<Value, ArgumentError> {
-    let args = &without_aliases(args, ALIASES)?.or("driver", "bridge").or("ipam_driver", "default");
+    let args = &resolve_aliases(args, ALIASES)?
+        .with_default("driver", "bridge")
+        .with_default("ipam_driver", "default");
     args.at_most_one(&["ipam", "ipam_pools", "subnet"])?;
 
     // Address pools come from the top-level arguments or from the list in `ipam_pools`.
-    let mut pools = Vec::from_iter(Some(fields(args, POOL)?).filter(|pool| *pool != json!({})));
+    let mut pools = Vec::from_iter(Some(api_fields(args, POOL)?).filter(|pool| *pool != json!({})));
     for pool in args.list("ipam_pools") {
         let parameters = parameters!(
             "subnet, iprange=None, ip_range=None, gateway=None, aux_addresses=None, \
@@ -136,20 +141,20 @@ fn settings(args: &Args) -> Result<Value, ArgumentError> {
             &[],
             &Args::default().with("a pool", pool.clone()).mapping("a pool")?,
         )?;
-        pools.push(fields(&without_aliases(&pool, ALIASES)?, POOL)?);
+        pools.push(api_fields(&resolve_aliases(&pool, ALIASES)?, POOL)?);
     }
 
     let mut ipam =
-        fields(args, &[("ipam_driver", "Driver", TEXT), ("ipam_opts", "Options", PAIRS)])?;
+        api_fields(args, &[("ipam_driver", "Driver", TEXT), ("ipam_opts", "Options", PAIRS)])?;
     ipam["Config"] = pools.into();
-    fields(&args.clone().or("ipam", ipam), SETTINGS)
+    api_fields(&args.clone().with_default("ipam", ipam), SETTINGS)
 }
 
 /// Compares an inspected network with the desired settings in `body`. Returns
 /// `{"old": …, "new": …}` for each field that differs.
 fn differences(actual: &Value, body: &Value) -> Value {
     let differs = |field: &&str| {
-        let [old, new] = [actual, body].map(|network| essence(&network[field]));
+        let [old, new] = [actual, body].map(|network| normalize_json(&network[field]));
         if FILLED_BY_DAEMON.contains(field) { !includes(&old, &new) } else { old != new }
     };
     let changed = SETTINGS.iter().map(|setting| setting.1).filter(differs);
@@ -159,8 +164,8 @@ fn differences(actual: &Value, body: &Value) -> Value {
 impl Network {
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         Ok(Self {
-            daemon: Daemon::new(host, args)?,
-            name: daemon::name(&args.required_text("name")?)?,
+            daemon: DockerDaemon::new(host, args)?,
+            name: daemon::validate_name(&args.required_text("name")?)?,
         })
     }
 

@@ -121,29 +121,30 @@ const ALIASES: &[(&str, &str)] = &[
 ];
 
 /// The parameters of `docker_container.running` that are not in the tables of settings.
-const OWN: &[Parameter] = parameters!(
+const STATE_PARAMETERS: &[Parameter] = parameters!(
     "name, image, skip_translate=None, ignore_collisions=False, validate_ip_addrs=True, \
      force=False, watch_action='force', start=True, shutdown_timeout=None, client_timeout=60, \
      networks=None, detach=False, host_config=None, log_driver=None, log_opt=None"
 );
 
-const COUNT: usize = OWN.len() + CONFIG.len() + HOST_CONFIG.len() + ALIASES.len();
+const PARAMETER_COUNT: usize =
+    STATE_PARAMETERS.len() + CONFIG.len() + HOST_CONFIG.len() + ALIASES.len();
 
 /// All parameters of `docker_container.running`.
 ///
 /// Salt accepts the settings through `**kwargs`. Listing each by name allows an unknown setting to
 /// be rejected before the run starts.
-pub(super) const PARAMETERS: [Parameter; COUNT] = {
-    let mut all = [catalog::value("").or("None"); COUNT];
+pub(super) const PARAMETERS: [Parameter; PARAMETER_COUNT] = {
+    let mut all = [catalog::value("").or("None"); PARAMETER_COUNT];
 
     // Concatenate the four tables by index, because iterators are not available in constants.
-    let config_start = OWN.len();
-    let host_config_start = OWN.len() + CONFIG.len();
-    let aliases_start = COUNT - ALIASES.len();
+    let config_start = STATE_PARAMETERS.len();
+    let host_config_start = STATE_PARAMETERS.len() + CONFIG.len();
+    let aliases_start = PARAMETER_COUNT - ALIASES.len();
     let mut index = 0;
-    while index < COUNT {
+    while index < PARAMETER_COUNT {
         if index < config_start {
-            all[index] = OWN[index];
+            all[index] = STATE_PARAMETERS[index];
         } else if index < host_config_start {
             all[index].name = CONFIG[index - config_start].0;
         } else if index < aliases_start {
@@ -160,11 +161,11 @@ pub(super) const PARAMETERS: [Parameter; COUNT] = {
 /// Builds the body of the API request that creates the container that `args` describe.
 ///
 /// Fails if a setting is malformed or is given under two names.
-pub(super) fn container(args: &Args) -> Result<Value, ArgumentError> {
-    let args = &without_aliases(args, ALIASES)?;
-    let mut body = fields(args, CONFIG)?;
-    let mut host_config = fields(args, HOST_CONFIG)?;
-    let log = fields(args, &[("log_driver", "Type", TEXT), ("log_opt", "Config", PAIRS)])?;
+pub(super) fn create_request_body(args: &Args) -> Result<Value, ArgumentError> {
+    let args = &resolve_aliases(args, ALIASES)?;
+    let mut body = api_fields(args, CONFIG)?;
+    let mut host_config = api_fields(args, HOST_CONFIG)?;
+    let log = api_fields(args, &[("log_driver", "Type", TEXT), ("log_opt", "Config", PAIRS)])?;
     if log != json!({}) && args.get("log_config").is_none() {
         host_config["LogConfig"] = log;
     }
@@ -207,7 +208,7 @@ pub(super) fn container(args: &Args) -> Result<Value, ArgumentError> {
 /// arguments are skipped.
 ///
 /// Fails if a value is malformed. The error does not quote the value, which may be a password.
-pub(super) fn fields(args: &Args, settings: &[Setting]) -> Result<Value, ArgumentError> {
+pub(super) fn api_fields(args: &Args, settings: &[Setting]) -> Result<Value, ArgumentError> {
     let mut fields = json!({});
     for (argument, field, Notation(read, example)) in settings {
         let Some(given) = args.get(argument) else { continue };
@@ -221,7 +222,7 @@ pub(super) fn fields(args: &Args, settings: &[Setting]) -> Result<Value, Argumen
 /// canonical name.
 ///
 /// Fails if both names are given, unless `ignore_collisions` is set. The canonical name wins then.
-pub(super) fn without_aliases(
+pub(super) fn resolve_aliases(
     args: &Args,
     aliases: &[(&'static str, &'static str)],
 ) -> Result<Args, ArgumentError> {
@@ -230,7 +231,7 @@ pub(super) fn without_aliases(
         if !args.flag("ignore_collisions", false)? {
             args.at_most_one(&[alias, name])?;
         }
-        resolved = resolved.or(name, args.get(alias).cloned());
+        resolved = resolved.with_default(name, args.get(alias).cloned());
     }
     Ok(resolved)
 }

@@ -15,17 +15,18 @@ pub(super) struct Notation(pub(super) fn(&Value) -> Option<Value>, pub(super) &'
 pub(super) const FLAG: Notation = Notation(flag, "True");
 pub(super) const TEXT: Notation = Notation(|value| text(value).map(Into::into), "a text");
 pub(super) const TEXTS: Notation =
-    Notation(|value| each(value, |item| Some(item.into())), "[one, two]");
+    Notation(|value| parse_items(value, |item| Some(item.into())), "[one, two]");
 pub(super) const NUMBER: Notation = Notation(|value| number(&text(value)?), "512");
 pub(super) const BYTES: Notation =
-    Notation(|value| words::bytes(&text(value)?).map(Into::into), "64m");
+    Notation(|value| words::parse_size(&text(value)?).map(Into::into), "64m");
 pub(super) const COMMAND: Notation = Notation(command, "sh -c 'echo hello'");
 pub(super) const PAIRS: Notation =
     Notation(|value| pairs(value, '=', None).map(Into::into), "[name=value]");
 pub(super) const LABELS: Notation =
     Notation(|value| pairs(value, '=', Some("")).map(Into::into), "[name, name=value]");
-pub(super) const ENVIRONMENT: Notation = Notation(|value| joined(value, '='), "[NAME=value]");
-pub(super) const COLON_PAIRS: Notation = Notation(|value| joined(value, ':'), "['name:value']");
+pub(super) const ENVIRONMENT: Notation = Notation(|value| joined_pairs(value, '='), "[NAME=value]");
+pub(super) const COLON_PAIRS: Notation =
+    Notation(|value| joined_pairs(value, ':'), "['name:value']");
 pub(super) const TMPFS: Notation =
     Notation(|value| pairs(value, ':', Some("")).map(Into::into), "{/run: size=1m}");
 pub(super) const BINDS: Notation = Notation(binds, "['/srv/data:/data:ro']");
@@ -34,13 +35,14 @@ pub(super) const PORTS: Notation = Notation(ports, "[80, 5000-5009/udp]");
 pub(super) const PORT_BINDINGS: Notation =
     Notation(port_bindings, "['8080:80', '127.0.0.1:53:53/udp']");
 pub(super) const RESTART: Notation = Notation(restart_policy, "always, or on-failure:5");
-pub(super) const ULIMITS: Notation = Notation(|value| each(value, ulimit), "['nofile=1024:2048']");
+pub(super) const ULIMITS: Notation =
+    Notation(|value| parse_items(value, ulimit), "['nofile=1024:2048']");
 pub(super) const DEVICES: Notation =
-    Notation(|value| each(value, device), "['/dev/sda:/dev/xvda:rw']");
+    Notation(|value| parse_items(value, device), "['/dev/sda:/dev/xvda:rw']");
 pub(super) const RATES: Notation =
-    Notation(|value| each(value, |item| per_device(item, "Rate")), "['/dev/sda:1mb']");
+    Notation(|value| parse_items(value, |item| per_device(item, "Rate")), "['/dev/sda:1mb']");
 pub(super) const WEIGHTS: Notation =
-    Notation(|value| each(value, |item| per_device(item, "Weight")), "['/dev/sda:100']");
+    Notation(|value| parse_items(value, |item| per_device(item, "Weight")), "['/dev/sda:100']");
 pub(super) const RECORD: Notation = Notation(record, "a mapping");
 pub(super) const RECORDS: Notation =
     Notation(|value| value.as_array()?.iter().map(record).collect(), "a list of mappings");
@@ -78,7 +80,7 @@ pub(super) fn items(value: &Value) -> Vec<Value> {
 }
 
 /// Parses each scalar item of a list with `read`. An item that is a map is converted by [`record`].
-fn each(value: &Value, read: fn(&str) -> Option<Value>) -> Option<Value> {
+fn parse_items(value: &Value, read: fn(&str) -> Option<Value>) -> Option<Value> {
     items(value)
         .iter()
         .map(|item| text(item).map_or_else(|| record(item), |text| read(&text)))
@@ -125,7 +127,7 @@ fn pairs(value: &Value, separator: char, default: Option<&str>) -> Option<Map<St
 }
 
 /// Parses name-value pairs and returns them as a list of strings, each joined with `separator`.
-fn joined(value: &Value, separator: char) -> Option<Value> {
+fn joined_pairs(value: &Value, separator: char) -> Option<Value> {
     Some(
         pairs(value, separator, None)?
             .iter()
@@ -164,7 +166,7 @@ fn volumes(value: &Value) -> Option<Value> {
 }
 
 /// Expands a port or a range such as `5000-5009` into its port numbers.
-fn range(ports: &str) -> Option<Vec<u16>> {
+fn port_range(ports: &str) -> Option<Vec<u16>> {
     let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
     Some((first.parse().ok()?..=last.parse().ok()?).collect())
         .filter(|ports: &Vec<u16>| !ports.is_empty())
@@ -174,7 +176,12 @@ fn range(ports: &str) -> Option<Vec<u16>> {
 /// and `5001/udp`. The default protocol is TCP.
 fn container_ports(given: &str) -> Option<Vec<String>> {
     let (ports, protocol) = given.split_once('/').unwrap_or((given, "tcp"));
-    Some(range(ports)?.iter().map(|port| format!("{port}/{}", protocol.to_lowercase())).collect())
+    Some(
+        port_range(ports)?
+            .iter()
+            .map(|port| format!("{port}/{}", protocol.to_lowercase()))
+            .collect(),
+    )
 }
 
 /// Parses a list of ports and port ranges into Docker's `{"80/tcp": {}}` form.
@@ -221,7 +228,7 @@ fn port_bindings(value: &Value) -> Option<Value> {
         // An empty host port lets Docker choose one. Two ranges must have the same length.
         let host_side = match parts.next().unwrap_or_default() {
             "" => vec![String::new(); container_side.len()],
-            ports => range(ports)
+            ports => port_range(ports)
                 .filter(|host_side| host_side.len() == container_side.len())?
                 .iter()
                 .map(u16::to_string)
@@ -278,7 +285,7 @@ fn device(item: &str) -> Option<Value> {
 /// `mb`.
 fn per_device(item: &str, key: &str) -> Option<Value> {
     let (path, amount) = item.rsplit_once(':')?;
-    Some(json!({"Path": path, key: words::bytes(amount)?}))
+    Some(json!({"Path": path, key: words::parse_size(amount)?}))
 }
 
 /// Parses a health check. A test that is given as a string is run by a shell.

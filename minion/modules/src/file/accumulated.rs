@@ -3,7 +3,7 @@
 //! The text is stored only in the memory of the current state run. Adding to it does not change the
 //! host, so the check phase does all the work.
 
-use crate::{Args, Found, FunctionError, Host, Looked, python};
+use crate::{Args, CheckOutcome, CheckResult, FunctionError, Host, python};
 use saltern_wire::{Map, Value};
 use std::cell::RefCell;
 
@@ -25,11 +25,11 @@ struct Accumulator {
 /// duplicates. Never reports a change.
 ///
 /// Fails if no other state depends on this one, because the text would never be used.
-pub(super) fn look(host: &Host, args: &Args) -> Looked {
+pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
     let name = args.required_text("name")?;
     let file = args.required_text("filename")?;
     let Some(dependents) =
-        args.plumbing("__dependents__").and_then(Value::as_array).filter(|ids| !ids.is_empty())
+        args.internal("__dependents__").and_then(Value::as_array).filter(|ids| !ids.is_empty())
     else {
         return Err(FunctionError::Failed(format!(
             "Orphaned accumulator {name}: give it a require_in for the state of {file}"
@@ -37,7 +37,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     };
 
     // Find the accumulator, or create it on first use.
-    let accumulators = host.kept::<Accumulators>();
+    let accumulators = host.run_data::<Accumulators>();
     let mut all = accumulators.0.borrow_mut();
     let index = all
         .iter()
@@ -60,12 +60,12 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         }
     }
 
-    Found::as_wanted(comment)
+    CheckOutcome::in_sync(comment)
 }
 
 /// Returns copies of the accumulators for `file`.
-fn of(host: &Host, file: &str) -> Vec<Accumulator> {
-    host.kept::<Accumulators>()
+fn accumulators_for(host: &Host, file: &str) -> Vec<Accumulator> {
+    host.run_data::<Accumulators>()
         .0
         .borrow()
         .iter()
@@ -76,8 +76,8 @@ fn of(host: &Host, file: &str) -> Vec<Accumulator> {
 
 /// Returns the name and value of the template variable `accumulator` for `file`. The value maps
 /// each accumulator's name to its items. Returns `None` if the file has no accumulators.
-pub(super) fn variable(host: &Host, file: &str) -> Option<(String, Value)> {
-    let all: Map = of(host, file)
+pub(super) fn template_variable(host: &Host, file: &str) -> Option<(String, Value)> {
+    let all: Map = accumulators_for(host, file)
         .into_iter()
         .map(|accumulator| (accumulator.name, accumulator.items.into()))
         .collect();
@@ -87,7 +87,7 @@ pub(super) fn variable(host: &Host, file: &str) -> Option<(String, Value)> {
 /// Returns the lines that were accumulated in `file` for the state `id`. If no accumulator is meant
 /// for that state, returns the lines of all accumulators for the file.
 pub(super) fn lines(host: &Host, file: &str, id: Option<&Value>) -> Vec<String> {
-    let (own, others): (Vec<_>, _) = of(host, file)
+    let (own, others): (Vec<_>, _) = accumulators_for(host, file)
         .into_iter()
         .partition(|accumulator| id.is_some_and(|id| accumulator.dependents.contains(id)));
     let selected = if own.is_empty() { others } else { own };

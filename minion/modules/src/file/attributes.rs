@@ -15,13 +15,13 @@ use std::path::Path;
 const FLAGS: &str = "aAcCdDFijmPsStTux";
 
 /// The name of the extended attribute that holds a file's SELinux label.
-const LABEL: &str = "security.selinux";
+const SELINUX_XATTR: &str = "security.selinux";
 
 /// Returns the `chattr` flags in the `attrs` argument, or `None` if the argument is absent. The
 /// flag `e` is ignored, because the file system manages it.
 ///
 /// Fails if a flag is unknown.
-pub(super) fn wanted_flags(args: &Args) -> Result<Option<BTreeSet<char>>, ArgumentError> {
+pub(super) fn desired_flags(args: &Args) -> Result<Option<BTreeSet<char>>, ArgumentError> {
     let Some(flags) = args.text("attrs")? else { return Ok(None) };
     if !flags.chars().all(|flag| flag == 'e' || FLAGS.contains(flag)) {
         return Err(ArgumentError(format!(
@@ -32,7 +32,7 @@ pub(super) fn wanted_flags(args: &Args) -> Result<Option<BTreeSet<char>>, Argume
 }
 
 /// Returns the `chattr` flags that `path` currently has.
-fn flags(host: &Host, path: &Path) -> Result<BTreeSet<char>, FunctionError> {
+fn current_flags(host: &Host, path: &Path) -> Result<BTreeSet<char>, FunctionError> {
     let line = host
         .query(&Program::new("lsattr").arg("-d").path_arg("", host.path(path), Access::Entry))?
         .checked()?;
@@ -41,7 +41,7 @@ fn flags(host: &Host, path: &Path) -> Result<BTreeSet<char>, FunctionError> {
 
 /// Returns the current and the desired SELinux label of `path`. Returns `None` if they are equal or
 /// the state has no `selinux` argument.
-fn relabelled(
+fn label_change(
     host: &Host,
     args: &Args,
     path: &Path,
@@ -56,7 +56,7 @@ fn relabelled(
         .resolver()
         .locate(path, LastLink::Keep)
         .and_then(|location| {
-            Ok(rustix::fs::lgetxattr(location.pinned_path(), LABEL, &mut label[..])?)
+            Ok(rustix::fs::lgetxattr(location.pinned_path(), SELINUX_XATTR, &mut label[..])?)
         })
         .map_err(cannot("read the SELinux label of", path))?;
     let old = String::from_utf8_lossy(&label[..len]).trim_end_matches('\0').to_owned();
@@ -75,12 +75,12 @@ fn relabelled(
 /// Fails if an argument is malformed or the current attributes cannot be read.
 pub(super) fn changes(host: &Host, args: &Args, path: &Path) -> Result<Map, FunctionError> {
     let mut changes = Map::new();
-    if let Some(desired) = wanted_flags(args)?
-        && desired != flags(host, path)?
+    if let Some(desired) = desired_flags(args)?
+        && desired != current_flags(host, path)?
     {
         changes.insert("attrs".into(), String::from_iter(desired).into());
     }
-    if let Some((old, new)) = relabelled(host, args, path)? {
+    if let Some((old, new)) = label_change(host, args, path)? {
         changes.insert("selinux".into(), json!({"old": old, "new": new}));
     }
     Ok(changes)
@@ -92,22 +92,22 @@ pub(super) fn changes(host: &Host, args: &Args, path: &Path) -> Result<Map, Func
 /// changed. The desired flags are set afterwards, even if `work` fails.
 ///
 /// Fails if `work` fails or an attribute cannot be set.
-pub(super) fn around(
+pub(super) fn with_attributes(
     host: &HostMut,
     args: &Args,
     path: &Path,
     work: impl FnOnce() -> Result<(), FunctionError>,
 ) -> Result<(), FunctionError> {
-    let desired = wanted_flags(args)?;
+    let desired = desired_flags(args)?;
     if desired.is_some() {
         set_flags(host, path, &BTreeSet::new())?;
     }
 
     let result = work().and_then(|()| {
-        let Some((_, new)) = relabelled(host, args, path)? else { return Ok(()) };
+        let Some((_, new)) = label_change(host, args, path)? else { return Ok(()) };
         let flags = rustix::fs::XattrFlags::empty();
-        host.at("label", path, |location| {
-            Ok(rustix::fs::lsetxattr(location.pinned_path(), LABEL, new.as_bytes(), flags)?)
+        host.change_at("label", path, |location| {
+            Ok(rustix::fs::lsetxattr(location.pinned_path(), SELINUX_XATTR, new.as_bytes(), flags)?)
         })
     });
     result.and(desired.map_or(Ok(()), |desired| set_flags(host, path, &desired)))
@@ -123,7 +123,7 @@ fn set_flags(host: &HostMut, path: &Path, desired: &BTreeSet<char>) -> Result<()
     let to_option =
         |flag: &char| format!("{}{flag}", if desired.contains(flag) { '+' } else { '-' });
     let options: Vec<String> =
-        flags(host, path)?.symmetric_difference(desired).map(to_option).collect();
+        current_flags(host, path)?.symmetric_difference(desired).map(to_option).collect();
     if !options.is_empty() {
         host.run(&Program::new("chattr").args(options).path_arg(
             "",

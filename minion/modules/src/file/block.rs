@@ -1,12 +1,12 @@
 //! The `file.blockreplace` state, which manages the lines between two markers in a file.
 
-use super::text::Backup;
-use super::{TextFile, absolute, accumulated, text};
+use super::text::BackupStyle;
+use super::{TextFile, absolute_path_arg, accumulated, text};
 use crate::python::Regex;
-use crate::{Args, FunctionError, Host, Looked};
+use crate::{Args, CheckResult, FunctionError, Host};
 
 /// The mutually exclusive arguments that select where a missing block is inserted.
-const PLACES: [&str; 4] =
+const PLACEMENT_ARGUMENTS: [&str; 4] =
     ["append_if_not_found", "prepend_if_not_found", "insert_before_match", "insert_after_match"];
 
 /// A managed block of text: its start marker, content and end marker, and the line ending of the
@@ -19,15 +19,15 @@ struct Block {
 }
 
 /// Checks the `file.blockreplace` state by computing the file's new text.
-pub(super) fn look(host: &Host, args: &Args) -> Looked {
-    let name = absolute(host, args, "name")?;
-    let placement = args.at_most_one(&PLACES)?;
+pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
+    let name = absolute_path_arg(host, args, "name")?;
+    let placement = args.at_most_one(&PLACEMENT_ARGUMENTS)?;
     let Some(file) = TextFile::read(host, args, &name)? else { return text::not_found(&name) };
 
     // The block consists of `content`, then accumulated lines, then the text of the sources.
-    let mut lines = Vec::from_iter(args.filled_text("content")?);
-    lines.extend(accumulated::lines(host, &name, args.plumbing("__id__")));
-    let mut content = lines.join("\n") + &text::of_sources(host, args)?.concat();
+    let mut lines = Vec::from_iter(args.non_empty_text("content")?);
+    lines.extend(accumulated::lines(host, &name, args.internal("__id__")));
+    let mut content = lines.join("\n") + &text::render_sources(host, args)?.concat();
     if args.flag("append_newline", !content.ends_with('\n'))? {
         content.push('\n');
     }
@@ -41,10 +41,10 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
 
     let block = Block {
         start: args
-            .filled_text("marker_start")?
+            .non_empty_text("marker_start")?
             .unwrap_or_else(|| "#-- start managed zone --".into()),
         content: content.replace("\r\n", "\n").replace('\n', newline),
-        end: args.filled_text("marker_end")?.unwrap_or_else(|| "#-- end managed zone --".into()),
+        end: args.non_empty_text("marker_end")?.unwrap_or_else(|| "#-- end managed zone --".into()),
         newline,
     };
 
@@ -53,7 +53,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     } else {
         block.insert(&file.text, args, placement)?
     };
-    file.with_backup(Backup::BesideName)?.wanted(
+    file.with_backup(BackupStyle::BesideName)?.plan_content(
         new,
         "No changes needed to be made",
         "Changes were made",
@@ -105,7 +105,7 @@ impl Block {
             Some("append_if_not_found") => Some(old.len()),
             Some("prepend_if_not_found") => Some(0),
             Some(argument) => {
-                let line = first_line(old, &Regex::new(&args.required_text(argument)?)?)?;
+                let line = first_matching_line(old, &Regex::new(&args.required_text(argument)?)?)?;
                 line.map(
                     |line| if argument == "insert_before_match" { line.start } else { line.end },
                 )
@@ -126,13 +126,13 @@ impl Block {
 
 /// Returns the byte range of the first line of `text` that matches `pattern`, including its line
 /// ending.
-fn first_line(
+fn first_matching_line(
     text: &str,
     pattern: &Regex,
 ) -> Result<Option<std::ops::Range<usize>>, FunctionError> {
     let mut start = 0;
     for line in text.split_inclusive('\n') {
-        if pattern.is_in(line)? {
+        if pattern.is_match(line)? {
             return Ok(Some(start..start + line.len()));
         }
         start += line.len();

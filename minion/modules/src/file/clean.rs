@@ -35,7 +35,7 @@ impl Patterns {
     /// Fails if a regular expression cannot be evaluated.
     pub(crate) fn matches(&self, path: &str) -> Result<bool, FunctionError> {
         let by_glob = self.globs.iter().any(|glob| glob.matches(path));
-        self.regexes.iter().try_fold(by_glob, |found, regex| Ok(found || regex.is_in(path)?))
+        self.regexes.iter().try_fold(by_glob, |found, regex| Ok(found || regex.is_match(path)?))
     }
 }
 
@@ -45,7 +45,7 @@ impl Patterns {
 /// directory to remove is listed without its contents.
 ///
 /// Fails if `dir` is the root directory or cannot be read.
-pub(super) fn strays(
+pub(super) fn unmanaged_paths(
     host: &Host,
     args: &Args,
     dir: &Path,

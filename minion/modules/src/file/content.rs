@@ -4,7 +4,7 @@
 use super::diff::SHOWN_BYTES_MAX;
 use super::{TextFile, accumulated, ownership, text};
 use crate::host::{cannot, without_password};
-use crate::source::{self, Origin};
+use crate::source::{self, ContentSource};
 use crate::{Args, ArgumentError, Fetched, FunctionError, Host, python};
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -21,13 +21,13 @@ impl Content {
     /// rendered if the `template` argument is set.
     ///
     /// Fails if the source cannot be fetched or rendered.
-    pub(crate) fn of_source(
+    pub(crate) fn from_source(
         host: &Host,
         args: &Args,
-        origin: &Origin,
+        origin: &ContentSource,
         name: &str,
     ) -> Result<Self, FunctionError> {
-        if args.filled("template").is_none() {
+        if args.non_empty("template").is_none() {
             return origin.fetch(host).map(Self::File);
         }
 
@@ -41,7 +41,7 @@ impl Content {
         ];
         let given = ["user", "group", "attrs"].map(|key| (key, json!(args.get(key))));
         variables.extend(own.into_iter().chain(given).map(|(key, value)| (key.to_owned(), value)));
-        variables.extend(accumulated::variable(host, name));
+        variables.extend(accumulated::template_variable(host, name));
         Ok(Self::Bytes(origin.render(host, variables)?.into()))
     }
 
@@ -61,11 +61,11 @@ impl Content {
 
         let parts = value.as_array().map_or(std::slice::from_ref(&value), Vec::as_slice);
         let mut text: String =
-            parts.iter().map(|part| python::whole_lines(&python::text(part))).collect();
+            parts.iter().map(|part| python::normalize_line_endings(&python::text(part))).collect();
         if !args.flag("contents_newline", true)? {
             text.truncate(text.trim_end_matches('\n').len());
         }
-        if args.filled("template").is_some() {
+        if args.non_empty("template").is_some() {
             text = source::render(host, args, &text, None, Map::new())?;
         }
 
@@ -87,8 +87,8 @@ impl Content {
         let argument = args.at_most_one(&["serializer", "formatter"])?.unwrap_or("serializer");
         let format = args.choice(argument, &["yaml", "json"])?.unwrap_or("yaml");
 
-        let mut data = match args.filled_text("dataset_pillar")? {
-            Some(key) => present("Pillar", &key, host.tree().pillar(&key, ":")?)?,
+        let mut data = match args.non_empty_text("dataset_pillar")? {
+            Some(key) => require_value("Pillar", &key, host.tree().pillar(&key, ":")?)?,
             None => args
                 .get("dataset")
                 .cloned()
@@ -98,12 +98,12 @@ impl Content {
         if args.flag("merge_if_exists", false)?
             && let Some(file) = TextFile::read(host, args, name)?
         {
-            let old = host.tree().ask(
+            let old = host.tree().call_value(
                 "slsutil.deserialize",
                 vec![format.into(), file.text.into()],
                 args.mapping("deserializer_opts")?,
             )?;
-            data = merged(old.clone(), data);
+            data = deep_merge(old.clone(), data);
             if data == old {
                 return Ok(None);
             }
@@ -117,7 +117,8 @@ impl Content {
         };
         let mut options = defaults.as_object().cloned().unwrap_or_default();
         options.extend(args.mapping("serializer_opts")?);
-        let text = host.tree().ask("slsutil.serialize", vec![format.into(), data], options)?;
+        let text =
+            host.tree().call_value("slsutil.serialize", vec![format.into(), data], options)?;
         Ok(Some(Self::Bytes(text::encode(args, &(python::text(&text) + "\n"))?)))
     }
 
@@ -169,10 +170,10 @@ impl Content {
 /// Returns the value that `contents_pillar` or `contents_grains` refers to, or else the `contents`
 /// argument. The values of several keys are joined with newlines.
 fn inline_value(host: &Host, args: &Args) -> Result<Option<Value>, FunctionError> {
-    let delimiter = args.filled_text("contents_delimiter")?.unwrap_or_else(|| ":".into());
+    let delimiter = args.non_empty_text("contents_delimiter")?.unwrap_or_else(|| ":".into());
     let mut values = Vec::new();
     for key in args.texts("contents_pillar")? {
-        values.push(present("Pillar", &key, host.tree().pillar(&key, &delimiter)?)?);
+        values.push(require_value("Pillar", &key, host.tree().pillar(&key, &delimiter)?)?);
     }
 
     // Look up each nested grain by converting its key to a JSON pointer.
@@ -181,7 +182,11 @@ fn inline_value(host: &Host, args: &Args) -> Result<Option<Value>, FunctionError
             .split(&delimiter)
             .map(|part| format!("/{}", part.replace('~', "~0").replace('/', "~1")))
             .collect();
-        values.push(present("Grain", &key, json!(json!(*host.context.grains).pointer(&pointer)))?);
+        values.push(require_value(
+            "Grain",
+            &key,
+            json!(json!(*host.context.grains).pointer(&pointer)),
+        )?);
     }
 
     Ok(match values.len() {
@@ -193,7 +198,7 @@ fn inline_value(host: &Host, args: &Args) -> Result<Option<Value>, FunctionError
 
 /// Returns `value`, or fails if it is `null`. `kind` and `key` name the pillar key or grain in the
 /// error.
-fn present(kind: &str, key: &str, value: Value) -> Result<Value, FunctionError> {
+fn require_value(kind: &str, key: &str, value: Value) -> Result<Value, FunctionError> {
     if value.is_null() {
         Err(FunctionError::Failed(format!("{kind} {key} does not exist")))
     } else {
@@ -203,12 +208,12 @@ fn present(kind: &str, key: &str, value: Value) -> Result<Value, FunctionError> 
 
 /// Merges `overlay` into `base`. Objects are merged recursively, and in all other cases `overlay`
 /// wins.
-fn merged(base: Value, overlay: Value) -> Value {
+fn deep_merge(base: Value, overlay: Value) -> Value {
     match (base, overlay) {
         (Value::Object(mut base), Value::Object(overlay)) => {
             for (key, value) in overlay {
                 let slot = base.entry(key).or_insert(Value::Null);
-                *slot = merged(slot.take(), value);
+                *slot = deep_merge(slot.take(), value);
             }
             base.into()
         }

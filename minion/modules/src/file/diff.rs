@@ -17,7 +17,11 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
 /// placeholder instead if `show_changes` is false, or if either content is binary or too large.
 ///
 /// Fails if `show_changes` is not a boolean.
-pub(super) fn shown(args: &Args, old: &[u8], new: &[u8]) -> Result<String, ArgumentError> {
+pub(super) fn describe_change(
+    args: &Args,
+    old: &[u8],
+    new: &[u8],
+) -> Result<String, ArgumentError> {
     let text = |bytes| str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
     Ok(match (text(old), text(new)) {
         _ if !args.flag("show_changes", true)? => "<show_changes=False>".into(),

@@ -1,9 +1,10 @@
 //! The `file.directory` state. It creates a directory, sets the owner and mode of the directory and
 //! of its contents, and can remove contents that no state manages.
 
-use super::{Ownership, absolute, clean, ensure_parent, ownership, paths, recurse};
+use super::{Ownership, absolute_path_arg, clean, ensure_parent, ownership, paths, recurse};
 use crate::{
-    Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, StateResult, python,
+    Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, StateResult,
+    python,
 };
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -11,12 +12,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// The values that the `recurse` argument accepts.
-const RECURSE_WORDS: [&str; 6] = ["user", "group", "mode", "ignore_files", "ignore_dirs", "silent"];
+const RECURSE_OPTIONS: [&str; 6] =
+    ["user", "group", "mode", "ignore_files", "ignore_dirs", "silent"];
 
 /// The desired owners and modes of a directory and of its contents.
-struct Wanted {
+struct DesiredDirectory {
     /// The owner and mode of the directory itself.
-    own: Ownership,
+    root: Ownership,
     /// The owner and mode of the files below the directory. `None` if `recurse` does not cover
     /// files.
     files: Option<Ownership>,
@@ -27,29 +29,30 @@ struct Wanted {
 }
 
 /// A pending change to the owner or mode of one path.
-struct Mend {
+struct OwnershipFix {
     path: PathBuf,
     /// The target to change instead of `path`, if `path` is a symlink and `follow_symlinks` is set.
-    behind: Option<PathBuf>,
+    link_target: Option<PathBuf>,
     ownership: Ownership,
     /// The differences, in the form that the state reports.
     changes: Map,
 }
 
-impl Wanted {
+impl DesiredDirectory {
     /// Reads the desired owners and modes from the arguments. Fails if a mode or an item of
     /// `recurse` is invalid.
     fn read(args: &Args) -> Result<Self, ArgumentError> {
         let own = Ownership::read(args)?
             .with_mode(ownership::mode(args, "dir_mode")?.or(ownership::mode(args, "mode")?));
 
-        let options = args.filled("recurse").map_or(Ok(Vec::new()), |_| args.texts("recurse"))?;
+        let options =
+            args.non_empty("recurse").map_or(Ok(Vec::new()), |_| args.texts("recurse"))?;
         if let Some(option) =
-            options.iter().find(|option| !RECURSE_WORDS.contains(&option.as_str()))
+            options.iter().find(|option| !RECURSE_OPTIONS.contains(&option.as_str()))
         {
             return Err(ArgumentError(format!(
                 "recurse does not know {option:?}: list some of {}",
-                RECURSE_WORDS.join(", ")
+                RECURSE_OPTIONS.join(", ")
             )));
         }
 
@@ -68,13 +71,18 @@ impl Wanted {
             files,
             dirs: for_contents("ignore_dirs", own.mode),
             is_silent: has("silent"),
-            own,
+            root: own,
         })
     }
 
     /// Returns a fix for `dir` and for each path below it whose owner or mode is not the desired
     /// one.
-    fn mends(&self, host: &Host, args: &Args, dir: &Path) -> Result<Vec<Mend>, FunctionError> {
+    fn find_fixes(
+        &self,
+        host: &Host,
+        args: &Args,
+        dir: &Path,
+    ) -> Result<Vec<OwnershipFix>, FunctionError> {
         let depth = args.integer::<usize>("max_depth")?.unwrap_or(usize::MAX);
         let mut entries =
             host.walk(dir, if self.files.is_some() || self.dirs.is_some() { depth } else { 0 })?;
@@ -87,7 +95,7 @@ impl Wanted {
         for (path, metadata) in entries {
             let is_dir = metadata.is_dir() || metadata.is_symlink() && host.is_dir(&path);
             let ownership = match is_dir {
-                true if path == dir => Some(&self.own),
+                true if path == dir => Some(&self.root),
                 true => self.dirs.as_ref(),
                 false => self.files.as_ref(),
             };
@@ -109,7 +117,7 @@ impl Wanted {
 
             let changes = ownership.changes(host, &metadata);
             if !changes.is_empty() {
-                fixes.push(Mend { path, behind, ownership, changes });
+                fixes.push(OwnershipFix { path, link_target: behind, ownership, changes });
             }
         }
 
@@ -118,22 +126,23 @@ impl Wanted {
 }
 
 /// Checks the `file.directory` state.
-pub(super) fn look(host: &Host, args: &Args) -> Looked {
+pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
     args.at_most_one(&["max_depth", "clean"])?;
-    let name = absolute(host, args, "name")?;
-    let desired = Wanted::read(args)?;
+    let name = absolute_path_arg(host, args, "name")?;
+    let desired = DesiredDirectory::read(args)?;
     let accepts_symlink = args.flag("allow_symlink", true)? && !args.flag("force", false)?;
     if !host.is_dir(&name) || !accepts_symlink && host.link(&name).is_some() {
-        return create(host, args.clone(), name, desired.own);
+        return plan_creation(host, args.clone(), name, desired.root);
     }
 
     // The directory exists. Verify that its path is safe, then find what must change inside.
     let dir = PathBuf::from(&name);
     host.follow(&dir)?;
-    let fixes = desired.mends(host, args, &dir)?;
+    let fixes = desired.find_fixes(host, args, &dir)?;
     let mut unmanaged = Vec::new();
     if args.flag("clean", false)? {
-        unmanaged = clean::strays(host, args, &dir, recurse::required(host, args, &dir)?)?;
+        unmanaged =
+            clean::unmanaged_paths(host, args, &dir, recurse::required_paths(host, args, &dir)?)?;
     }
 
     // Describe the changes by path.
@@ -147,13 +156,13 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
             .map(|path| (path.display().to_string(), json!({"removed": "Removed due to clean"}))),
     );
     if changes.is_empty() {
-        return Found::as_wanted(format!("The directory {name} is in the correct state"));
+        return CheckOutcome::in_sync(format!("The directory {name} is in the correct state"));
     }
 
     let mut changes =
         if desired.is_silent { json!({"recursion": "Changes silenced"}) } else { changes.into() };
-    Found::differs(foretold(changes.clone()), move |host| {
-        mend(host, &dir, &fixes)?;
+    CheckOutcome::needs_change(predicted_result(changes.clone()), move |host| {
+        apply_fixes(host, &dir, &fixes)?;
         if unmanaged.is_empty() {
             return Ok(StateResult::new(format!("Directory {name} updated"), changes));
         }
@@ -165,10 +174,10 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
 
 /// Applies the ownership fixes for `dir`. All user and group names are resolved first, so an
 /// unknown name fails before anything changes.
-fn mend(host: &HostMut, dir: &Path, fixes: &[Mend]) -> Result<(), FunctionError> {
+fn apply_fixes(host: &HostMut, dir: &Path, fixes: &[OwnershipFix]) -> Result<(), FunctionError> {
     let permissions: Vec<_> =
         fixes.iter().map(|fix| fix.ownership.permissions(host)).collect::<Result<_, _>>()?;
-    fixes.iter().zip(permissions).try_for_each(|(fix, permissions)| match &fix.behind {
+    fixes.iter().zip(permissions).try_for_each(|(fix, permissions)| match &fix.link_target {
         Some(target) => host.set_permissions(target, permissions),
         None => host.set_permissions_below(dir, &fix.path, permissions),
     })
@@ -178,13 +187,13 @@ fn mend(host: &HostMut, dir: &Path, fixes: &[Mend]) -> Result<(), FunctionError>
 ///
 /// A file or symlink at that path is moved to `backupname`, or removed with `force`. Fails if
 /// neither is set.
-fn create(host: &Host, args: Args, name: String, owner: Ownership) -> Looked {
+fn plan_creation(host: &Host, args: Args, name: String, owner: Ownership) -> CheckResult {
     let mut changes = json!({&name: {"directory": "new"}});
     let mut backup = None;
     let existing_kind =
         host.symlink_metadata(&name)?.map(|_| if host.is_file(&name) { "File" } else { "Symlink" });
     if let Some(kind) = existing_kind {
-        backup = paths::backup_place(host, &args, &name)?;
+        backup = paths::backup_path(host, &args, &name)?;
         match &backup {
             Some(backup) => changes["backup"] = backup.to_string_lossy().into(),
             None if args.flag("force", false)? => {
@@ -199,7 +208,7 @@ fn create(host: &Host, args: Args, name: String, owner: Ownership) -> Looked {
         }
     }
 
-    Found::differs(foretold(changes.clone()), move |host| {
+    CheckOutcome::needs_change(predicted_result(changes.clone()), move |host| {
         let path = Path::new(&name);
         let permissions = owner.permissions(host)?;
 
@@ -222,7 +231,7 @@ fn create(host: &Host, args: Args, name: String, owner: Ownership) -> Looked {
 
 /// Returns the dry run's result for `changes`, with a comment that lists each change on its own
 /// line.
-fn foretold(changes: Value) -> StateResult {
+fn predicted_result(changes: Value) -> StateResult {
     let mut comment = String::from("The following files will be changed:\n");
     for (path, changes) in changes.as_object().into_iter().flatten() {
         let changes = changes.as_object().into_iter().flatten();

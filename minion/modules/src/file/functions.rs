@@ -1,11 +1,13 @@
 //! The `file.*` execution functions that modify the host. A function that has an equivalent state
 //! reuses that state's check and apply steps.
 
-use super::queries::{self, answer, not_found};
-use super::{Ownership, TextFile, absolute, block, lines, ownership, paths, replace, symlink};
+use super::queries::{self, not_found, return_value};
+use super::{
+    Ownership, TextFile, absolute_path_arg, block, lines, ownership, paths, replace, symlink,
+};
 use crate::host::{Permissions, cannot};
-use crate::paths::{LastLink, Place};
-use crate::{Args, Function, FunctionError, HostMut, Look, Outcomes};
+use crate::paths::{LastLink, ResolvedPath};
+use crate::{Args, CheckFn, Function, FunctionError, FunctionResult, HostMut};
 use rustix::fs::OFlags;
 use saltern_wire::Value;
 use serde_json::json;
@@ -16,84 +18,92 @@ use std::path::{Path, PathBuf};
 pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("file.append", append),
     Function::writes("file.blockreplace", |host, args| {
-        edit(host, &args.clone().or("append_newline", false), block::look)
+        edit_with_state(host, &args.clone().with_default("append_newline", false), block::check)
     }),
     Function::writes("file.chgrp", |host, args| chown(host, args, true)),
     Function::writes("file.chown", |host, args| chown(host, args, true)),
-    Function::writes("file.comment", |host, args| edit(host, args, lines::comment)),
+    Function::writes("file.comment", |host, args| edit_with_state(host, args, lines::comment)),
     Function::writes("file.copy", copy),
     Function::writes("file.lchown", |host, args| chown(host, args, false)),
     Function::writes("file.link", |host, args| {
-        let source = absolute(host, args, "src")?;
-        host.at("make the link", absolute(host, args, "path")?.as_ref(), |place| {
-            place.create_hard_link(&host.resolver().locate(source.as_ref(), LastLink::Keep)?)
-        })?;
-        answer(true)
+        let source = absolute_path_arg(host, args, "src")?;
+        host.change_at(
+            "make the link",
+            absolute_path_arg(host, args, "path")?.as_ref(),
+            |place| {
+                place.create_hard_link(&host.resolver().locate(source.as_ref(), LastLink::Keep)?)
+            },
+        )?;
+        return_value(true)
     }),
     Function::writes("file.makedirs", |host, args| {
-        let path = PathBuf::from(absolute(host, args, "path")?);
+        let path = PathBuf::from(absolute_path_arg(host, args, "path")?);
         let is_dir = args.required_text("path")?.ends_with('/');
         mkdir(host, args, path.parent().filter(|_| !is_dir).unwrap_or(&path))
-            .and(answer(Value::Null))
+            .and(return_value(Value::Null))
     }),
     Function::writes("file.mkdir", |host, args| {
-        mkdir(host, args, absolute(host, args, "dir_path")?.as_ref())
+        mkdir(host, args, absolute_path_arg(host, args, "dir_path")?.as_ref())
     }),
     Function::writes("file.move", move_path),
     Function::writes("file.prepend", |host, args| {
-        let path = absolute(host, args, "path")?;
+        let path = absolute_path_arg(host, args, "path")?;
         let (text, count) = given_lines(args)?;
         let file = TextFile::read_or_empty(host, args, &path)?;
         file.write(host, &(text + &file.text))?;
-        answer(format!("Prepended {count} lines to \"{path}\""))
+        return_value(format!("Prepended {count} lines to \"{path}\""))
     }),
     Function::writes("file.remove", |host, args| {
-        let path = absolute(host, args, "path")?;
+        let path = absolute_path_arg(host, args, "path")?;
         let found = host.symlink_metadata(&path)?;
-        host.remove(path).and(answer(found.is_some()))
+        host.remove(path).and(return_value(found.is_some()))
     }),
     Function::writes("file.rename", |host, args| {
-        let to = absolute(host, args, "dst")?;
-        host.at("rename", absolute(host, args, "src")?.as_ref(), |place| {
+        let to = absolute_path_arg(host, args, "dst")?;
+        host.change_at("rename", absolute_path_arg(host, args, "src")?.as_ref(), |place| {
             place.rename(&host.resolver().locate(to.as_ref(), LastLink::Keep)?)
         })?;
-        answer(true)
+        return_value(true)
     }),
     Function::writes("file.replace", |host, args| {
         if args.flag("search_only", false)? {
             queries::search(host, args)
         } else {
-            edit(host, args, replace::look)
+            edit_with_state(host, args, replace::check)
         }
     }),
     Function::writes("file.rmdir", |host, args| {
-        host.at("remove", absolute(host, args, "path")?.as_ref(), Place::remove_directory)
-            .and(answer(true))
+        host.change_at(
+            "remove",
+            absolute_path_arg(host, args, "path")?.as_ref(),
+            ResolvedPath::remove_directory,
+        )
+        .and(return_value(true))
     }),
     Function::writes("file.set_mode", |host, args| {
         let mode = ownership::mode(args, "mode")?;
         host.set_permissions(
-            &host.follow(absolute(host, args, "path")?)?,
+            &host.follow(absolute_path_arg(host, args, "path")?)?,
             Permissions { mode, ..Permissions::default() },
         )?;
-        answer(mode.map(|mode| format!("{mode:04o}")))
+        return_value(mode.map(|mode| format!("{mode:04o}")))
     }),
     Function::writes("file.symlink", link),
     Function::writes("file.touch", |host, args| {
-        paths::touch(host, args)?.act(host).and(answer(true))
+        paths::touch(host, args)?.apply(host).and(return_value(true))
     }),
     Function::writes("file.truncate", |host, args| {
-        let path = host.follow(absolute(host, args, "path")?)?;
+        let path = host.follow(absolute_path_arg(host, args, "path")?)?;
         let length = args.integer("length")?.unwrap_or(0);
-        host.at("truncate", &path, |place| place.open(OFlags::WRONLY)?.set_len(length))
-            .and(answer(Value::Null))
+        host.change_at("truncate", &path, |place| place.open(OFlags::WRONLY)?.set_len(length))
+            .and(return_value(Value::Null))
     }),
-    Function::writes("file.uncomment", |host, args| edit(host, args, lines::uncomment)),
+    Function::writes("file.uncomment", |host, args| edit_with_state(host, args, lines::uncomment)),
     Function::writes("file.write", |host, args| {
-        let path = absolute(host, args, "path")?;
+        let path = absolute_path_arg(host, args, "path")?;
         let (text, count) = given_lines(args)?;
         host.replace(&host.follow(&path)?, &mut text.as_bytes(), Permissions::default())?;
-        answer(format!("Wrote {count} lines to \"{path}\""))
+        return_value(format!("Wrote {count} lines to \"{path}\""))
     }),
 ];
 
@@ -104,7 +114,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
 /// parsed as a keyword.
 fn given_lines(args: &Args) -> Result<(String, usize), FunctionError> {
     if let Some(keyword) = args.keywords().keys().find(|key| *key != "args") {
-        args.refuse(keyword, "write a line with an equals sign as args='a=b'")?;
+        args.reject_keyword(keyword, "write a line with an equals sign as args='a=b'")?;
     }
     let lines = [args.rest_texts()?, args.texts("args")?].concat();
     Ok((lines.iter().flat_map(|line| [line, "\n"]).collect(), lines.len()))
@@ -112,10 +122,10 @@ fn given_lines(args: &Args) -> Result<(String, usize), FunctionError> {
 
 /// Implements `file.append`. The file is modified in place rather than replaced, so that a program
 /// that has it open keeps writing to the same file.
-fn append(host: &HostMut, args: &Args) -> Outcomes {
-    let path = absolute(host, args, "path")?;
+fn append(host: &HostMut, args: &Args) -> FunctionResult {
+    let path = absolute_path_arg(host, args, "path")?;
     let (text, count) = given_lines(args)?;
-    host.at("append to", &host.follow(&path)?, |location| {
+    host.change_at("append to", &host.follow(&path)?, |location| {
         let mut file = location.open(OFlags::RDWR | OFlags::APPEND)?;
 
         // If the file does not end with a newline, add one before the new lines.
@@ -123,53 +133,57 @@ fn append(host: &HostMut, args: &Args) -> Outcomes {
         file.read_at(&mut last, file.metadata()?.len().saturating_sub(1))?;
         file.write_all(if last == *b"\n" { text } else { format!("\n{text}") }.as_bytes())
     })?;
-    answer(format!("Wrote {count} lines to \"{path}\""))
+    return_value(format!("Wrote {count} lines to \"{path}\""))
 }
 
 /// Runs the state function `check` on the file in the `path` argument, and applies its change
 /// unless `dry_run` is set.
 ///
 /// Returns the diff, or whether the file changed if `show_changes` is false.
-fn edit(host: &HostMut, args: &Args, check: Look) -> Outcomes {
-    let path = absolute(host, args, "path")?;
+fn edit_with_state(host: &HostMut, args: &Args, check: CheckFn) -> FunctionResult {
+    let path = absolute_path_arg(host, args, "path")?;
     if host.metadata(&path)?.is_none() {
         return if args.flag("ignore_if_missing", false)? {
-            answer(false)
+            return_value(false)
         } else {
             Err(not_found(&path))
         };
     }
 
     let outcome = check(host, &args.clone().with("name", path))?;
-    let report =
-        if args.flag("dry_run", false)? { outcome.foretell() } else { outcome.act(host)? };
+    let report = if args.flag("dry_run", false)? {
+        outcome.into_prediction()
+    } else {
+        outcome.apply(host)?
+    };
     let diff = report.changes["diff"].as_str();
     if args.flag("show_changes", true)? {
-        answer(diff.unwrap_or_default())
+        return_value(diff.unwrap_or_default())
     } else {
-        answer(diff.is_some())
+        return_value(diff.is_some())
     }
 }
 
 /// Sets the owner and group of the file in the `path` argument. If that is a symlink,
 /// `follow_symlinks` selects whether its target or the link itself is changed.
-fn chown(host: &HostMut, args: &Args, follow_symlinks: bool) -> Outcomes {
-    let path = absolute(host, args, "path")?;
+fn chown(host: &HostMut, args: &Args, follow_symlinks: bool) -> FunctionResult {
+    let path = absolute_path_arg(host, args, "path")?;
     let path = if follow_symlinks { host.follow(path)? } else { path.into() };
-    host.set_permissions(&path, Ownership::read(args)?.permissions(host)?).and(answer(Value::Null))
+    host.set_permissions(&path, Ownership::read(args)?.permissions(host)?)
+        .and(return_value(Value::Null))
 }
 
 /// Creates the directory `path` and its missing parents, with the `user`, `group` and `mode`
 /// arguments.
-fn mkdir(host: &HostMut, args: &Args, path: &Path) -> Outcomes {
+fn mkdir(host: &HostMut, args: &Args, path: &Path) -> FunctionResult {
     let owner = Ownership::read(args)?.with_mode(ownership::mode(args, "mode")?);
-    host.create_dirs_with(path, owner.permissions(host)?).and(answer(true))
+    host.create_dirs_with(path, owner.permissions(host)?).and(return_value(true))
 }
 
 /// Implements `file.symlink`. An existing link with another target is replaced only with `force` or
 /// `atomic`.
-fn link(host: &HostMut, args: &Args) -> Outcomes {
-    let path = absolute(host, args, "path")?;
+fn link(host: &HostMut, args: &Args) -> FunctionResult {
+    let path = absolute_path_arg(host, args, "path")?;
     let target = args.required_text("src")?;
     let may_replace = args.flag("force", false)? || args.flag("atomic", false)?;
     if !may_replace && host.link(&path).is_some_and(|current| current != Path::new(&target)) {
@@ -178,15 +192,15 @@ fn link(host: &HostMut, args: &Args) -> Outcomes {
 
     let args =
         args.clone().with("name", path).with("target", target).with("inherit_user_and_group", true);
-    symlink::look(host, &args)?.act(host).and(answer(true))
+    symlink::check(host, &args)?.apply(host).and(return_value(true))
 }
 
 /// Implements `file.copy`. A directory is copied only with `recurse`.
-fn copy(host: &HostMut, args: &Args) -> Outcomes {
-    let source = absolute(host, args, "src")?;
+fn copy(host: &HostMut, args: &Args) -> FunctionResult {
+    let source = absolute_path_arg(host, args, "src")?;
     let from = host.follow(&source)?;
-    let to = host.follow(absolute(host, args, "dst")?)?;
-    paths::check_apart(host, &from, &to)?;
+    let to = host.follow(absolute_path_arg(host, args, "dst")?)?;
+    paths::check_not_nested(host, &from, &to)?;
 
     if host.metadata(&from)?.ok_or_else(|| not_found(&source))?.is_dir() {
         if !args.flag("recurse", false)? {
@@ -198,13 +212,13 @@ fn copy(host: &HostMut, args: &Args) -> Outcomes {
         host.create_dirs(to.parent().unwrap_or(&to))?;
     }
 
-    paths::copy_tree(host, &from, &to, Permissions::default()).and(answer(true))
+    paths::copy_tree(host, &from, &to, Permissions::default()).and(return_value(true))
 }
 
 /// Implements `file.move`. If `dst` is a directory, `src` is moved into it.
-fn move_path(host: &HostMut, args: &Args) -> Outcomes {
-    let source = absolute(host, args, "src")?;
-    let target = absolute(host, args, "dst")?;
+fn move_path(host: &HostMut, args: &Args) -> FunctionResult {
+    let source = absolute_path_arg(host, args, "src")?;
+    let target = absolute_path_arg(host, args, "dst")?;
     let from = Path::new(&source);
     let mut to = PathBuf::from(&target);
     let moves_into_dir = host.is_dir(&to);
@@ -216,5 +230,5 @@ fn move_path(host: &HostMut, args: &Args) -> Outcomes {
     }
 
     paths::move_over(host, args, from, &to)?;
-    answer(json!({"result": true, "comment": format!("'{source}' moved to '{target}'")}))
+    return_value(json!({"result": true, "comment": format!("'{source}' moved to '{target}'")}))
 }

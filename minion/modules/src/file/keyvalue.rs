@@ -1,8 +1,8 @@
 //! The `file.keyvalue` state, which edits files whose lines consist of a key, a separator and a
 //! value.
 
-use super::{TextFile, absolute, text};
-use crate::{Args, ArgumentError, Found, Host, Looked, python, words};
+use super::{TextFile, absolute_path_arg, text};
+use crate::{Args, ArgumentError, CheckOutcome, CheckResult, Host, python, words};
 
 /// A key that the state manages, with its desired value.
 struct Setting {
@@ -23,8 +23,8 @@ struct Syntax {
 }
 
 /// Checks the `file.keyvalue` state by computing the file's new text.
-pub(super) fn look(host: &Host, args: &Args) -> Looked {
-    let name = absolute(host, args, "name")?;
+pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
+    let name = absolute_path_arg(host, args, "name")?;
     let mut settings = settings(args)?;
     let syntax = Syntax::read(args)?;
 
@@ -32,7 +32,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     if is_new && !args.flag("create_if_missing", false)? {
         let is_ignored = args.flag("ignore_if_missing", false)?;
         return if is_ignored {
-            Found::as_wanted(format!("unable to open {name}"))
+            CheckOutcome::in_sync(format!("unable to open {name}"))
         } else {
             text::not_found(&name)
         };
@@ -57,7 +57,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         new = missing.rev().chain([new]).collect();
     }
 
-    file.wanted(new, &format!("File {name} is in correct state"), "Changes were made")
+    file.plan_content(new, &format!("File {name} is in correct state"), "Changes were made")
 }
 
 /// Reads the managed keys from the arguments `key` and `value`, or from `key_values`.
@@ -72,8 +72,8 @@ fn settings(args: &Args) -> Result<Vec<Setting>, ArgumentError> {
     let lines_left = args.integer("count")?.unwrap_or(1);
     let setting = |(key, value): (&String, _)| {
         Ok(Setting {
-            key: words::line("key", key)?,
-            value: words::line("value", &python::text(value))?,
+            key: words::checked_line("key", key)?,
+            value: words::checked_line("value", &python::text(value))?,
             lines_left,
         })
     };
@@ -83,7 +83,7 @@ fn settings(args: &Args) -> Result<Vec<Setting>, ArgumentError> {
 impl Syntax {
     fn read(args: &Args) -> Result<Self, ArgumentError> {
         Ok(Self {
-            separator: args.filled_line("separator")?.unwrap_or("=".into()),
+            separator: args.non_empty_line("separator")?.unwrap_or("=".into()),
             uncomment: args.text("uncomment")?,
             key_ignore_case: args.flag("key_ignore_case", false)?,
             value_ignore_case: args.flag("value_ignore_case", false)?,
@@ -96,10 +96,11 @@ impl Syntax {
     /// If the line has one of the keys in `settings`, it is counted against that key's
     /// `lines_left`.
     fn edit(&self, line: &str, settings: &mut [Setting]) -> Option<String> {
-        let uncommented = self.bare(line);
+        let uncommented = self.strip_comment_prefix(line);
         let (key, value) = uncommented.split_once(&self.separator)?;
-        let setting =
-            settings.iter_mut().find(|setting| same(&setting.key, key, self.key_ignore_case))?;
+        let setting = settings
+            .iter_mut()
+            .find(|setting| text_equals(&setting.key, key, self.key_ignore_case))?;
         let lines_left = setting.lines_left;
         setting.lines_left -= i64::from(lines_left > 0);
 
@@ -109,19 +110,25 @@ impl Syntax {
             (true, ..=0) => None,
             // An active line beyond `count` is deleted.
             (false, 0) => Some(String::new()),
-            (false, _) if same(value.trim(), setting.value.trim(), self.value_ignore_case) => None,
+            (false, _)
+                if text_equals(value.trim(), setting.value.trim(), self.value_ignore_case) =>
+            {
+                None
+            }
             _ => Some(self.line(key, &setting.value)),
         }
     }
 
     /// Returns whether `line` begins with `key`, after any comment characters or indentation.
     fn begins_with(&self, line: &str, key: &str) -> bool {
-        self.bare(line).get(..key.len()).is_some_and(|start| same(start, key, self.key_ignore_case))
+        self.strip_comment_prefix(line)
+            .get(..key.len())
+            .is_some_and(|start| text_equals(start, key, self.key_ignore_case))
     }
 
     /// Returns `line` without its leading `uncomment` characters, or without its indentation if
     /// none are set.
-    fn bare<'a>(&self, line: &'a str) -> &'a str {
+    fn strip_comment_prefix<'a>(&self, line: &'a str) -> &'a str {
         self.uncomment.as_ref().map_or(line.trim_start(), |comment_chars| {
             line.trim_start_matches(|c| comment_chars.contains(c))
         })
@@ -132,6 +139,6 @@ impl Syntax {
     }
 }
 
-fn same(one: &str, other: &str, ignore_case: bool) -> bool {
+fn text_equals(one: &str, other: &str, ignore_case: bool) -> bool {
     one == other || ignore_case && one.to_lowercase() == other.to_lowercase()
 }

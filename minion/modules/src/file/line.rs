@@ -4,15 +4,15 @@
 //! A line that is already in the right position is not inserted again, even if its indentation
 //! differs.
 
-use super::text::Backup;
-use super::{Ownership, TextFile, absolute, diff, ownership, text};
+use super::text::BackupStyle;
+use super::{Ownership, TextFile, absolute_path_arg, diff, ownership, text};
 use crate::python::{self, Regex};
-use crate::{Args, ArgumentError, Found, FunctionError, Host, Looked, StateResult};
+use crate::{Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, StateResult};
 use saltern_wire::Map;
 
 /// Checks the `file.line` state by computing the file's new text, owner and mode.
-pub(super) fn look(host: &Host, args: &Args) -> Looked {
-    let name = absolute(host, args, "name")?;
+pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
+    let name = absolute_path_arg(host, args, "name")?;
     let ownership = Ownership::read(args)?.with_mode(ownership::mode(args, "file_mode")?);
     let metadata = host.metadata(&name)?;
     if metadata.is_none() && !args.flag("create", false)? {
@@ -20,9 +20,9 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     }
 
     // In this state, `backup` is a switch, and the backup's suffix is a timestamp.
-    let args = args.clone().with("backup", args.filled("backup").map(|_| backup_ending(host)));
-    let file = TextFile::read_or_empty(host, &args, &name)?.with_backup(Backup::BesideFile)?;
-    let new = edited(&args, &file.text)?;
+    let args = args.clone().with("backup", args.non_empty("backup").map(|_| backup_suffix(host)));
+    let file = TextFile::read_or_empty(host, &args, &name)?.with_backup(BackupStyle::BesideFile)?;
+    let new = edit_text(&args, &file.text)?;
 
     let mut changes = match &metadata {
         Some(metadata) => ownership.changes(host, metadata),
@@ -32,22 +32,25 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     if new != file.text {
         changes.insert(
             "diff".into(),
-            diff::shown(&args, file.text.as_bytes(), new.as_bytes())?.into(),
+            diff::describe_change(&args, file.text.as_bytes(), new.as_bytes())?.into(),
         );
     }
 
     if changes.is_empty() {
-        return Found::as_wanted("No changes needed to be made");
+        return CheckOutcome::in_sync("No changes needed to be made");
     }
 
-    Found::differs(StateResult::new("Changes would be made", changes.clone()), move |host| {
-        file.write_with(host, &new, ownership.permissions(host)?)?;
-        Ok(StateResult::new("Changes were made", changes))
-    })
+    CheckOutcome::needs_change(
+        StateResult::new("Changes would be made", changes.clone()),
+        move |host| {
+            file.write_with(host, &new, ownership.permissions(host)?)?;
+            Ok(StateResult::new("Changes were made", changes))
+        },
+    )
 }
 
 /// Returns the suffix for a backup file, which is the current UTC time.
-fn backup_ending(host: &Host) -> String {
+fn backup_suffix(host: &Host) -> String {
     let micros = i64::try_from(host.context.clock.wall_unix_micros()).unwrap_or_default();
     jiff::Timestamp::from_microsecond(micros)
         .unwrap_or_default()
@@ -58,7 +61,7 @@ fn backup_ending(host: &Host) -> String {
 /// Returns the file content `text` after the edit that the arguments of `file.line` describe.
 ///
 /// Fails if `mode` or `content` is missing, or if the position of the line is unknown or ambiguous.
-fn edited(args: &Args, text: &str) -> Result<String, FunctionError> {
+fn edit_text(args: &Args, text: &str) -> Result<String, FunctionError> {
     let mode = args.choice("mode", &["ensure", "insert", "replace", "delete"])?;
     let mode = mode.ok_or_else(|| {
         ArgumentError("it needs a mode: ensure, insert, replace or delete".into())
@@ -68,29 +71,25 @@ fn edited(args: &Args, text: &str) -> Result<String, FunctionError> {
 
     let lines = text.split_inclusive('\n').map(Into::into).collect();
     let omits_final_newline = !text.is_empty() && !text.ends_with('\n');
-    let mut edit = Edit {
-        lines,
-        content,
-        indents: args.flag("indent", true)?,
-        ends_open: omits_final_newline,
-    };
+    let mut edit =
+        LineEdit { lines, content, indents: args.flag("indent", true)?, omits_final_newline };
 
     // An insertion at the start or end does nothing if the content is already there.
     match (mode, args.choice("location", &["start", "end"])?) {
-        ("insert", Some("start")) if !edit.stands_from(0) => {
+        ("insert", Some("start")) if !edit.has_content_at(0) => {
             edit.lines.insert(0, edit.content.trim_end().into())
         }
-        ("insert", Some("end")) if !edit.stands_before(edit.lines.len()) => edit.append(),
+        ("insert", Some("end")) if !edit.has_content_before(edit.lines.len()) => edit.append(),
         ("insert", Some(_)) => {}
-        ("insert" | "ensure", _) => edit.place(args, mode == "ensure")?,
-        _ => edit.change_match(args, mode == "delete")?,
+        ("insert" | "ensure", _) => edit.insert_by_neighbours(args, mode == "ensure")?,
+        _ => edit.replace_or_delete(args, mode == "delete")?,
     }
 
     Ok(edit.into_text(text))
 }
 
 /// An edit of a file's lines in progress.
-struct Edit {
+struct LineEdit {
     /// The lines of the file, with their line endings. New lines get theirs in `into_text`.
     lines: Vec<String>,
     /// The text to insert or to replace a line with. It may span several lines.
@@ -98,19 +97,20 @@ struct Edit {
     /// Whether the content takes the indentation of a neighbouring line.
     indents: bool,
     /// Whether the last line is left without a line ending.
-    ends_open: bool,
+    omits_final_newline: bool,
 }
 
-impl Edit {
+impl LineEdit {
     /// Replaces the first line that matches the `match` argument with the content. If `deletes` is
     /// set, removes that line and all identical lines instead.
     ///
     /// Without `match`, `before` and `after`, the content itself is the pattern. Does nothing if no
     /// line matches.
-    fn change_match(&mut self, args: &Args, deletes: bool) -> Result<(), FunctionError> {
+    fn replace_or_delete(&mut self, args: &Args, deletes: bool) -> Result<(), FunctionError> {
         let has_neighbour = args.get("before").or(args.get("after")).is_some();
-        let pattern =
-            args.filled_text("match")?.or_else(|| (!has_neighbour).then(|| self.content.clone()));
+        let pattern = args
+            .non_empty_text("match")?
+            .or_else(|| (!has_neighbour).then(|| self.content.clone()));
         let Some(&index) = self.find(pattern)?.first() else { return Ok(()) };
         if deletes {
             let matched = self.lines[index].clone();
@@ -125,19 +125,19 @@ impl Edit {
     /// it is already there. `ensures` is true in the mode `ensure`.
     ///
     /// Fails if neither argument matches a line, or if one matches several.
-    fn place(&mut self, args: &Args, ensures: bool) -> Result<(), FunctionError> {
+    fn insert_by_neighbours(&mut self, args: &Args, ensures: bool) -> Result<(), FunctionError> {
         // Find the position of the new line, and the line to copy its indentation from.
         let (index, indent_from) =
             match (self.neighbour(args, "after")?, self.neighbour(args, "before")?) {
                 (Some(after), Some(before)) if ensures => {
                     return self.ensure_between(after, before);
                 }
-                (_, Some(before)) if self.stands_before(before) => return Ok(()),
+                (_, Some(before)) if self.has_content_before(before) => return Ok(()),
                 (_, Some(before)) if ensures => {
                     (before, before.checked_sub(1).unwrap_or(self.lines.len()))
                 }
                 (_, Some(before)) => (before, before),
-                (Some(after), None) if self.stands_from(after + 1) => return Ok(()),
+                (Some(after), None) if self.has_content_at(after + 1) => return Ok(()),
                 (Some(after), None) => (after + 1, after),
                 (None, None) => {
                     return Err(FunctionError::Failed(
@@ -159,7 +159,7 @@ impl Edit {
         match before.checked_sub(after) {
             Some(1) => self.lines.insert(before, self.indented_as(after)),
             Some(2) => self.lines[after + 1] = self.indented_as(after),
-            _ if (after + 1..before).any(|index| self.stands_from(index)) => {}
+            _ if (after + 1..before).any(|index| self.has_content_at(index)) => {}
             _ => {
                 return Err(FunctionError::Failed(
                     "At most one line may stand between after and before".into(),
@@ -172,7 +172,7 @@ impl Edit {
     /// Appends the content as the last line, without a line ending. As in Salt, an empty line is
     /// inserted before it if the file ended with a line ending.
     fn append(&mut self) {
-        self.ends_open = true;
+        self.omits_final_newline = true;
         if self.lines.last().is_some_and(|last| last.ends_with('\n')) {
             self.lines.push(String::new());
         }
@@ -182,7 +182,7 @@ impl Edit {
     /// Returns the index of the line that matches the argument `side`, which is `after` or
     /// `before`. Fails if several lines match.
     fn neighbour(&self, args: &Args, side: &str) -> Result<Option<usize>, FunctionError> {
-        match self.find(args.filled_text(side)?)?[..] {
+        match self.find(args.non_empty_text(side)?)?[..] {
             [] => Ok(None),
             [index] => Ok(Some(index)),
             _ => Err(FunctionError::Failed(format!(
@@ -201,7 +201,7 @@ impl Edit {
         let regex = Regex::with_flags(&pattern, &["S".into()])?;
         let mut found = Vec::new();
         for (index, line) in self.lines.iter().enumerate() {
-            if line.contains(&pattern) || regex.is_in(line)? {
+            if line.contains(&pattern) || regex.is_match(line)? {
                 found.push(index);
             }
         }
@@ -214,14 +214,14 @@ impl Edit {
 
     /// Returns whether the content is already in the file starting at line `index`, ignoring
     /// surrounding whitespace.
-    fn stands_from(&self, index: usize) -> bool {
+    fn has_content_at(&self, index: usize) -> bool {
         let content = self.content_lines();
         self.lines.iter().skip(index).take(content.len()).map(|line| line.trim()).eq(content)
     }
 
     /// Returns whether the content is already in the file directly before line `index`.
-    fn stands_before(&self, index: usize) -> bool {
-        index.checked_sub(self.content_lines().len()).is_some_and(|from| self.stands_from(from))
+    fn has_content_before(&self, index: usize) -> bool {
+        index.checked_sub(self.content_lines().len()).is_some_and(|from| self.has_content_at(from))
     }
 
     /// Returns the content with the indentation of the line whose index is `model`. Returns it
@@ -247,7 +247,7 @@ impl Edit {
             .lines
             .iter_mut()
             .rev()
-            .skip(self.ends_open.into())
+            .skip(self.omits_final_newline.into())
             .filter(|line| !line.ends_with('\n'))
         {
             *line = format!("{}{line_break}", line.trim_end());

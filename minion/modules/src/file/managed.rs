@@ -2,11 +2,11 @@
 //! file.
 
 use super::content::Content;
-use super::{Ownership, absolute, attributes, diff, ensure_parent, ownership};
+use super::{Ownership, absolute_path_arg, attributes, diff, ensure_parent, ownership};
 use crate::host::{CACHE_DIR, Permissions, cannot};
 use crate::paths::TemporaryFile;
-use crate::source::Origin;
-use crate::{Args, Found, FunctionError, Host, HostMut, Looked, Program, StateResult};
+use crate::source::ContentSource;
+use crate::{Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program, StateResult};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::fs::Metadata;
@@ -14,7 +14,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// A file that a state manages, with its condition at the time of the check.
-struct Managed {
+struct ManagedFile {
     args: Args,
     /// The absolute path in the state's `name` argument.
     name: String,
@@ -22,24 +22,27 @@ struct Managed {
     /// otherwise `name`.
     path: PathBuf,
     /// The metadata of `path`, or `None` if it does not exist.
-    found: Option<Metadata>,
+    metadata: Option<Metadata>,
     /// The desired owner and mode.
     ownership: Ownership,
 }
 
 /// Checks the `file.managed` state. A remote source is downloaded only if it is needed for the
 /// comparison.
-pub(super) fn look(host: &Host, args: &Args) -> Looked {
+pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
     args.at_most_one(&["source", "contents", "contents_pillar", "contents_grains"])?;
-    let has_source = args.filled("source").is_some();
+    let has_source = args.non_empty("source").is_some();
     let keeps_mode =
         has_source && args.text("mode")?.is_some_and(|mode| mode.eq_ignore_ascii_case("keep"));
-    let mut file =
-        Managed::find(host, args, if keeps_mode { None } else { ownership::mode(args, "mode")? })?;
+    let mut file = ManagedFile::find(
+        host,
+        args,
+        if keeps_mode { None } else { ownership::mode(args, "mode")? },
+    )?;
 
     // Handle the cases that need no source file.
-    if let Some(comment) = file.left_out(host)? {
-        return Found::as_wanted(comment);
+    if let Some(comment) = file.skip_reason(host)? {
+        return CheckOutcome::in_sync(comment);
     }
     if !args.flag("replace", true)? && host.is_file(&file.name) {
         return file.compare(host, None);
@@ -48,19 +51,22 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         return file.compare(host, Content::inline(host, args)?);
     }
 
-    let origin = Origin::choose(host, args)?;
-    if let Some(problem) = origin.lacking(host) {
-        return Found::lacking(problem);
+    let origin = ContentSource::choose(host, args)?;
+    if let Some(problem) = origin.missing_local_file(host) {
+        return CheckOutcome::missing_prerequisite(problem);
     }
 
     if origin.is_remote() {
-        let checksum = origin.checksum(host)?.filter(|_| args.filled("template").is_none());
+        let checksum = origin.checksum(host)?.filter(|_| args.non_empty("template").is_none());
         let Some(old) = host.open(&file.path)? else {
             // The file is new, so the download can wait until the change is applied.
-            return Found::differs(file.foretold(json!({"newfile": file.name})), move |host| {
-                let content = Content::of_source(host, &file.args, &origin, &file.name)?;
-                file.compare(host, Some(content))?.act(host)
-            });
+            return CheckOutcome::needs_change(
+                file.predicted_result(json!({"newfile": file.name})),
+                move |host| {
+                    let content = Content::from_source(host, &file.args, &origin, &file.name)?;
+                    file.compare(host, Some(content))?.apply(host)
+                },
+            );
         };
 
         // If the file already has the expected checksum, skip the download.
@@ -76,26 +82,26 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         file.ownership.mode = origin.mode(host)?.or(Permissions::of(&source).mode);
     }
 
-    let content = Content::of_source(host, args, &origin, &file.name)?;
+    let content = Content::from_source(host, args, &origin, &file.name)?;
     file.compare(host, Some(content))
 }
 
 /// Checks the `file.serialize` state.
-pub(super) fn serialize(host: &Host, args: &Args) -> Looked {
-    let file = Managed::find(host, args, ownership::mode(args, "mode")?)?;
-    if let Some(comment) = file.left_out(host)? {
-        return Found::as_wanted(comment);
+pub(super) fn serialize(host: &Host, args: &Args) -> CheckResult {
+    let file = ManagedFile::find(host, args, ownership::mode(args, "mode")?)?;
+    if let Some(comment) = file.skip_reason(host)? {
+        return CheckOutcome::in_sync(comment);
     }
     let content = Content::serialized(host, args, &file.name)?;
     file.compare(host, content)
 }
 
-impl Managed {
+impl ManagedFile {
     /// Looks up the file that the `name` argument refers to. `mode` is its desired mode.
     ///
     /// Also validates `dir_mode` and `attrs`, so that a mistake in them fails the check.
     fn find(host: &Host, args: &Args, mode: Option<u32>) -> Result<Self, FunctionError> {
-        let name = absolute(host, args, "name")?;
+        let name = absolute_path_arg(host, args, "name")?;
         let mut path = PathBuf::from(&name);
         let mut metadata = host.symlink_metadata(&path)?;
         if args.flag("follow_symlinks", true)?
@@ -106,37 +112,37 @@ impl Managed {
         }
 
         let ownership = Ownership::read(args)?.with_mode(mode);
-        ownership.of_parents(args)?;
-        attributes::wanted_flags(args)?;
-        Ok(Self { args: args.clone(), found: metadata, name, path, ownership })
+        ownership.for_parent_dirs(args)?;
+        attributes::desired_flags(args)?;
+        Ok(Self { args: args.clone(), metadata, name, path, ownership })
     }
 
     /// Returns the state's comment if the file is skipped because it is missing and `create` is
     /// false. Fails if the path is a directory.
-    fn left_out(&self, host: &Host) -> Result<Option<String>, FunctionError> {
+    fn skip_reason(&self, host: &Host) -> Result<Option<String>, FunctionError> {
         let name = &self.name;
         if !self.args.flag("create", true)? && !host.is_file(name) {
             return Ok(Some(format!("File {name} is not present and is not set for creation")));
         }
-        if self.found.as_ref().is_some_and(|metadata| !metadata.is_file()) && host.is_dir(name) {
+        if self.metadata.as_ref().is_some_and(|metadata| !metadata.is_file()) && host.is_dir(name) {
             return Err(FunctionError::Failed(format!("Specified target {name} is a directory")));
         }
         Ok(None)
     }
 
     /// Returns the result that a dry run reports for `changes`.
-    fn foretold(&self, changes: Value) -> StateResult {
+    fn predicted_result(&self, changes: Value) -> StateResult {
         let note = "Note: No changes made, actual changes may\nbe different due to other states.";
         StateResult::new(format!("The file {} is set to be changed\n{note}", self.name), changes)
     }
 
     /// Compares the file with the desired content, owner, mode and attributes, and returns the
     /// change that is needed. If `content` is `None`, any content is accepted.
-    fn compare(self, host: &Host, content: Option<Content>) -> Looked {
+    fn compare(self, host: &Host, content: Option<Content>) -> CheckResult {
         let name = &self.name;
         let args = &self.args;
 
-        let Some(metadata) = &self.found else { return self.create(host, content) };
+        let Some(metadata) = &self.metadata else { return self.plan_creation(host, content) };
         let mut changes = Map::new();
         let mut is_ignored = false;
         if content.is_some() && metadata.is_symlink() {
@@ -144,7 +150,7 @@ impl Managed {
         } else if let Some(content) = &content
             && let Some([old, new]) = content.differs_from(host.open_existing(&self.path)?, name)?
         {
-            changes.insert("diff".into(), diff::shown(args, &old, &new)?.into());
+            changes.insert("diff".into(), diff::describe_change(args, &old, &new)?.into());
             is_ignored = diff::is_ignored(args, &old, &new)?;
         }
 
@@ -157,7 +163,7 @@ impl Managed {
             } else {
                 "exists with proper permissions. No changes made."
             };
-            return Found::as_wanted(format!("File {name} {state}"));
+            return CheckOutcome::in_sync(format!("File {name} {state}"));
         }
 
         // Rewrite the file only if its content differs. If the only difference is one that the
@@ -168,14 +174,15 @@ impl Managed {
             skip_req,
             ..StateResult::new(format!("File {name} updated"), changes.clone())
         };
-        Found::differs(StateResult { skip_req, ..self.foretold(changes.into()) }, move |host| {
-            self.act(host, content).map(|()| report)
-        })
+        CheckOutcome::needs_change(
+            StateResult { skip_req, ..self.predicted_result(changes.into()) },
+            move |host| self.apply(host, content).map(|()| report),
+        )
     }
 
     /// Returns the change that creates the missing file. Without `content`, the file is created
     /// empty.
-    fn create(self, host: &Host, content: Option<Content>) -> Looked {
+    fn plan_creation(self, host: &Host, content: Option<Content>) -> CheckResult {
         let name = &self.name;
         let args = &self.args;
 
@@ -189,7 +196,7 @@ impl Managed {
             }
             Some(content) if args.flag("new_file_diff", false)? => {
                 let [old, new] = content.differs_from(io::empty(), name)?.unwrap_or_default();
-                changes = json!({"diff": diff::shown(args, &old, &new)?});
+                changes = json!({"diff": diff::describe_change(args, &old, &new)?});
                 predicted = changes.clone();
             }
             Some(_) => {}
@@ -198,25 +205,25 @@ impl Managed {
         // Salt starts from a temporary file that belongs to the minion's user and has mode 0600. It
         // reports the owner and mode that differ from that file, so do the same.
         let private = Permissions::own().or(Permissions::mode(0o600));
-        let mode = self.ownership.mode.or(args.filled("source").map(|_| 0o666 & !host.umask()));
+        let mode = self.ownership.mode.or(args.non_empty("source").map(|_| 0o666 & !host.umask()));
         for (key, value) in self.ownership.with_mode(mode).changes_from(host, private) {
             changes[key] = value;
         }
 
-        Found::differs(self.foretold(predicted), move |host| {
-            self.act(host, content.or(Some(Content::Bytes(Vec::new()))))?;
+        CheckOutcome::needs_change(self.predicted_result(predicted), move |host| {
+            self.apply(host, content.or(Some(Content::Bytes(Vec::new()))))?;
             Ok(StateResult::new(comment, changes))
         })
     }
 
     /// Writes `content` to the file with the desired owner, mode and attributes. If `content` is
     /// `None`, sets only those and keeps the file's content.
-    fn act(&self, host: &HostMut, content: Option<Content>) -> Result<(), FunctionError> {
+    fn apply(&self, host: &HostMut, content: Option<Content>) -> Result<(), FunctionError> {
         let args = &self.args;
         let path = &self.path;
         let mut permissions = self.ownership.permissions(host)?;
         let Some(content) = content else {
-            return attributes::around(host, args, path, || {
+            return attributes::with_attributes(host, args, path, || {
                 host.set_permissions(path, permissions)
             });
         };
@@ -233,17 +240,17 @@ impl Managed {
                 .or(Permissions { mode: target.mode.map(|mode| mode & 0o777), ..target });
         }
 
-        self.check(host, &content, permissions)?;
+        self.run_check_cmd(host, &content, permissions)?;
         ensure_parent(
             host,
             args,
             path,
-            &self.ownership.of_parents(args)?,
+            &self.ownership.for_parent_dirs(args)?,
             "Parent directory not present",
         )?;
 
         self.back_up(host)?;
-        attributes::around(host, args, path, || {
+        attributes::with_attributes(host, args, path, || {
             host.replace(path, &mut content.open()?, permissions)
         })
     }
@@ -253,13 +260,13 @@ impl Managed {
     ///
     /// The copy gives no permissions to other users, because the real file may be protected only by
     /// its directory.
-    fn check(
+    fn run_check_cmd(
         &self,
         host: &HostMut,
         content: &Content,
         permissions: Permissions,
     ) -> Result<(), FunctionError> {
-        if self.args.filled("check_cmd").is_none() {
+        if self.args.non_empty("check_cmd").is_none() {
             return Ok(());
         }
 
@@ -267,7 +274,7 @@ impl Managed {
             // Write the content to a temporary file.
             let dir = self
                 .args
-                .filled_text("tmp_dir")?
+                .non_empty_text("tmp_dir")?
                 .map_or_else(std::env::temp_dir, |dir| host.path(dir));
 
             let suffix = self.args.text("tmp_ext")?.unwrap_or_default();
@@ -315,7 +322,7 @@ impl Managed {
             .get("backup")
             .is_some_and(|location| location == "minion" || location == "both");
         let Some(metadata) =
-            self.found.as_ref().filter(|metadata| is_requested && metadata.is_file())
+            self.metadata.as_ref().filter(|metadata| is_requested && metadata.is_file())
         else {
             return Ok(());
         };

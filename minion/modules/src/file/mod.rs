@@ -33,23 +33,25 @@ pub(crate) use ownership::Ownership;
 pub(crate) use queries::QUERIES;
 pub(crate) use text::TextFile;
 
-use crate::{Args, ArgumentError, Found, FunctionError, Host, HostMut, State, parameters};
+use crate::{
+    Args, ArgumentError, CheckOutcome, FunctionError, Host, HostMut, StateFunction, parameters,
+};
 use std::path::Path;
 
-pub(super) const STATES: &[State] = &[
-    State::new(
+pub(super) const STATES: &[StateFunction] = &[
+    StateFunction::new(
         "file.absent",
         "Removes a file, a link or a whole directory.",
         parameters!("name, **kwargs"),
         paths::absent,
     ),
-    State::new(
+    StateFunction::new(
         "file.accumulated",
         "Collects text for a later file.managed or file.blockreplace of the same run.",
         parameters!("name, filename, text, **kwargs"),
-        accumulated::look,
+        accumulated::check,
     ),
-    State::new(
+    StateFunction::new(
         "file.append",
         "Adds text at the end of a file, unless it is in there.",
         parameters!(
@@ -59,7 +61,7 @@ pub(super) const STATES: &[State] = &[
         ),
         lines::append,
     ),
-    State::new(
+    StateFunction::new(
         "file.blockreplace",
         "Keeps the text between two markers.",
         parameters!(
@@ -69,15 +71,15 @@ pub(super) const STATES: &[State] = &[
              prepend_if_not_found=False, backup='.bak', show_changes=True, append_newline=None, \
              insert_before_match=None, insert_after_match=None"
         ),
-        block::look,
+        block::check,
     ),
-    State::new(
+    StateFunction::new(
         "file.comment",
         "Turns the lines that match into comments.",
         parameters!("name, regex, char='#', backup='.bak', ignore_missing=False"),
         lines::comment,
     ),
-    State::new(
+    StateFunction::new(
         "file.copy",
         "Copies a file or directory of the host, unless the copy is there.",
         parameters!(
@@ -86,7 +88,7 @@ pub(super) const STATES: &[State] = &[
         ),
         paths::copy,
     ),
-    State::new(
+    StateFunction::new(
         "file.directory",
         "Keeps a directory with its owner and mode, and those of its content.",
         parameters!(
@@ -94,15 +96,15 @@ pub(super) const STATES: &[State] = &[
              file_mode=None, makedirs=False, clean=False, exclude_pat=None, follow_symlinks=False, \
              force=False, backupname=None, allow_symlink=True, children_only=False, **kwargs"
         ),
-        directory::look,
+        directory::check,
     ),
-    State::new(
+    StateFunction::new(
         "file.exists",
         "Fails unless the path exists.",
         parameters!("name, **kwargs"),
         paths::exists,
     ),
-    State::new(
+    StateFunction::new(
         "file.keyvalue",
         "Keeps the values of keys in a file with one on each line.",
         parameters!(
@@ -112,9 +114,9 @@ pub(super) const STATES: &[State] = &[
              key_ignore_case=False, value_ignore_case=False, create_if_missing=False, \
              prune=False"
         ),
-        keyvalue::look,
+        keyvalue::check,
     ),
-    State::new(
+    StateFunction::new(
         "file.line",
         "Ensures, inserts, replaces or deletes one line.",
         parameters!(
@@ -122,9 +124,9 @@ pub(super) const STATES: &[State] = &[
              show_changes=True, backup=False, quiet=False, indent=True, create=False, user=None, \
              group=None, file_mode=None"
         ),
-        |host, args| Found::or_lacking(line::look(host, args)),
+        |host, args| CheckOutcome::or_missing_prerequisite(line::check(host, args)),
     ),
-    State::new(
+    StateFunction::new(
         "file.managed",
         "Keeps a file with its content, owner and mode.",
         parameters!(
@@ -140,15 +142,15 @@ pub(super) const STATES: &[State] = &[
              ignore_ordering=False, ignore_whitespace=False, ignore_comment_characters=None, \
              new_file_diff=False, sig_backend='gpg', **kwargs"
         ),
-        managed::look,
+        managed::check,
     ),
-    State::new(
+    StateFunction::new(
         "file.missing",
         "Fails if the path exists.",
         parameters!("name, **kwargs"),
         paths::missing,
     ),
-    State::new(
+    StateFunction::new(
         "file.prepend",
         "Adds text at the beginning of a file, unless it is in there.",
         parameters!(
@@ -158,7 +160,7 @@ pub(super) const STATES: &[State] = &[
         ),
         lines::prepend,
     ),
-    State::new(
+    StateFunction::new(
         "file.recurse",
         "Keeps a directory equal to one of the state tree.",
         parameters!(
@@ -167,15 +169,15 @@ pub(super) const STATES: &[State] = &[
              defaults=None, include_empty=False, backup='', include_pat=None, exclude_pat=None, \
              maxdepth=None, keep_symlinks=False, force_symlinks=False, merge=False, **kwargs"
         ),
-        recurse::look,
+        recurse::check,
     ),
-    State::new(
+    StateFunction::new(
         "file.rename",
         "Moves a file or directory, if it is still there.",
         parameters!("name, source, force=False, makedirs=False, **kwargs"),
         paths::rename,
     ),
-    State::new(
+    StateFunction::new(
         "file.replace",
         "Replaces what a regular expression matches.",
         parameters!(
@@ -183,9 +185,9 @@ pub(super) const STATES: &[State] = &[
              prepend_if_not_found=False, not_found_content=None, backup='.bak', show_changes=True, \
              ignore_if_missing=False, backslash_literal=False, encoding=None"
         ),
-        replace::look,
+        replace::check,
     ),
-    State::new(
+    StateFunction::new(
         "file.serialize",
         "Keeps data in a file, as YAML or JSON.",
         parameters!(
@@ -196,7 +198,7 @@ pub(super) const STATES: &[State] = &[
         ),
         managed::serialize,
     ),
-    State::new(
+    StateFunction::new(
         "file.symlink",
         "Keeps a symbolic link.",
         parameters!(
@@ -204,15 +206,15 @@ pub(super) const STATES: &[State] = &[
              mode=None, atomic=False, disallow_copy_and_unlink=False, \
              inherit_user_and_group=False, follow_symlinks=True, **kwargs"
         ),
-        symlink::look,
+        symlink::check,
     ),
-    State::new(
+    StateFunction::new(
         "file.touch",
         "Sets the times of a file, and makes it if it is not there.",
         parameters!("name, atime=None, mtime=None, makedirs=False"),
         paths::touch,
     ),
-    State::new(
+    StateFunction::new(
         "file.uncomment",
         "Takes the comment sign from the lines that match.",
         parameters!("name, regex, char='#', backup='.bak'"),
@@ -224,7 +226,11 @@ pub(super) const STATES: &[State] = &[
 /// slashes removed.
 ///
 /// Fails if the argument is missing or the path is not absolute.
-pub(crate) fn absolute(host: &Host, args: &Args, argument: &str) -> Result<String, ArgumentError> {
+pub(crate) fn absolute_path_arg(
+    host: &Host,
+    args: &Args,
+    argument: &str,
+) -> Result<String, ArgumentError> {
     let path = expand_home(host, &args.required_text(argument)?);
     if !path.starts_with('/') {
         return Err(ArgumentError(format!("Specified file {path} is not an absolute path")));
@@ -238,7 +244,7 @@ fn expand_home(host: &Host, path: &str) -> String {
     let Some(rest) = path.strip_prefix('~') else { return path.into() };
     let (user, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let home =
-        if user.is_empty() { host.home(&ownership::own_user(host)) } else { host.home(user) };
+        if user.is_empty() { host.home(&ownership::minion_user(host)) } else { host.home(user) };
     home.map_or_else(|| path.into(), |home| home + rest)
 }
 

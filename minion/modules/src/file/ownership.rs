@@ -23,8 +23,8 @@ impl Ownership {
     ///
     /// Fails if one of them is not text.
     pub(crate) fn read(args: &Args) -> Result<Self, ArgumentError> {
-        let user = args.filled_text("user")?.or(args.filled_text("owner")?);
-        Ok(Self { user, group: args.filled_text("group")?, mode: None })
+        let user = args.non_empty_text("user")?.or(args.non_empty_text("owner")?);
+        Ok(Self { user, group: args.non_empty_text("group")?, mode: None })
     }
 
     pub(super) fn with_mode(&self, mode: Option<u32>) -> Self {
@@ -33,8 +33,8 @@ impl Ownership {
 
     /// Fills in defaults: the minion's own user if no user is set, and the user's primary group if
     /// no group is set.
-    pub(super) fn completed(self, host: &Host) -> Self {
-        let user = self.user.unwrap_or_else(|| own_user(host));
+    pub(super) fn with_defaults(self, host: &Host) -> Self {
+        let user = self.user.unwrap_or_else(|| minion_user(host));
         let group = self.group.or_else(|| host.primary_gid(&user).map(|gid| host.group_name(gid)));
         Self { user: Some(user), group, mode: self.mode }
     }
@@ -45,7 +45,7 @@ impl Ownership {
     /// each class of user that may read or write.
     ///
     /// Fails if `dir_mode` is not a valid mode.
-    pub(super) fn of_parents(&self, args: &Args) -> Result<Self, ArgumentError> {
+    pub(super) fn for_parent_dirs(&self, args: &Args) -> Result<Self, ArgumentError> {
         let searchable = |mode: u32| (mode & 0o777) | ((mode >> 1 | mode >> 2) & 0o111);
         Ok(self.with_mode(mode(args, "dir_mode")?.or(self.mode.map(searchable))))
     }
@@ -114,7 +114,7 @@ impl Ownership {
 ///
 /// Fails if the value is not an octal number up to 7777.
 pub(super) fn mode(args: &Args, argument: &str) -> Result<Option<u32>, ArgumentError> {
-    let Some(text) = args.filled_text(argument)? else { return Ok(None) };
+    let Some(text) = args.non_empty_text(argument)? else { return Ok(None) };
     let digits = text.trim_matches(['"', '\'']).trim_start_matches("0o");
     let mode = u32::from_str_radix(digits, 8).ok().filter(|mode| *mode <= 0o7777);
     mode.map(Some).ok_or_else(|| {
@@ -123,6 +123,6 @@ pub(super) fn mode(args: &Args, argument: &str) -> Result<Option<u32>, ArgumentE
 }
 
 /// Returns the name of the user that the minion runs as.
-pub(super) fn own_user(host: &Host) -> String {
+pub(super) fn minion_user(host: &Host) -> String {
     host.user_name(rustix::process::geteuid().as_raw())
 }

@@ -1,11 +1,12 @@
 //! The states that treat a path as a unit, regardless of its content: `file.absent`, `file.exists`,
 //! `file.missing`, `file.touch`, `file.copy` and `file.rename`.
 
-use super::{Ownership, absolute, ensure_parent, ownership};
+use super::{Ownership, absolute_path_arg, ensure_parent, ownership};
 use crate::host::Permissions;
 use crate::paths::LastLink;
 use crate::{
-    Access, Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, Program, StateResult,
+    Access, Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
+    StateResult,
 };
 use rustix::fs::{Timespec, Timestamps, UTIME_NOW};
 use serde_json::json;
@@ -14,10 +15,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 /// Checks the `file.absent` state. The root directory is never removed.
-pub(super) fn absent(host: &Host, args: &Args) -> Looked {
-    let name = absolute(host, args, "name")?;
+pub(super) fn absent(host: &Host, args: &Args) -> CheckResult {
+    let name = absolute_path_arg(host, args, "name")?;
     let Some(metadata) = host.symlink_metadata(&name)? else {
-        return Found::as_wanted(format!("File {name} is not present"));
+        return CheckOutcome::in_sync(format!("File {name} is not present"));
     };
     if metadata.is_dir() && host.resolve(&name) == Path::new("/") {
         return Err(FunctionError::Failed("Refusing to make \"/\" absent".into()));
@@ -25,7 +26,7 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
 
     let kind = if metadata.is_dir() { "Directory" } else { "File" };
     let changes = json!({"removed": name});
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("{kind} {name} is set for removal"), changes.clone()),
         move |host| {
             host.remove(&name)?;
@@ -35,46 +36,52 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
 }
 
 /// Checks the `file.exists` state, which fails if the path does not exist.
-pub(super) fn exists(host: &Host, args: &Args) -> Looked {
-    let name = absolute(host, args, "name")?;
+pub(super) fn exists(host: &Host, args: &Args) -> CheckResult {
+    let name = absolute_path_arg(host, args, "name")?;
     match host.file_type(&name)? {
-        Some(_) => Found::as_wanted(format!("Path {name} exists")),
+        Some(_) => CheckOutcome::in_sync(format!("Path {name} exists")),
         None => Err(FunctionError::Failed(format!("Specified path {name} does not exist"))),
     }
 }
 
 /// Checks the `file.missing` state, which fails if the path exists.
-pub(super) fn missing(host: &Host, args: &Args) -> Looked {
-    let name = absolute(host, args, "name")?;
+pub(super) fn missing(host: &Host, args: &Args) -> CheckResult {
+    let name = absolute_path_arg(host, args, "name")?;
     match host.file_type(&name)? {
         Some(_) => Err(FunctionError::Failed(format!("Specified path {name} exists"))),
-        None => Found::as_wanted(format!("Path {name} is missing")),
+        None => CheckOutcome::in_sync(format!("Path {name} is missing")),
     }
 }
 
 /// Checks the `file.touch` state, which creates a missing file and sets its access and modification
 /// times. A time that is not given is set to the current time.
-pub(super) fn touch(host: &Host, args: &Args) -> Looked {
-    let name = absolute(host, args, "name")?;
+pub(super) fn touch(host: &Host, args: &Args) -> CheckResult {
+    let name = absolute_path_arg(host, args, "name")?;
     let args = args.clone();
     let metadata = host.metadata(&name)?;
     let times = [args.integer("atime")?, args.integer("mtime")?];
     let report = match &metadata {
         None => StateResult::new(format!("Created empty file {name}"), json!({"new": name})),
         Some(metadata) if times == [Some(metadata.atime()), Some(metadata.mtime())] => {
-            return Found::as_wanted(format!("File {name} exists and has the correct times"));
+            return CheckOutcome::in_sync(format!("File {name} exists and has the correct times"));
         }
         Some(_) => {
             StateResult::new(format!("Updated times on file {name}"), json!({"touched": name}))
         }
     };
 
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("File {name} is set to be touched"), report.changes.clone()),
         move |host| {
             let path = host.follow(&name)?;
             if metadata.is_none() {
-                ensure_parent(host, &args, &path, &Ownership::default(), &no_parent(&path))?;
+                ensure_parent(
+                    host,
+                    &args,
+                    &path,
+                    &Ownership::default(),
+                    &missing_parent_message(&path),
+                )?;
                 host.replace(&path, &mut io::empty(), Permissions::default())?;
             }
 
@@ -83,7 +90,7 @@ pub(super) fn touch(host: &Host, args: &Args) -> Looked {
                 tv_nsec: time.map_or(UTIME_NOW, |_| 0),
             });
             let times = Timestamps { last_access, last_modification };
-            host.at("touch", &path, |location| location.set_times(&times))?;
+            host.change_at("touch", &path, |location| location.set_times(&times))?;
             Ok(report)
         },
     )
@@ -91,24 +98,26 @@ pub(super) fn touch(host: &Host, args: &Args) -> Looked {
 
 /// Checks the `file.copy` state, which copies a local file or directory to `name`. An existing
 /// `name` is replaced only with `force`.
-pub(super) fn copy(host: &Host, args: &Args) -> Looked {
-    let mut name = absolute(host, args, "name")?;
-    let source = absolute(host, args, "source")?;
+pub(super) fn copy(host: &Host, args: &Args) -> CheckResult {
+    let mut name = absolute_path_arg(host, args, "name")?;
+    let source = absolute_path_arg(host, args, "source")?;
     let args = args.clone();
     let Some(metadata) = host.metadata(&source)? else {
-        return Found::lacking(format!("Source file \"{source}\" is not present"));
+        return CheckOutcome::missing_prerequisite(format!(
+            "Source file \"{source}\" is not present"
+        ));
     };
 
     // With `subdir`, copy into the directory `name`, under the source's file name.
     if args.flag("subdir", false)? && host.is_dir(&name) {
         name += &source[source.rfind('/').unwrap_or(0)..];
     }
-    if let Some(comment) = occupied(host, &args, &name)? {
-        return Found::as_wanted(comment);
+    if let Some(comment) = existing_target_comment(host, &args, &name)? {
+        return CheckOutcome::in_sync(comment);
     }
 
     let from = host.follow(&source)?;
-    check_apart(host, &from, name.as_ref())?;
+    check_not_nested(host, &from, name.as_ref())?;
 
     // With `preserve`, the copy gets the owner and mode of the source.
     let mode = Permissions::of(&metadata).mode;
@@ -119,11 +128,11 @@ pub(super) fn copy(host: &Host, args: &Args) -> Looked {
             mode,
         }
     } else {
-        Ownership::read(&args)?.with_mode(ownership::mode(&args, "mode")?).completed(host)
+        Ownership::read(&args)?.with_mode(ownership::mode(&args, "mode")?).with_defaults(host)
     };
 
     let changes = json!({&name: source});
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(
             format!("File \"{source}\" is set to be copied to \"{name}\""),
             changes.clone(),
@@ -136,11 +145,13 @@ pub(super) fn copy(host: &Host, args: &Args) -> Looked {
                 host,
                 &args,
                 to,
-                &owner.with_mode(owner.mode.or(mode)).of_parents(&args)?,
-                &no_parent(to),
+                &owner.with_mode(owner.mode.or(mode)).for_parent_dirs(&args)?,
+                &missing_parent_message(to),
             )?;
 
-            build_beside(host, to, |unfinished| copy_tree(host, &from, unfinished, permissions))?;
+            build_atomically(host, to, |unfinished| {
+                copy_tree(host, &from, unfinished, permissions)
+            })?;
             Ok(StateResult::new(format!("Copied \"{source}\" to \"{name}\""), changes))
         },
     )
@@ -148,22 +159,22 @@ pub(super) fn copy(host: &Host, args: &Args) -> Looked {
 
 /// Checks the `file.rename` state, which moves `source` to `name`. Nothing is done if `source` is
 /// gone, or if `name` exists and `force` is not set.
-pub(super) fn rename(host: &Host, args: &Args) -> Looked {
-    let name = absolute(host, args, "name")?;
-    let source = absolute(host, args, "source")?;
+pub(super) fn rename(host: &Host, args: &Args) -> CheckResult {
+    let name = absolute_path_arg(host, args, "name")?;
+    let source = absolute_path_arg(host, args, "source")?;
     let args = args.clone();
     if host.symlink_metadata(&source)?.is_none() {
-        return Found::as_wanted(format!(
+        return CheckOutcome::in_sync(format!(
             "Source file \"{source}\" has already been moved out of place"
         ));
     }
-    if let Some(comment) = occupied(host, &args, &name)? {
-        return Found::as_wanted(comment);
+    if let Some(comment) = existing_target_comment(host, &args, &name)? {
+        return CheckOutcome::in_sync(comment);
     }
 
     check_movable(host, source.as_ref(), name.as_ref())?;
     let changes = json!({&name: source});
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(
             format!("File \"{source}\" is set to be moved to \"{name}\""),
             changes.clone(),
@@ -174,7 +185,7 @@ pub(super) fn rename(host: &Host, args: &Args) -> Looked {
                 &args,
                 name.as_ref(),
                 &Ownership::default(),
-                &no_parent(name.as_ref()),
+                &missing_parent_message(name.as_ref()),
             )?;
 
             move_over(host, &args, source.as_ref(), name.as_ref())?;
@@ -185,14 +196,18 @@ pub(super) fn rename(host: &Host, args: &Args) -> Looked {
 
 /// Returns the state's comment if the target `name` exists and must be left alone because `force`
 /// is not set.
-fn occupied(host: &Host, args: &Args, name: &str) -> Result<Option<String>, FunctionError> {
+fn existing_target_comment(
+    host: &Host,
+    args: &Args,
+    name: &str,
+) -> Result<Option<String>, FunctionError> {
     let is_protected = !args.flag("force", false)? && host.symlink_metadata(name)?.is_some();
     Ok(is_protected
         .then(|| format!("The target file \"{name}\" exists and will not be overwritten")))
 }
 
 /// Returns the error message for a missing parent directory of `path`.
-pub(super) fn no_parent(path: &Path) -> String {
+pub(super) fn missing_parent_message(path: &Path) -> String {
     format!(
         "The target directory {} is not present: set makedirs",
         path.parent().unwrap_or(path).display()
@@ -204,7 +219,7 @@ pub(super) fn no_parent(path: &Path) -> String {
 ///
 /// Symlinks in the parent directories are resolved for the comparison, but the last component is
 /// not.
-pub(super) fn check_apart(host: &Host, from: &Path, to: &Path) -> Result<(), FunctionError> {
+pub(super) fn check_not_nested(host: &Host, from: &Path, to: &Path) -> Result<(), FunctionError> {
     let [real_from, real_to] = [from, to].map(|path| match path.parent().zip(path.file_name()) {
         Some((parent, name)) => host.resolve(parent).join(name),
         None => host.resolve(path),
@@ -248,7 +263,7 @@ pub(super) fn copy_tree(
         return host.replace(
             to,
             &mut host.open_existing(from)?,
-            permissions.over(Permissions::of(&metadata)),
+            permissions.inherit_from(Permissions::of(&metadata)),
         );
     }
 
@@ -276,7 +291,7 @@ pub(super) fn move_over(
     let aside = to.with_added_extension("saltern-old~");
     let must_move_aside =
         (host.is_dir(from) || host.is_dir(to)) && host.symlink_metadata(to)?.is_some();
-    let was_renamed = host.at("move", from, |from| {
+    let was_renamed = host.change_at("move", from, |from| {
         let to = host.resolver().locate(to, LastLink::Keep)?;
         let aside = to.sibling(aside.file_name().unwrap_or_default());
         if must_move_aside {
@@ -294,7 +309,7 @@ pub(super) fn move_over(
     }
 
     // The paths are on different file systems, so copy the source and then remove it.
-    build_beside(host, to, |unfinished| {
+    build_atomically(host, to, |unfinished| {
         let copy =
             Program::new("cp").args(["-aT", "--"]).path_arg("", host.path(from), Access::Entry);
         host.execute(&copy.path_arg("", host.path(unfinished), Access::Entry))
@@ -306,7 +321,7 @@ pub(super) fn move_over(
 /// `to`.
 ///
 /// Without this, the next run would mistake a partly copied directory for a complete one.
-fn build_beside(
+fn build_atomically(
     host: &HostMut,
     to: &Path,
     build: impl FnOnce(&Path) -> Result<(), FunctionError>,
@@ -321,9 +336,9 @@ fn build_beside(
 /// Fails if moving `from` to `to` would destroy the source. This is the case if one path contains
 /// the other, or if `from` is a symlink whose target would be replaced.
 fn check_movable(host: &Host, from: &Path, to: &Path) -> Result<(), FunctionError> {
-    check_apart(host, from, to)?;
+    check_not_nested(host, from, to)?;
     let target = host.resolve(from);
-    if target.starts_with(host.resolve(to)) { check_apart(host, &target, to) } else { Ok(()) }
+    if target.starts_with(host.resolve(to)) { check_not_nested(host, &target, to) } else { Ok(()) }
 }
 
 /// Returns the path to which the `backupname` argument moves the existing file at `name`, or `None`
@@ -331,12 +346,12 @@ fn check_movable(host: &Host, from: &Path, to: &Path) -> Result<(), FunctionErro
 ///
 /// Fails if `backupname` is neither an absolute path nor a plain file name, or if that path exists
 /// and `force` is not set.
-pub(super) fn backup_place(
+pub(super) fn backup_path(
     host: &Host,
     args: &Args,
     name: &str,
 ) -> Result<Option<PathBuf>, FunctionError> {
-    let Some(given) = args.filled_text("backupname")? else { return Ok(None) };
+    let Some(given) = args.non_empty_text("backupname")? else { return Ok(None) };
     if given.contains('/') && !given.starts_with('/') {
         return Err(ArgumentError(format!(
             "backupname must be an absolute path or a file name, not {given}"

@@ -6,7 +6,8 @@ use crate::paths::LastLink;
 use crate::python::Regex;
 use crate::source::{Algorithm, Checksum};
 use crate::{
-    Access, Args, ArgumentError, Function, FunctionError, Host, Outcomes, Program, Returned,
+    Access, Args, ArgumentError, Function, FunctionError, FunctionOutput, FunctionResult, Host,
+    Program,
 };
 use saltern_wire::Value;
 use serde_json::json;
@@ -16,31 +17,35 @@ use std::path::PathBuf;
 
 pub(crate) const QUERIES: &[Function] = &[
     Function::reads("file.basename", |_, args| {
-        answer(args.required_text("path")?.rsplit('/').next())
+        return_value(args.required_text("path")?.rsplit('/').next())
     }),
     Function::reads("file.check_hash", check_hash),
     Function::reads("file.contains", |host, args| {
         let text = args.required_text("text")?;
-        answer(host.read_text(path(host, args)?)?.is_some_and(|all| all.contains(text.trim())))
+        return_value(
+            host.read_text(path_arg(host, args)?)?.is_some_and(|all| all.contains(text.trim())),
+        )
     }),
     Function::reads("file.contains_regex", contains_regex),
     Function::reads("file.directory_exists", |host, args| {
-        let path = path(host, args)?;
-        answer(!path.is_empty() && host.is_dir(path))
+        let path = path_arg(host, args)?;
+        return_value(!path.is_empty() && host.is_dir(path))
     }),
     Function::reads("file.dirname", dirname),
     Function::reads("file.diskusage", diskusage),
-    Function::reads("file.file_exists", |host, args| answer(host.is_file(path(host, args)?))),
+    Function::reads("file.file_exists", |host, args| {
+        return_value(host.is_file(path_arg(host, args)?))
+    }),
     Function::reads("file.find", find::find),
-    Function::reads("file.get_gid", |host, args| stat(host, args, "gid")),
-    Function::reads("file.get_group", |host, args| stat(host, args, "group")),
-    Function::reads("file.get_hash", |host, args| answer(hash(host, args, "form")?)),
-    Function::reads("file.get_mode", |host, args| stat(host, args, "mode")),
-    Function::reads("file.get_sum", |host, args| answer(hash(host, args, "form")?)),
-    Function::reads("file.get_uid", |host, args| stat(host, args, "uid")),
-    Function::reads("file.get_user", |host, args| stat(host, args, "user")),
+    Function::reads("file.get_gid", |host, args| stats_field(host, args, "gid")),
+    Function::reads("file.get_group", |host, args| stats_field(host, args, "group")),
+    Function::reads("file.get_hash", |host, args| return_value(hash(host, args, "form")?)),
+    Function::reads("file.get_mode", |host, args| stats_field(host, args, "mode")),
+    Function::reads("file.get_sum", |host, args| return_value(hash(host, args, "form")?)),
+    Function::reads("file.get_uid", |host, args| stats_field(host, args, "uid")),
+    Function::reads("file.get_user", |host, args| stats_field(host, args, "user")),
     Function::reads("file.gid_to_group", |host, args| {
-        answer(
+        return_value(
             host.gid(&args.required_text("gid")?)
                 .map(|gid| host.group_name(gid))
                 .unwrap_or_default(),
@@ -48,21 +53,23 @@ pub(crate) const QUERIES: &[Function] = &[
     }),
     Function::reads("file.grep", grep),
     Function::reads("file.group_to_gid", |host, args| {
-        answer(host.gid(&args.required_text("group")?).map_or(json!(""), Value::from))
+        return_value(host.gid(&args.required_text("group")?).map_or(json!(""), Value::from))
     }),
-    Function::reads("file.is_link", |host, args| answer(host.link(path(host, args)?).is_some())),
+    Function::reads("file.is_link", |host, args| {
+        return_value(host.link(path_arg(host, args)?).is_some())
+    }),
     Function::reads("file.join", |_, args| {
-        answer(PathBuf::from_iter(args.rest_texts()?).to_string_lossy())
+        return_value(PathBuf::from_iter(args.rest_texts()?).to_string_lossy())
     }),
     Function::reads("file.normpath", |_, args| {
-        answer(paths::normalized(args.required_text("path")?.as_ref()).to_string_lossy())
+        return_value(paths::normalized(args.required_text("path")?.as_ref()).to_string_lossy())
     }),
     Function::reads("file.path_exists_glob", |host, args| {
-        answer(!host.glob(&path(host, args)?)?.is_empty())
+        return_value(!host.glob(&path_arg(host, args)?)?.is_empty())
     }),
     Function::reads("file.read", |host, args| {
-        let path = path(host, args)?;
-        answer(
+        let path = path_arg(host, args)?;
+        return_value(
             String::from_utf8(host.read(&path)?.ok_or_else(|| not_found(&path))?)
                 .map_err(cannot("read text from", path))?,
         )
@@ -70,21 +77,21 @@ pub(crate) const QUERIES: &[Function] = &[
     Function::reads("file.readdir", readdir),
     Function::reads("file.readlink", readlink),
     Function::reads("file.search", search),
-    Function::reads("file.stats", |host, args| answer(stats(host, args)?)),
+    Function::reads("file.stats", |host, args| return_value(stats(host, args)?)),
     Function::reads("file.uid_to_user", |host, args| {
-        answer(
+        return_value(
             host.uid(&args.required_text("uid")?)
                 .map(|uid| host.user_name(uid))
                 .unwrap_or_default(),
         )
     }),
     Function::reads("file.user_to_uid", |host, args| {
-        answer(host.uid(&args.required_text("user")?).map_or(json!(""), Value::from))
+        return_value(host.uid(&args.required_text("user")?).map_or(json!(""), Value::from))
     }),
 ];
 
 /// Wraps `value` as the successful return of an execution function.
-pub(super) fn answer(value: impl Into<Value>) -> Outcomes {
+pub(super) fn return_value(value: impl Into<Value>) -> FunctionResult {
     Ok(value.into().into())
 }
 
@@ -95,14 +102,14 @@ pub(super) fn not_found(path: &str) -> FunctionError {
 /// Returns the `path` argument with `~` expanded.
 ///
 /// Fails if the argument is missing, or if a parent directory is reached through an unsafe link.
-pub(super) fn path(host: &Host, args: &Args) -> Result<String, FunctionError> {
+pub(super) fn path_arg(host: &Host, args: &Args) -> Result<String, FunctionError> {
     let path = expand_home(host, &args.required_text("path")?);
     host.check_parents(&path)?;
     Ok(path)
 }
 
 /// Returns a file's type in two forms: the letter that `find -type` uses, and Salt's name for it.
-pub(super) fn kind(metadata: &Metadata) -> (char, &'static str) {
+pub(super) fn file_type_names(metadata: &Metadata) -> (char, &'static str) {
     use rustix::fs::FileType;
 
     match FileType::from_raw_mode(metadata.mode()) {
@@ -119,7 +126,7 @@ pub(super) fn kind(metadata: &Metadata) -> (char, &'static str) {
 /// Returns the result of `file.stats` for the `path` argument: the file's owner, mode, size, times
 /// and type, and its hash if `hash_type` is set.
 fn stats(host: &Host, args: &Args) -> Result<Value, FunctionError> {
-    let path = path(host, args)?;
+    let path = path_arg(host, args)?;
     let follows = args.flag("follow_symlinks", true)?;
     let target = if follows { host.follow(&path)? } else { paths::normalized(path.as_ref()) };
 
@@ -141,11 +148,11 @@ fn stats(host: &Host, args: &Args) -> Result<Value, FunctionError> {
         "ctime": time(metadata.ctime(), metadata.ctime_nsec()),
         "size": metadata.len(),
         "mode": format!("{:04o}", metadata.mode() & 0o7777),
-        "type": kind(&metadata).1,
+        "type": file_type_names(&metadata).1,
         "target": target.to_string_lossy(),
     });
 
-    if args.filled("hash_type").is_some() {
+    if args.non_empty("hash_type").is_some() {
         stats["sum"] = hash(host, args, "hash_type")?.into();
     }
 
@@ -153,8 +160,8 @@ fn stats(host: &Host, args: &Args) -> Result<Value, FunctionError> {
 }
 
 /// Returns the field `key` of the result of `file.stats`.
-fn stat(host: &Host, args: &Args, key: &str) -> Outcomes {
-    answer(stats(host, args)?[key].take())
+fn stats_field(host: &Host, args: &Args, key: &str) -> FunctionResult {
+    return_value(stats(host, args)?[key].take())
 }
 
 /// Returns the hex digest of the file in the `path` argument. The argument called `argument` names
@@ -162,7 +169,7 @@ fn stat(host: &Host, args: &Args, key: &str) -> Outcomes {
 ///
 /// Fails if the algorithm is unknown or the file cannot be read.
 pub(super) fn hash(host: &Host, args: &Args, argument: &str) -> Result<String, FunctionError> {
-    let path = path(host, args)?;
+    let path = path_arg(host, args)?;
     let name = args.text(argument)?.unwrap_or_else(|| "sha256".into());
     let algorithm = Algorithm::named(&name).ok_or_else(|| {
         ArgumentError(format!(
@@ -172,54 +179,54 @@ pub(super) fn hash(host: &Host, args: &Args, argument: &str) -> Result<String, F
     (algorithm.digest)(&mut host.open_existing(&path)?).map_err(cannot("read", path))
 }
 
-fn check_hash(host: &Host, args: &Args) -> Outcomes {
-    let path = path(host, args)?;
+fn check_hash(host: &Host, args: &Args) -> FunctionResult {
+    let path = path_arg(host, args)?;
     let given = args.required_text("file_hash")?;
     let checksum = Checksum::parse(&given).ok_or_else(|| {
         ArgumentError(format!("file_hash has to be like sha256=DIGITS, not {given:?}"))
     })?;
-    answer(checksum.matches(host.open_existing(&path)?).map_err(cannot("read", path))?)
+    return_value(checksum.matches(host.open_existing(&path)?).map_err(cannot("read", path))?)
 }
 
 /// Implements `file.contains_regex`, which returns whether any line matches. The characters in
 /// `lchar` are stripped from the start of each line first.
-fn contains_regex(host: &Host, args: &Args) -> Outcomes {
+fn contains_regex(host: &Host, args: &Args) -> FunctionResult {
     let regex = Regex::new(&args.required_text("regex")?)?;
     let skipped = args.text("lchar")?.unwrap_or_default();
-    for line in host.read_text(path(host, args)?)?.unwrap_or_default().split_inclusive('\n') {
-        if regex.is_in(line.trim_start_matches(|character| skipped.contains(character)))? {
-            return answer(true);
+    for line in host.read_text(path_arg(host, args)?)?.unwrap_or_default().split_inclusive('\n') {
+        if regex.is_match(line.trim_start_matches(|character| skipped.contains(character)))? {
+            return return_value(true);
         }
     }
-    answer(false)
+    return_value(false)
 }
 
 /// Implements `file.search`, which returns whether `pattern` occurs in the file.
 ///
 /// Fails if the pattern is invalid, if the file is not text, or if it is missing and
 /// `ignore_if_missing` is not set.
-pub(super) fn search(host: &Host, args: &Args) -> Outcomes {
+pub(super) fn search(host: &Host, args: &Args) -> FunctionResult {
     let flag = if args.flag("multiline", false)? { "(?m)" } else { "" };
-    let path = path(host, args)?;
+    let path = path_arg(host, args)?;
     let regex = replace::regex(args, &format!("{flag}{}", args.required_text("pattern")?))?;
     match TextFile::read(host, args, &path)? {
-        Some(file) => answer(regex.is_in(&file.text)?),
-        None if args.flag("ignore_if_missing", false)? => answer(false),
+        Some(file) => return_value(regex.is_match(&file.text)?),
+        None if args.flag("ignore_if_missing", false)? => return_value(false),
         None => Err(not_found(&path)),
     }
 }
 
 /// Implements `file.dirname` with the behaviour of Python's `os.path.dirname`.
-fn dirname(_: &Host, args: &Args) -> Outcomes {
+fn dirname(_: &Host, args: &Args) -> FunctionResult {
     let path = args.required_text("path")?;
     let head = path.trim_end_matches(|character| character != '/');
-    answer(Some(head.trim_end_matches('/')).filter(|dir| !dir.is_empty()).unwrap_or(head))
+    return_value(Some(head.trim_end_matches('/')).filter(|dir| !dir.is_empty()).unwrap_or(head))
 }
 
 /// Implements `file.diskusage`, which returns the total size in bytes of the regular files at or
 /// below `path`. Hard links to the same file count once.
-fn diskusage(host: &Host, args: &Args) -> Outcomes {
-    let path = path(host, args)?;
+fn diskusage(host: &Host, args: &Args) -> FunctionResult {
+    let path = path_arg(host, args)?;
     let all = host
         .walk(&path, usize::MAX)?
         .into_iter()
@@ -227,34 +234,34 @@ fn diskusage(host: &Host, args: &Args) -> Outcomes {
         .chain(host.metadata(&path)?);
     let sizes: std::collections::BTreeMap<_, _> =
         all.filter(Metadata::is_file).map(|file| ((file.dev(), file.ino()), file.len())).collect();
-    answer(sizes.values().sum::<u64>())
+    return_value(sizes.values().sum::<u64>())
 }
 
-fn readdir(host: &Host, args: &Args) -> Outcomes {
-    let path = path(host, args)?;
+fn readdir(host: &Host, args: &Args) -> FunctionResult {
+    let path = path_arg(host, args)?;
     if !host.is_dir(&path) {
         return Err(not_found(&path));
     }
     let children = host.children(path)?;
     let names = children.iter().filter_map(|child| Some(child.file_name()?.to_string_lossy()));
-    answer(Value::from_iter([".".into(), "..".into()].into_iter().chain(names)))
+    return_value(Value::from_iter([".".into(), "..".into()].into_iter().chain(names)))
 }
 
-fn readlink(host: &Host, args: &Args) -> Outcomes {
-    let path = path(host, args)?;
+fn readlink(host: &Host, args: &Args) -> FunctionResult {
+    let path = path_arg(host, args)?;
     let target = host
         .resolver()
         .locate(path.as_ref(), LastLink::Keep)
         .and_then(|location| location.read_link());
     let target = target.map_err(cannot("read the link", &path))?;
-    answer(
+    return_value(
         if args.flag("canonicalize", false)? { host.resolve(&path) } else { target }
             .to_string_lossy(),
     )
 }
 
 /// Implements `file.grep`, which runs `grep` on the files that match the glob `path`.
-fn grep(host: &Host, args: &Args) -> Outcomes {
+fn grep(host: &Host, args: &Args) -> FunctionResult {
     let options = args.rest_texts()?;
 
     // Allow only options that cannot make grep read another file.
@@ -264,7 +271,7 @@ fn grep(host: &Host, args: &Args) -> Outcomes {
         &["ignore-case", "invert-match", "count"],
     )?;
 
-    let path = path(host, args)?;
+    let path = path_arg(host, args)?;
     let paths = Some(host.glob(&path)?)
         .filter(|paths| !paths.is_empty())
         .ok_or_else(|| not_found(&path))?;
@@ -272,9 +279,10 @@ fn grep(host: &Host, args: &Args) -> Outcomes {
     let grep = Program::new("grep")
         .args(options)
         .args([format!("--regexp={}", args.required_text("pattern")?), "--".into()]);
-    let grep =
-        paths.iter().fold(grep, |grep, path| grep.path_arg("", host.followed(path), Access::Open));
+    let grep = paths
+        .iter()
+        .fold(grep, |grep, path| grep.path_arg("", host.followed_path(path), Access::Open));
     let output =
         host.query(&Program { output_bytes_max: host.context.output_bytes_max, ..grep })?;
-    Ok(Returned { value: output.to_value(), retcode: output.retcode })
+    Ok(FunctionOutput { value: output.to_value(), retcode: output.retcode })
 }

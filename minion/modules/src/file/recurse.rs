@@ -2,10 +2,11 @@
 //! a `file.directory`, `file.managed` or `file.symlink` state.
 
 use super::clean::{self, Patterns};
-use super::{absolute, directory, managed, symlink};
+use super::{absolute_path_arg, directory, managed, symlink};
 use crate::host::Source;
 use crate::{
-    Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, StateResult, TreeEntry,
+    Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, StateResult,
+    TreeEntry,
 };
 use saltern_wire::catalog::ANYTHING;
 use saltern_wire::{Map, Value};
@@ -15,45 +16,50 @@ use std::path::{Path, PathBuf};
 
 /// The directory, file or symlink that should exist at one path.
 #[derive(PartialEq)]
-enum Item {
+enum DesiredEntry {
     Directory,
     File { source: String },
     Link { target: String },
 }
 
 /// The desired entries by path. The order of the map puts each directory before its contents.
-type Items = BTreeMap<PathBuf, Item>;
+type DesiredEntries = BTreeMap<PathBuf, DesiredEntry>;
 
-impl Item {
+impl DesiredEntry {
     /// Checks this entry at `path` with the state for its kind. The arguments of `file.recurse` are
     /// translated to those of that state.
-    fn look(&self, host: &Host, args: &Args, path: &Path) -> Looked {
+    fn check(&self, host: &Host, args: &Args, path: &Path) -> CheckResult {
         let given = |argument: &str| json!(args.get(argument));
         let args = args.clone().with("name", path.to_string_lossy()).with("makedirs", true);
         match self {
             // Accept a symlink to a directory if it is safe to follow. Do not change its owner,
             // because the owner determines whether the link is trusted.
             Self::Directory if host.link(path).is_some() && host.is_dir(path) => {
-                host.follow(path).and(Found::as_wanted(""))
+                host.follow(path).and(CheckOutcome::in_sync(""))
             }
             Self::Directory => {
                 let unset = ["clean", "file_mode", "recurse", "force"];
-                directory::look(
+                directory::check(
                     host,
                     &unset.into_iter().fold(args, |args, key| args.with(key, Value::Null)),
                 )
             }
-            Self::File { source } => managed::look(host, &of_file(args, source)),
+            Self::File { source } => managed::check(host, &managed_file_args(args, source)),
             Self::Link { target } => {
                 let args = args.with("target", target.as_str()).with("mode", given("sym_mode"));
-                symlink::look(host, &args.with("force", given("force_symlinks")))
+                symlink::check(host, &args.with("force", given("force_symlinks")))
             }
         }
     }
 
     /// Returns whether `path` holds a file of another type that `clean` must remove before this
     /// entry can be created.
-    fn displaces(&self, host: &Host, args: &Args, path: &Path) -> Result<bool, FunctionError> {
+    fn must_remove_existing(
+        &self,
+        host: &Host,
+        args: &Args,
+        path: &Path,
+    ) -> Result<bool, FunctionError> {
         Ok(args.flag("clean", false)?
             && match self {
                 Self::Directory => host.is_file(path),
@@ -64,37 +70,39 @@ impl Item {
 }
 
 /// Checks the `file.recurse` state by checking each entry of the source directory.
-pub(super) fn look(host: &Host, args: &Args) -> Looked {
-    args.refuse("mode", "use file_mode and dir_mode")?;
-    let name = absolute(host, args, "name")?;
+pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
+    args.reject_keyword("mode", "use file_mode and dir_mode")?;
+    let name = absolute_path_arg(host, args, "name")?;
     let dir = PathBuf::from(&name);
-    let mut items = items(host, args, &dir)?;
+    let mut items = desired_entries(host, args, &dir)?;
     if !host.is_dir(&dir) {
         if host.metadata(&dir)?.is_some() {
             return Err(FunctionError::Failed(format!(
                 "The path {name} exists and is not a directory"
             )));
         }
-        items.insert(dir.clone(), Item::Directory);
+        items.insert(dir.clone(), DesiredEntry::Directory);
     }
 
     // With `clean`, remove what belongs neither to the source nor to a required state.
     let mut unmanaged = Vec::new();
     if args.flag("clean", false)? {
-        let keep = items.keys().cloned().chain(required(host, args, &dir)?).collect();
-        unmanaged = clean::strays(host, args, &dir, keep)?;
+        let keep = items.keys().cloned().chain(required_paths(host, args, &dir)?).collect();
+        unmanaged = clean::unmanaged_paths(host, args, &dir, keep)?;
     }
 
     // Check each entry, and remember those that need a change.
     let mut changes = Map::new();
-    let mut differing = Items::new();
+    let mut differing = DesiredEntries::new();
     for (path, item) in items {
-        let predicted = if item.displaces(host, args, &path)? {
+        let predicted = if item.must_remove_existing(host, args, &path)? {
             json!({"diff": "Replaced by what the source has"})
         } else {
-            match item.look(host, args, &path)? {
-                Found::AsWanted(_) => continue,
-                outcome @ (Found::Differs(_) | Found::Unknown(_)) => outcome.foretell().changes,
+            match item.check(host, args, &path)? {
+                CheckOutcome::InSync(_) => continue,
+                outcome @ (CheckOutcome::NeedsChange(_) | CheckOutcome::MayChange(_)) => {
+                    outcome.into_prediction().changes
+                }
             }
         };
 
@@ -109,16 +117,16 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         );
     }
     if changes.is_empty() {
-        return Found::as_wanted(format!("The directory {name} is in the correct state"));
+        return CheckOutcome::in_sync(format!("The directory {name} is in the correct state"));
     }
 
     let args = args.clone();
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("The directory {name} is set to be updated"), changes),
         move |host| {
             // If an entry fails, still report the changes that were made before it.
             let mut changes = Map::new();
-            Ok(match act(host, &args, &dir, &differing, &unmanaged, &mut changes) {
+            Ok(match apply_entries(host, &args, &dir, &differing, &unmanaged, &mut changes) {
                 Ok(()) => StateResult::new(format!("Recursively updated {name}"), changes),
                 Err(failure) => StateResult::new(failure.to_string(), changes).failed(),
             })
@@ -131,19 +139,20 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
 ///
 /// Each item is checked again here instead of reusing the first check, so that only one rendered
 /// file is in memory at a time.
-fn act(
+fn apply_entries(
     host: &HostMut,
     args: &Args,
     dir: &Path,
-    items: &Items,
+    items: &DesiredEntries,
     unmanaged: &[PathBuf],
     changes: &mut Map,
 ) -> Result<(), FunctionError> {
     for (path, item) in items {
-        if item.displaces(host, args, path)? {
+        if item.must_remove_existing(host, args, path)? {
             host.remove(path)?;
         }
-        changes.insert(path.display().to_string(), item.look(host, args, path)?.act(host)?.changes);
+        changes
+            .insert(path.display().to_string(), item.check(host, args, path)?.apply(host)?.changes);
     }
 
     if !unmanaged.is_empty() {
@@ -164,19 +173,19 @@ pub fn managed_files(
     host: &Host,
     args: &Args,
 ) -> Result<impl Iterator<Item = Args> + use<>, FunctionError> {
-    let items = items(host, args, Path::new(&args.required_text("name")?))?;
+    let items = desired_entries(host, args, Path::new(&args.required_text("name")?))?;
     let args = args.clone();
     Ok(items.into_iter().filter_map(move |(path, item)| match item {
-        Item::File { source } => {
-            Some(of_file(args.clone().with("name", path.to_string_lossy()), &source))
+        DesiredEntry::File { source } => {
+            Some(managed_file_args(args.clone().with("name", path.to_string_lossy()), &source))
         }
-        Item::Directory | Item::Link { .. } => None,
+        DesiredEntry::Directory | DesiredEntry::Link { .. } => None,
     }))
 }
 
 /// Converts the arguments of `file.recurse` to those of `file.managed` for the file with the URL
 /// `source`.
-fn of_file(args: Args, source: &str) -> Args {
+fn managed_file_args(args: Args, source: &str) -> Args {
     let mode = json!(args.get("file_mode"));
     args.with("source", source).with("mode", mode)
 }
@@ -185,7 +194,7 @@ fn of_file(args: Args, source: &str) -> Args {
 /// With `merge`, all sources are combined, and the earlier source wins a conflict.
 ///
 /// Fails if a source is not a `salt://` URL, or if no source exists.
-fn items(host: &Host, args: &Args, dir: &Path) -> Result<Items, FunctionError> {
+fn desired_entries(host: &Host, args: &Args, dir: &Path) -> Result<DesiredEntries, FunctionError> {
     let sources = args.texts("source")?;
     let mut items = None;
     for url in &sources {
@@ -194,7 +203,7 @@ fn items(host: &Host, args: &Args, dir: &Path) -> Result<Items, FunctionError> {
         };
         let Some(entries) = host.tree().list(saltenv, root)? else { continue };
         let source = |path: &str| format!("salt://{root}/{path}?saltenv={saltenv}");
-        add(items.get_or_insert_default(), args, dir, entries, source)?;
+        add_entries(items.get_or_insert_default(), args, dir, entries, source)?;
         if !args.flag("merge", false)? {
             break;
         }
@@ -213,8 +222,8 @@ fn items(host: &Host, args: &Args, dir: &Path) -> Result<Items, FunctionError> {
 ///
 /// Entries are skipped if `maxdepth`, `include_pat` or `exclude_pat` rules them out, or if they
 /// conflict with an earlier item.
-fn add(
-    items: &mut Items,
+fn add_entries(
+    items: &mut DesiredEntries,
     args: &Args,
     dir: &Path,
     mut entries: Vec<TreeEntry>,
@@ -230,25 +239,31 @@ fn add(
     for entry in entries {
         let path = dir.join(&entry.path);
         let is_selected = entry.path.matches('/').count() <= depth_max
-            && (args.filled("include_pat").is_none() || included.matches(&entry.path)?)
+            && (args.non_empty("include_pat").is_none() || included.matches(&entry.path)?)
             && !excluded.matches(&entry.path)?;
 
         // An entry conflicts if an earlier item is a file or link above it, or is at or below its
         // path.
-        let conflicts = path
-            .ancestors()
-            .any(|ancestor| items.get(ancestor).is_some_and(|item| *item != Item::Directory))
-            || items.range(path.clone()..).next().is_some_and(|(next, _)| next.starts_with(&path));
+        let conflicts = path.ancestors().any(|ancestor| {
+            items.get(ancestor).is_some_and(|item| *item != DesiredEntry::Directory)
+        }) || items
+            .range(path.clone()..)
+            .next()
+            .is_some_and(|(next, _)| next.starts_with(&path));
         if !is_selected || conflicts {
             continue;
         }
 
         match entry.link.filter(|_| keeps_links) {
-            Some(target) => items.extend([(path, Item::Link { target })]),
-            None if entry.is_dir => items.extend(keeps_empty.then_some((path, Item::Directory))),
+            Some(target) => items.extend([(path, DesiredEntry::Link { target })]),
+            None if entry.is_dir => {
+                items.extend(keeps_empty.then_some((path, DesiredEntry::Directory)))
+            }
             None => {
-                items.extend(path.parent().map(|parent| (parent.to_owned(), Item::Directory)));
-                items.insert(path, Item::File { source: source(&entry.path) });
+                items.extend(
+                    path.parent().map(|parent| (parent.to_owned(), DesiredEntry::Directory)),
+                );
+                items.insert(path, DesiredEntry::File { source: source(&entry.path) });
             }
         }
     }
@@ -260,19 +275,19 @@ fn add(
 /// `clean` must not remove them.
 ///
 /// Fails if the source or the directory of such a state cannot be listed.
-pub(super) fn required(
+pub(super) fn required_paths(
     host: &Host,
     args: &Args,
     dir: &Path,
 ) -> Result<Vec<PathBuf>, FunctionError> {
     let mut paths = Vec::new();
-    let states = args.plumbing("__required__").and_then(Value::as_array).into_iter().flatten();
+    let states = args.internal("__required__").and_then(Value::as_array).into_iter().flatten();
     for state in states.filter_map(Value::as_object) {
         let state = Args::bind(ANYTHING, &[], state)?;
-        let path = absolute(host, &state, "name").ok().map(PathBuf::from);
+        let path = absolute_path_arg(host, &state, "name").ok().map(PathBuf::from);
         let Some(path) = path.filter(|path| path.starts_with(dir)) else { continue };
         if state.get("fun").is_some_and(|function| function == "recurse") {
-            paths.extend(items(host, &state, &path)?.into_keys());
+            paths.extend(desired_entries(host, &state, &path)?.into_keys());
         } else {
             paths.extend(host.walk(&path, usize::MAX)?.into_iter().map(|(path, _)| path));
         }

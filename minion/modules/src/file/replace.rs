@@ -1,10 +1,10 @@
 //! The `file.replace` state, which applies a substitution to a whole file, as Python's `re.sub`
 //! does.
 
-use super::text::Backup;
-use super::{TextFile, absolute, text};
+use super::text::BackupStyle;
+use super::{TextFile, absolute_path_arg, text};
 use crate::python::{self, Regex};
-use crate::{Args, ArgumentError, Found, Host, Looked};
+use crate::{Args, ArgumentError, CheckOutcome, CheckResult, Host};
 
 const UNCHANGED: &str = "No changes needed to be made";
 
@@ -12,8 +12,8 @@ const UNCHANGED: &str = "No changes needed to be made";
 ///
 /// If the pattern does not match, `append_if_not_found` or `prepend_if_not_found` adds a line,
 /// unless the file already has that line.
-pub(super) fn look(host: &Host, args: &Args) -> Looked {
-    let name = absolute(host, args, "name")?;
+pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
+    let name = absolute_path_arg(host, args, "name")?;
     let pattern = regex(args, &args.required_text("pattern")?)?;
     let replacement = args
         .get("repl")
@@ -23,14 +23,14 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
 
     let Some(file) = TextFile::read(host, args, &name)? else {
         return if args.flag("ignore_if_missing", false)? {
-            Found::as_wanted(UNCHANGED)
+            CheckOutcome::in_sync(UNCHANGED)
         } else {
             text::not_found(&name)
         };
     };
 
     let line = args.get("not_found_content").map_or_else(|| replacement.clone(), python::text);
-    let new = if pattern.is_in(&file.text)? {
+    let new = if pattern.is_match(&file.text)? {
         let replacement = if args.flag("backslash_literal", false)? {
             replacement.replace('\\', r"\\")
         } else {
@@ -42,7 +42,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
             None => file.text.clone(),
             Some(_)
                 if regex(args, &format!("(?m)^{}\\r?$", Regex::escape(&line)))?
-                    .is_in(&file.text)? =>
+                    .is_match(&file.text)? =>
             {
                 file.text.clone()
             }
@@ -51,7 +51,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         }
     };
 
-    file.with_backup(Backup::Linked)?.wanted(new, UNCHANGED, "Changes were made")
+    file.with_backup(BackupStyle::Linked)?.plan_content(new, UNCHANGED, "Changes were made")
 }
 
 /// Compiles `pattern` with the flags in the `flags` argument. The default is multi-line mode.

@@ -1,15 +1,15 @@
 //! The `file.symlink` state. A link's target is changed atomically, so the link is never missing.
 
-use super::{Ownership, absolute, ensure_parent, ownership, paths};
-use crate::{Args, Found, FunctionError, Host, Looked, StateResult};
+use super::{Ownership, absolute_path_arg, ensure_parent, ownership, paths};
+use crate::{Args, CheckOutcome, CheckResult, FunctionError, Host, StateResult};
 use serde_json::json;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Checks the `file.symlink` state, which makes `name` a symlink to `target` with the desired
 /// owner.
-pub(super) fn look(host: &Host, args: &Args) -> Looked {
-    let name = absolute(host, args, "name")?;
+pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
+    let name = absolute_path_arg(host, args, "name")?;
     let target = args.required_text("target")?;
 
     let metadata = host.symlink_metadata(&name)?;
@@ -24,7 +24,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         owner.group.get_or_insert_with(|| host.group_name(link.gid()));
     }
 
-    let owner = owner.completed(host);
+    let owner = owner.with_defaults(host);
 
     // If the link already has the right target, only its owner can need a change.
     let has_right_target = host
@@ -34,7 +34,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         let owner_label =
             [&owner.user, &owner.group].map(|name| name.as_deref().unwrap_or_default()).join(":");
         if owner.changes(host, link).is_empty() {
-            return Found::as_wanted(format!(
+            return CheckOutcome::in_sync(format!(
                 "Symlink {name} is present and owned by {owner_label}"
             ));
         }
@@ -44,7 +44,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
             format!("The ownership of symlink {name} would be changed to {owner_label}"),
             changes.clone(),
         );
-        return Found::differs(predicted, move |host| {
+        return CheckOutcome::needs_change(predicted, move |host| {
             host.set_permissions(name.as_ref(), owner.permissions(host)?)?;
             Ok(StateResult::new(
                 format!("Set ownership of symlink {name} to {owner_label}"),
@@ -58,7 +58,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let is_dir = metadata.as_ref().is_some_and(|metadata| metadata.is_dir());
     let mut backup = None;
     if metadata.is_some() && link.is_none() {
-        backup = paths::backup_place(host, args, &name)?;
+        backup = paths::backup_path(host, args, &name)?;
         if backup.is_none()
             && (is_dir || !(args.flag("force", false)? || args.flag("atomic", false)?))
         {
@@ -83,12 +83,12 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     };
 
     let args = args.clone();
-    Found::differs(predicted, move |host| {
+    CheckOutcome::needs_change(predicted, move |host| {
         let path = Path::new(&name);
         let permissions = owner.permissions(host)?;
         match backup {
             Some(backup) => paths::move_over(host, &args, path, &backup)?,
-            None => ensure_parent(host, &args, path, &owner, &paths::no_parent(path))?,
+            None => ensure_parent(host, &args, path, &owner, &paths::missing_parent_message(path))?,
         }
 
         host.symlink(path, target.as_ref())?;

@@ -4,8 +4,10 @@
 use super::{Ownership, diff, ensure_parent, paths};
 use crate::host::{Permissions, cannot};
 use crate::python::Encoding;
-use crate::source::Origin;
-use crate::{Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, StateResult};
+use crate::source::ContentSource;
+use crate::{
+    Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, StateResult,
+};
 use saltern_wire::Map;
 use serde_json::json;
 use std::ffi::OsString;
@@ -28,13 +30,13 @@ pub(crate) struct TextFile {
     /// The raw content, or `None` if the file does not exist yet.
     bytes: Option<Vec<u8>>,
     /// The suffix and the placement of the backup to make before writing. `None` means no backup.
-    backup: Option<(String, Backup)>,
+    backup: Option<(String, BackupStyle)>,
 }
 
 /// The placement and ownership of a file's backup. The placements differ only if the file is named
 /// through a symlink. Salt's states are not consistent in this, and each variant mirrors some of
 /// them.
-pub(super) enum Backup {
+pub(super) enum BackupStyle {
     /// The backup goes next to the link's target. Salt moves this backup through the temporary
     /// directory, so the backup loses its owner if that directory is on another file system.
     BesideFile,
@@ -78,9 +80,9 @@ impl TextFile {
     /// A false or empty value disables the backup.
     ///
     /// Fails if the argument is not text.
-    pub(super) fn with_backup(self, backup: Backup) -> Result<Self, FunctionError> {
-        let suffix = if self.args.is_named("backup") {
-            self.args.filled_text("backup")?
+    pub(super) fn with_backup(self, backup: BackupStyle) -> Result<Self, FunctionError> {
+        let suffix = if self.args.was_passed("backup") {
+            self.args.non_empty_text("backup")?
         } else {
             Some(".bak".into())
         };
@@ -91,14 +93,16 @@ impl TextFile {
     ///
     /// `unchanged` is the state's comment if the file already has that text, and `changed` is the
     /// comment after it is written.
-    pub(super) fn wanted(self, new: String, unchanged: &str, changed: &str) -> Looked {
+    pub(super) fn plan_content(self, new: String, unchanged: &str, changed: &str) -> CheckResult {
         let changes = match &self.bytes {
-            Some(_) if new == self.text => return Found::as_wanted(unchanged),
+            Some(_) if new == self.text => return CheckOutcome::in_sync(unchanged),
             None if new.is_empty() => json!({"new": self.name}),
-            _ => json!({"diff": diff::shown(&self.args, self.text.as_bytes(), new.as_bytes())?}),
+            _ => {
+                json!({"diff": diff::describe_change(&self.args, self.text.as_bytes(), new.as_bytes())?})
+            }
         };
         let report = StateResult::new(changed, changes.clone());
-        Found::differs(
+        CheckOutcome::needs_change(
             StateResult::new(format!("File {} is set to be updated", self.name), changes),
             move |host| self.write(host, &new).map(|()| report),
         )
@@ -112,7 +116,7 @@ impl TextFile {
     ///
     /// Fails immediately instead if the file exists, an argument is invalid, or a source is in the
     /// state tree. A file that is missing from the tree must never result in an empty file.
-    pub(super) fn without_source(self, failure: FunctionError) -> Looked {
+    pub(super) fn handle_source_error(self, failure: FunctionError) -> CheckResult {
         let sources = [self.args.texts("source")?, self.args.texts("sources")?].concat();
         let has_tree_source = sources.iter().any(|url| url.starts_with("salt://"));
         if self.bytes.is_some() || has_tree_source || matches!(failure, FunctionError::Arguments(_))
@@ -125,7 +129,7 @@ impl TextFile {
             format!("File {} is set to be created. {failure}", self.name),
             changes.clone(),
         );
-        Found::differs(predicted, move |host| {
+        CheckOutcome::needs_change(predicted, move |host| {
             self.write(host, "").map(|()| StateResult::new(failure.to_string(), changes).failed())
         })
     }
@@ -150,7 +154,13 @@ impl TextFile {
     ) -> Result<(), FunctionError> {
         let path = host.follow(&self.name)?;
         let new = encode(&self.args, new)?;
-        ensure_parent(host, &self.args, &path, &Ownership::default(), &paths::no_parent(&path))?;
+        ensure_parent(
+            host,
+            &self.args,
+            &path,
+            &Ownership::default(),
+            &paths::missing_parent_message(&path),
+        )?;
         self.back_up(host, &path)?;
         host.replace(&path, &mut new.as_slice(), permissions)
     }
@@ -170,10 +180,14 @@ impl TextFile {
         let name = Path::new(&self.name);
         let original = Permissions::of(&metadata);
         let (base_path, permissions, link) = match backup {
-            Backup::BesideFile if is_on_temporary_file_system(host, path) => (path, original, None),
-            Backup::BesideFile => (path, Permissions::own().over(original), None),
-            Backup::BesideName => (name, original, None),
-            Backup::Linked => (path, Permissions::own().over(original), host.link(name)),
+            BackupStyle::BesideFile if is_on_temporary_file_system(host, path) => {
+                (path, original, None)
+            }
+            BackupStyle::BesideFile => (path, Permissions::own().inherit_from(original), None),
+            BackupStyle::BesideName => (name, original, None),
+            BackupStyle::Linked => {
+                (path, Permissions::own().inherit_from(original), host.link(name))
+            }
         };
 
         host.replace(&with_suffix(base_path), &mut old.as_slice(), permissions)?;
@@ -189,8 +203,8 @@ fn is_on_temporary_file_system(host: &Host, path: &Path) -> bool {
 }
 
 /// Reports the missing file `name` as a prerequisite that an earlier state could still provide.
-pub(super) fn not_found(name: &str) -> Looked {
-    Found::lacking(format!("{name}: file not found"))
+pub(super) fn not_found(name: &str) -> CheckResult {
+    CheckOutcome::missing_prerequisite(format!("{name}: file not found"))
 }
 
 /// Returns `text` followed by `addition`. A newline is inserted between them if the last line of
@@ -204,7 +218,7 @@ pub(super) fn appended(text: &str, addition: &str) -> String {
 /// against its entry in `source_hash` or `source_hashes`, if it has one.
 ///
 /// Fails if both arguments are given, or if a file cannot be fetched or rendered.
-pub(crate) fn of_sources(host: &Host, args: &Args) -> Result<Vec<String>, FunctionError> {
+pub(crate) fn render_sources(host: &Host, args: &Args) -> Result<Vec<String>, FunctionError> {
     let Some(argument) = args.at_most_one(&["source", "sources"])? else { return Ok(Vec::new()) };
     let hashes = args.list(if argument == "source" { "source_hash" } else { "source_hashes" });
     let render = |(index, url): (usize, String)| {
@@ -212,7 +226,7 @@ pub(crate) fn of_sources(host: &Host, args: &Args) -> Result<Vec<String>, Functi
             .clone()
             .with("source_hash", json!(hashes.get(index)))
             .with("skip_verify", index >= hashes.len());
-        Origin::new(url, args)?.render(host, Map::new())
+        ContentSource::new(url, args)?.render(host, Map::new())
     };
     args.texts(argument)?.into_iter().enumerate().map(render).collect()
 }
@@ -234,7 +248,7 @@ pub(super) fn encode(args: &Args, text: &str) -> Result<Vec<u8>, FunctionError> 
 }
 
 fn encoding(args: &Args) -> Result<Encoding, ArgumentError> {
-    let name = args.filled_text("encoding")?;
+    let name = args.non_empty_text("encoding")?;
     Encoding::named(name.as_deref()).ok_or_else(|| {
         ArgumentError(format!(
             "{:?} is no known encoding, such as utf-8 or latin-1",

@@ -1,9 +1,11 @@
 //! The `git.config_set` and `git.config_unset` states. They edit the configuration of one
 //! repository, or that of a user if `global` is set.
 
-use super::program::{Git, word};
-use crate::file::absolute;
-use crate::{Args, ArgumentError, Found, FunctionError, Host, Looked, StateResult, python};
+use super::program::{Git, non_option_arg};
+use crate::file::absolute_path_arg;
+use crate::{
+    Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, StateResult, python,
+};
 use saltern_wire::Map;
 use serde_json::json;
 
@@ -20,41 +22,42 @@ pub(super) fn scope(
     if args.flag("global", false)? {
         return Ok((Git::new(host, args, "/", "")?, "--global"));
     }
-    Ok((Git::new(host, args, &absolute(host, args, argument)?, "")?, "--local"))
+    Ok((Git::new(host, args, &absolute_path_arg(host, args, argument)?, "")?, "--local"))
 }
 
 /// Runs `git config --null` with `arguments` and returns the entries that it prints. Returns an
 /// empty list if no key matches.
 ///
 /// Fails if git reports any other error.
-pub(super) fn items(
+pub(super) fn query_entries(
     host: &Host,
     git: &Git,
     arguments: &[&str],
 ) -> Result<Vec<String>, FunctionError> {
-    let output = git.ask(host, &[&["config", "--null"], arguments].concat())?.unwrap_or_default();
+    let output =
+        git.read_optional(host, &[&["config", "--null"], arguments].concat())?.unwrap_or_default();
     Ok(output.split_terminator('\0').map(str::to_owned).collect())
 }
 
 /// Returns an error message if git, the user or the directory in the `repo` argument does not exist
 /// yet.
-fn lacking(host: &Host, args: &Args) -> Result<Option<String>, FunctionError> {
-    let dir = args.filled("repo").map(|_| absolute(host, args, "repo")).transpose()?;
+fn missing_prerequisite(host: &Host, args: &Args) -> Result<Option<String>, FunctionError> {
+    let dir = args.non_empty("repo").map(|_| absolute_path_arg(host, args, "repo")).transpose()?;
     if let Some(dir) = &dir {
         host.check_parents(dir)?;
     }
-    Ok(super::lacking(host, args)?.or(dir
+    Ok(super::missing_prerequisite(host, args)?.or(dir
         .filter(|path| !host.is_dir(path))
         .map(|path| format!("There is no repository at {path}"))))
 }
 
 /// Checks the `git.config_set` state, which gives the key `name` exactly the values in `value` or
 /// `multivar`.
-pub(super) fn set(host: &Host, args: &Args) -> Looked {
-    let key = word(args, "name")?.unwrap_or_default();
+pub(super) fn set(host: &Host, args: &Args) -> CheckResult {
+    let key = non_option_arg(args, "name")?.unwrap_or_default();
     let (git, scope_option) = scope(host, args, "repo")?;
 
-    let new: Vec<String> = match (args.get("value"), args.filled("multivar")) {
+    let new: Vec<String> = match (args.get("value"), args.non_empty("multivar")) {
         (Some(value), None) => vec![python::text(value)],
         (None, Some(list)) if list.is_array() => {
             args.list("multivar").iter().map(python::text).collect()
@@ -63,18 +66,18 @@ pub(super) fn set(host: &Host, args: &Args) -> Looked {
         _ => return Err(ArgumentError("it needs either value or multivar".into()).into()),
     };
 
-    if let Some(problem) = lacking(host, args)? {
-        return Found::lacking(problem);
+    if let Some(problem) = missing_prerequisite(host, args)? {
+        return CheckOutcome::missing_prerequisite(problem);
     }
 
-    let old = items(host, &git, &[scope_option, "--get-all", &key])?;
+    let old = query_entries(host, &git, &[scope_option, "--get-all", &key])?;
     let values_label = new.join("', '");
     if old == new {
-        return Found::as_wanted(format!("'{key}' is already set to '{values_label}'"));
+        return CheckOutcome::in_sync(format!("'{key}' is already set to '{values_label}'"));
     }
 
     let changes = json!({&key: {"old": (!old.is_empty()).then_some(old), "new": new}});
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("'{key}' would be set to '{values_label}'"), changes.clone()),
         move |host| {
             // The first value replaces all old values, and the others are added to it.
@@ -101,17 +104,18 @@ pub(super) fn set(host: &Host, args: &Args) -> Looked {
 /// keys that match the regular expression `name`.
 ///
 /// Fails if a key has several matching values and `all` is not set.
-pub(super) fn unset(host: &Host, args: &Args) -> Looked {
+pub(super) fn unset(host: &Host, args: &Args) -> CheckResult {
     let name = args.required_text("name")?;
     let (git, scope_option) = scope(host, args, "repo")?;
     let key_regex = format!("^{}$", name.trim_start_matches('^').trim_end_matches('$'));
-    let value_regex = args.filled_text("value_regex")?.unwrap_or_else(|| ".*".into());
-    if let Some(problem) = lacking(host, args)? {
-        return Found::lacking(problem);
+    let value_regex = args.non_empty_text("value_regex")?.unwrap_or_else(|| ".*".into());
+    if let Some(problem) = missing_prerequisite(host, args)? {
+        return CheckOutcome::missing_prerequisite(problem);
     }
 
     // Each entry is a key and a value, separated by a newline. Group the values by key.
-    let items = items(host, &git, &[scope_option, "--get-regexp", "--", &key_regex, &value_regex])?;
+    let items =
+        query_entries(host, &git, &[scope_option, "--get-regexp", "--", &key_regex, &value_regex])?;
     let pairs = || items.iter().map(|item| item.split_once('\n').unwrap_or((item, "")));
     let changes: Map = pairs()
         .map(|(key, _)| {
@@ -120,7 +124,7 @@ pub(super) fn unset(host: &Host, args: &Args) -> Looked {
         .collect();
 
     if changes.is_empty() {
-        return Found::as_wanted("No matching keys are set");
+        return CheckOutcome::in_sync("No matching keys are set");
     }
     if items.len() > changes.len() && !args.flag("all", false)? {
         return Err(FunctionError::Failed(format!(
@@ -128,7 +132,7 @@ pub(super) fn unset(host: &Host, args: &Args) -> Looked {
         )));
     }
 
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(
             format!("{} key(s) would have value(s) unset", changes.len()),
             changes.clone(),

@@ -5,11 +5,11 @@
 //! with permission for one function do anything on the host.
 
 use super::config;
-use super::program::{Git, refs, word};
+use super::program::{Git, non_option_arg, parse_refs};
 use crate::args::check_options;
-use crate::file::absolute;
+use crate::file::absolute_path_arg;
 use crate::host::without_password;
-use crate::{Access, Args, Function, FunctionError, Host, HostMut, Outcomes, Program};
+use crate::{Access, Args, Function, FunctionError, FunctionResult, Host, HostMut, Program};
 use saltern_wire::Value;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         run(host, args, &["add", "--verbose"], "Afu all force update", &["filename"])
     }),
     Function::writes("git.branch", |host, args| {
-        run(host, args, &["branch"], "dDfmM delete force", &["name"]).map(done)
+        run(host, args, &["branch"], "dDfmM delete force", &["name"]).map(return_true)
     }),
     Function::writes("git.checkout", |host, args| {
         run(host, args, &["checkout"], "bBft force track detach", &["rev"])
@@ -37,17 +37,17 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
     Function::reads("git.config_get", config_get),
     Function::writes("git.config_set", |host, args| {
-        config::set(host, &as_state(args))?.act(host)?;
+        config::set(host, &to_state_args(args))?.apply(host)?;
         config_get(host, &args.clone().with("all", true))
     }),
     Function::writes("git.config_unset", |host, args| {
-        config::unset(host, &as_state(args))?.act(host).map(done)
+        config::unset(host, &to_state_args(args))?.apply(host).map(return_true)
     }),
     Function::reads("git.current_branch", |host, args| {
-        read(host, args, &["rev-parse", "--abbrev-ref", "HEAD"]).map(text)
+        read(host, args, &["rev-parse", "--abbrev-ref", "HEAD"]).map(return_output)
     }),
     Function::reads("git.describe", |host, args| {
-        read(host, args, &["describe", "--always", &rev(args)?]).map(text)
+        read(host, args, &["describe", "--always", &rev(args)?]).map(return_output)
     }),
     Function::writes("git.fetch", |host, args| {
         run(
@@ -60,20 +60,25 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
     Function::writes("git.init", |host, args| {
         let git = open(host, args)?;
-        let init = git.anywhere(&["init"]).args(args.flag("bare", false)?.then_some("--bare"));
-        host.run(&init.args(options(args, "q initial-branch shared")?).arg(&git.dir))?
+        let init =
+            git.standalone_command(&["init"]).args(args.flag("bare", false)?.then_some("--bare"));
+        host.run(&init.args(allowed_options(args, "q initial-branch shared")?).arg(&git.dir))?
             .checked()
-            .map(text)
+            .map(return_output)
     }),
     Function::reads("git.is_worktree", |host, args| {
-        let file = format!("{}/.git", absolute(host, args, "cwd")?);
+        let file = format!("{}/.git", absolute_path_arg(host, args, "cwd")?);
         let pointer = host.read_text(host.follow(file)?).ok().flatten();
         Ok(json!(pointer.is_some_and(|pointer| pointer.contains("/worktrees/"))).into())
     }),
     Function::reads("git.list_branches", |host, args| {
-        list(host, args, if args.flag("remote", false)? { "refs/remotes/" } else { "refs/heads/" })
+        list_refs(
+            host,
+            args,
+            if args.flag("remote", false)? { "refs/remotes/" } else { "refs/heads/" },
+        )
     }),
-    Function::reads("git.list_tags", |host, args| list(host, args, "refs/tags/")),
+    Function::reads("git.list_tags", |host, args| list_refs(host, args, "refs/tags/")),
     Function::reads("git.ls_remote", ls_remote),
     Function::writes("git.merge", |host, args| {
         run(host, args, &["merge"], "q ff-only no-ff squash abort", &["rev"])
@@ -110,7 +115,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
                 &rev(args)?,
             ],
         )
-        .map(text)
+        .map(return_output)
     }),
     Function::reads("git.status", status),
     Function::reads("git.version", |host, _| {
@@ -120,29 +125,34 @@ pub(crate) const FUNCTIONS: &[Function] = &[
 ];
 
 /// Wraps a command's output as the function's return.
-fn text(output: String) -> crate::Returned {
+fn return_output(output: String) -> crate::FunctionOutput {
     json!(output).into()
 }
 
 /// Discards a result and returns `true`, for functions that only report success.
-fn done<T>(_: T) -> crate::Returned {
+fn return_true<T>(_: T) -> crate::FunctionOutput {
     json!(true).into()
 }
 
 /// Returns the `rev` argument, which defaults to `HEAD`.
 fn rev(args: &Args) -> Result<String, FunctionError> {
-    Ok(word(args, "rev")?.unwrap_or_else(|| "HEAD".into()))
+    Ok(non_option_arg(args, "rev")?.unwrap_or_else(|| "HEAD".into()))
 }
 
 /// Maps the arguments `key` and `cwd` of a `git.config_*` function to `name` and `repo`, which the
 /// equivalent state expects.
-fn as_state(args: &Args) -> Args {
+fn to_state_args(args: &Args) -> Args {
     args.clone().with("name", json!(args.get("key"))).with("repo", json!(args.get("cwd")))
 }
 
 /// Returns a git runner for the repository in the `cwd` argument.
 fn open(host: &Host, args: &Args) -> Result<Git, FunctionError> {
-    Git::new(host, args, &absolute(host, args, "cwd")?, &args.text("url")?.unwrap_or_default())
+    Git::new(
+        host,
+        args,
+        &absolute_path_arg(host, args, "cwd")?,
+        &args.text("url")?.unwrap_or_default(),
+    )
 }
 
 /// Splits the `opts` argument into command-line arguments, and fails if it has an option that is
@@ -150,8 +160,8 @@ fn open(host: &Host, args: &Args) -> Result<Git, FunctionError> {
 ///
 /// `allowed` is a list separated by spaces. Its first item holds the letters of the allowed short
 /// options. The other items are the names of the allowed long options.
-fn options(args: &Args, allowed: &str) -> Result<Vec<String>, FunctionError> {
-    let words = args.words("opts")?;
+fn allowed_options(args: &Args, allowed: &str) -> Result<Vec<String>, FunctionError> {
+    let words = args.shell_words("opts")?;
     let allowed = Vec::from_iter(allowed.split(' '));
     let options: Vec<String> = words.iter().filter(|word| word.starts_with('-')).cloned().collect();
     check_options(&options, allowed[0], &allowed[1..])?;
@@ -175,14 +185,14 @@ fn run(
     command: &[&str],
     allowed: &str,
     arguments: &[&str],
-) -> Outcomes {
+) -> FunctionResult {
     let git = open(host, args)?;
     let mut program = git
         .command(command)
         .args(args.flag("force", false)?.then_some("--force"))
-        .args(options(args, allowed)?);
+        .args(allowed_options(args, allowed)?);
     for argument in arguments {
-        program = program.args(word(args, argument)?);
+        program = program.args(non_option_arg(args, argument)?);
     }
 
     host.run(&Program {
@@ -191,35 +201,39 @@ fn run(
         ..program
     })?
     .checked()
-    .map(text)
+    .map(return_output)
 }
 
 /// Implements `git.clone`, which clones `url` into `cwd`, or into its subdirectory `name`.
-fn clone(host: &HostMut, args: &Args) -> Outcomes {
+fn clone(host: &HostMut, args: &Args) -> FunctionResult {
     let git = open(host, args)?;
     let dir = args
-        .filled_text("name")?
+        .non_empty_text("name")?
         .map_or_else(|| git.dir.clone(), |name| format!("{}/{name}", git.dir));
-    let options = options(
+    let options = allowed_options(
         args,
         "bo bare mirror branch origin depth single-branch recursive recurse-submodules",
     )?;
 
-    host.run(&git.anywhere(&["clone"]).args(options).args(word(args, "url")?).path_arg(
-        "",
-        dir,
-        Access::ByName,
-    ))?
+    host.run(
+        &git.standalone_command(&["clone"])
+            .args(options)
+            .args(non_option_arg(args, "url")?)
+            .path_arg("", dir, Access::ByName),
+    )?
     .checked()
-    .map(done)
+    .map(return_true)
 }
 
 /// Implements `git.config_get`. Returns the last value of `key`, all its values with `all`, or
 /// `null` if it is not set.
-fn config_get(host: &Host, args: &Args) -> Outcomes {
+fn config_get(host: &Host, args: &Args) -> FunctionResult {
     let (git, scope_option) = config::scope(host, args, "cwd")?;
-    let values =
-        config::items(host, &git, &[scope_option, "--get-all", "--", &args.required_text("key")?])?;
+    let values = config::query_entries(
+        host,
+        &git,
+        &[scope_option, "--get-all", "--", &args.required_text("key")?],
+    )?;
     Ok(if args.flag("all", false)? && !values.is_empty() {
         json!(values)
     } else {
@@ -229,7 +243,7 @@ fn config_get(host: &Host, args: &Args) -> Outcomes {
 }
 
 /// Returns the short names of the refs whose full names begin with `prefix`.
-fn list(host: &Host, args: &Args, prefix: &str) -> Outcomes {
+fn list_refs(host: &Host, args: &Args, prefix: &str) -> FunctionResult {
     Ok(Value::from_iter(
         read(host, args, &["for-each-ref", "--format=%(refname:short)", prefix])?.lines(),
     )
@@ -237,20 +251,20 @@ fn list(host: &Host, args: &Args, prefix: &str) -> Outcomes {
 }
 
 /// Implements `git.ls_remote`, which returns the object ids of a remote's refs by name.
-fn ls_remote(host: &Host, args: &Args) -> Outcomes {
-    let remote = word(args, "remote")?.unwrap_or_else(|| "origin".into());
-    let git = open(host, &args.clone().or("cwd", "/").with("url", remote.as_str()))?;
+fn ls_remote(host: &Host, args: &Args) -> FunctionResult {
+    let remote = non_option_arg(args, "remote")?.unwrap_or_else(|| "origin".into());
+    let git = open(host, &args.clone().with_default("cwd", "/").with("url", remote.as_str()))?;
     let program = git
         .command(&["ls-remote"])
-        .args(options(args, "t heads tags refs")?)
+        .args(allowed_options(args, "t heads tags refs")?)
         .arg(remote)
-        .args(word(args, "ref")?);
-    Ok(json!(refs(&host.query(&program)?.checked()?)).into())
+        .args(non_option_arg(args, "ref")?);
+    Ok(json!(parse_refs(&host.query(&program)?.checked()?)).into())
 }
 
 /// Implements `git.remotes`, which returns the fetch and push URLs of each remote, without
 /// passwords.
-fn remotes(host: &Host, args: &Args) -> Outcomes {
+fn remotes(host: &Host, args: &Args) -> FunctionResult {
     let mut remotes = json!({});
     for (name, rest) in
         read(host, args, &["remote", "--verbose"])?.lines().filter_map(|line| line.split_once('\t'))
@@ -263,7 +277,7 @@ fn remotes(host: &Host, args: &Args) -> Outcomes {
 }
 
 /// Implements `git.status`, which returns the changed paths grouped by their status.
-fn status(host: &Host, args: &Args) -> Outcomes {
+fn status(host: &Host, args: &Args) -> FunctionResult {
     let output = read(host, args, &["status", "--porcelain", "-z", "--no-renames"])?;
     let mut files = BTreeMap::<_, Vec<_>>::new();
     for (code, path) in output.split('\0').filter_map(|line| line.split_at_checked(3)) {

@@ -4,23 +4,26 @@
 //! Local commits and uncommitted changes are discarded only if `force_reset` or `force_checkout`
 //! allows it.
 
-use super::program::{Git, Refs, refs, word};
-use crate::file::absolute;
+use super::program::{Git, Refs, non_option_arg, parse_refs};
+use crate::file::absolute_path_arg;
 use crate::host::without_password;
-use crate::{Args, ArgumentError, Found, FunctionError, Host, HostMut, Look, Looked, StateResult};
+use crate::{
+    Args, ArgumentError, CheckFn, CheckOutcome, CheckResult, FunctionError, Host, HostMut,
+    StateResult,
+};
 use saltern_wire::target::Glob;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
 /// The parameters that Salt has removed but old state trees still use, each with advice for the
 /// error message. As in Salt, using one fails only that state, not the whole run.
-const DROPPED: [(&str, &str); 2] = [
+const REMOVED_PARAMETERS: [(&str, &str); 2] = [
     ("force", "choose among force_clone, force_checkout, force_fetch and force_reset"),
     ("always_fetch", "leave it out, since each run asks the remote"),
 ];
 
 /// A git repository as a `git.latest` or `git.cloned` state declares it.
-struct Repository {
+struct DeclaredRepository {
     args: Args,
     git: Git,
     /// The URL of the remote repository.
@@ -35,12 +38,12 @@ struct Repository {
     branch: Option<String>,
     is_bare: bool,
     /// The refs of the remote. Empty until `load_remote_refs` has run.
-    refs: Refs,
+    remote_refs: Refs,
 }
 
 /// The actual or desired condition of a local repository, limited to what the states manage.
 #[derive(Clone)]
-struct Snapshot {
+struct RepositorySnapshot {
     /// The URL that is configured for the remote.
     url: Option<String>,
     /// The commit at `HEAD`, or `None` if there is no commit yet.
@@ -60,30 +63,31 @@ struct Snapshot {
 
 /// Checks the `git.latest` state. The change clones the repository if it is missing, and otherwise
 /// fetches and checks out `rev`.
-pub(super) fn latest(host: &Host, args: &Args) -> Looked {
-    if let Some((name, remedy)) = DROPPED.iter().find(|(name, _)| args.is_named(name)) {
+pub(super) fn latest(host: &Host, args: &Args) -> CheckResult {
+    if let Some((name, remedy)) = REMOVED_PARAMETERS.iter().find(|(name, _)| args.was_passed(name))
+    {
         return Err(
             ArgumentError(format!("Salt has dropped the parameter {name}: {remedy}")).into()
         );
     }
 
     // Handle a repository that is missing or only partly cloned.
-    let mut repository = Repository::read(host, args)?;
-    if let Some(problem) = super::lacking(host, args)? {
-        return Found::lacking(problem);
+    let mut repository = DeclaredRepository::read(host, args)?;
+    if let Some(problem) = super::missing_prerequisite(host, args)? {
+        return CheckOutcome::missing_prerequisite(problem);
     }
     if !repository.exists(host)? {
-        return repository.clone_it(host);
+        return repository.plan_clone(host);
     }
-    if repository.lacks_checkout(host)? {
-        return repository.finish_clone(latest);
+    if repository.needs_first_checkout(host)? {
+        return repository.plan_first_checkout(latest);
     }
 
     // Compare the local repository with what the remote's refs require.
-    repository.ask_remote(host)?;
+    repository.load_remote_refs(host)?;
     let old = repository.snapshot(host)?;
 
-    let desired = repository.wanted(&old)?;
+    let desired = repository.desired_snapshot(&old)?;
     let changes = old.changes(&desired);
     let target = repository.target.clone();
     if changes.is_empty() {
@@ -92,10 +96,10 @@ pub(super) fn latest(host: &Host, args: &Args) -> Looked {
         } else {
             ""
         };
-        return Found::as_wanted(format!("Repository {target} is up-to-date{note}"));
+        return CheckOutcome::in_sync(format!("Repository {target} is up-to-date{note}"));
     }
 
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("Repository {target} would be updated"), changes),
         move |host| {
             let updated = repository
@@ -117,31 +121,32 @@ pub(super) fn latest(host: &Host, args: &Args) -> Looked {
 
 /// Checks the `git.cloned` state. The change clones the repository if it is missing, and otherwise
 /// only switches to `branch`, without fetching.
-pub(super) fn cloned(host: &Host, args: &Args) -> Looked {
-    let repository = Repository::read(host, &args.clone().with("rev", json!(args.get("branch"))))?;
-    if let Some(problem) = super::lacking(host, args)? {
-        return Found::lacking(problem);
+pub(super) fn cloned(host: &Host, args: &Args) -> CheckResult {
+    let repository =
+        DeclaredRepository::read(host, &args.clone().with("rev", json!(args.get("branch"))))?;
+    if let Some(problem) = super::missing_prerequisite(host, args)? {
+        return CheckOutcome::missing_prerequisite(problem);
     }
     if !repository.exists(host)? {
-        return repository.clone_it(host);
+        return repository.plan_clone(host);
     }
 
     // A repository without a commit still needs its first fetch, which `git.latest` does.
-    if repository.git.commit(host, "HEAD")?.is_none() {
+    if repository.git.resolve_commit(host, "HEAD")?.is_none() {
         return latest(host, &repository.args);
     }
-    if repository.lacks_checkout(host)? {
-        return repository.finish_clone(cloned);
+    if repository.needs_first_checkout(host)? {
+        return repository.plan_first_checkout(cloned);
     }
 
-    let Repository { git, target, branch, .. } = repository;
+    let DeclaredRepository { git, target, branch, .. } = repository;
     let old = git.branch(host)?;
     let Some(new) = branch.filter(|new| Some(new) != old.as_ref()) else {
-        return Found::as_wanted(format!("Repository already exists at {target}"));
+        return CheckOutcome::in_sync(format!("Repository already exists at {target}"));
     };
 
     let changes = json!({"branch": {"old": old, "new": new}});
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("Branch would be changed to '{new}'"), changes.clone()),
         move |host| {
             git.run(host, &["switch", &new])?;
@@ -150,7 +155,7 @@ pub(super) fn cloned(host: &Host, args: &Args) -> Looked {
     )
 }
 
-impl Snapshot {
+impl RepositorySnapshot {
     /// Returns the differences between this snapshot and `new`, under the keys that Salt reports.
     fn changes(&self, new: &Self) -> Map {
         // Report the old and new value of each single field. URLs are compared with their
@@ -216,21 +221,21 @@ impl Snapshot {
     }
 }
 
-impl Repository {
+impl DeclaredRepository {
     /// Reads and validates the state's arguments. Does not contact the remote.
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
-        let url = word(args, "name")?.unwrap_or_default();
-        let target = absolute(host, args, "target")?;
-        let rev = word(args, "rev")?.unwrap_or_else(|| "HEAD".into());
+        let url = non_option_arg(args, "name")?.unwrap_or_default();
+        let target = absolute_path_arg(host, args, "target")?;
+        let rev = non_option_arg(args, "rev")?.unwrap_or_else(|| "HEAD".into());
         let is_bare = args.flag("bare", false)? || args.flag("mirror", false)?;
         if is_bare && rev != "HEAD" {
             return Err(ArgumentError("rev is not compatible with mirror and bare".into()).into());
         }
 
         args.choice("force_reset", &["true", "false", "remote-changes"])?;
-        let remote = word(args, "remote")?.unwrap_or_else(|| "origin".into());
-        let branch = word(args, "branch")?;
-        let git = Git::new(host, args, &target, &url)?.confined();
+        let remote = non_option_arg(args, "remote")?.unwrap_or_else(|| "origin".into());
+        let branch = non_option_arg(args, "branch")?;
+        let git = Git::new(host, args, &target, &url)?.without_parent_search();
         Ok(Self {
             args: args.clone(),
             git,
@@ -240,7 +245,7 @@ impl Repository {
             rev,
             branch,
             is_bare,
-            refs: Refs::new(),
+            remote_refs: Refs::new(),
         })
     }
 
@@ -252,12 +257,12 @@ impl Repository {
             self.target,
             if self.is_bare { "refs" } else { ".git" }
         ))?;
-        Ok(marker.is_some() && !self.is_barely_begun(host)?)
+        Ok(marker.is_some() && !self.is_aborted_clone(host)?)
     }
 
     /// Returns whether the target holds nothing but a `.git` directory without `objects`. A clone
     /// that was killed at its very start leaves this, and it is safe to delete.
-    fn is_barely_begun(&self, host: &Host) -> Result<bool, FunctionError> {
+    fn is_aborted_clone(&self, host: &Host) -> Result<bool, FunctionError> {
         let git_dir = format!("{}/.git", self.target);
         let lacks_objects =
             host.is_dir(&git_dir) && host.symlink_metadata(format!("{git_dir}/objects"))?.is_none();
@@ -269,11 +274,11 @@ impl Repository {
     ///
     /// Fails if there are already files in the work tree and `force_reset` is not true. The
     /// operator must then decide whether they may be overwritten.
-    fn lacks_checkout(&self, host: &Host) -> Result<bool, FunctionError> {
+    fn needs_first_checkout(&self, host: &Host) -> Result<bool, FunctionError> {
         let git_dir = format!("{}/.git", self.target);
         if !host.is_dir(&git_dir)
             || host.is_file(format!("{git_dir}/index"))
-            || self.git.commit(host, "HEAD")?.is_none()
+            || self.git.resolve_commit(host, "HEAD")?.is_none()
         {
             return Ok(false);
         }
@@ -292,15 +297,15 @@ impl Repository {
 
     /// Returns the change that checks out the files of an interrupted clone, and then runs the
     /// state's `check` function again and applies its result.
-    fn finish_clone(self, check: Look) -> Looked {
-        Found::differs(
+    fn plan_first_checkout(self, check: CheckFn) -> CheckResult {
+        CheckOutcome::needs_change(
             StateResult::new(
                 format!("The files of {} would be checked out", self.target),
                 json!({"checkout": true}),
             ),
             move |host| {
                 self.git.run(host, &["reset", "--hard"])?;
-                let mut report = check(host, &self.args)?.act(host)?;
+                let mut report = check(host, &self.args)?.apply(host)?;
                 report.changes["checkout"] = true.into();
                 Ok(report)
             },
@@ -309,9 +314,11 @@ impl Repository {
 
     /// Lists the remote's refs and stores them. Fails if the remote is unreachable or has no
     /// revision that matches `rev`.
-    fn ask_remote(&mut self, host: &Host) -> Result<(), FunctionError> {
-        self.refs = refs(&host.query(&self.git.anywhere(&["ls-remote", &self.url]))?.checked()?);
-        self.commit().map(drop)
+    fn load_remote_refs(&mut self, host: &Host) -> Result<(), FunctionError> {
+        self.remote_refs = parse_refs(
+            &host.query(&self.git.standalone_command(&["ls-remote", &self.url]))?.checked()?,
+        );
+        self.remote_commit().map(drop)
     }
 
     /// Returns the full name of the remote ref that `rev` refers to. A branch takes precedence over
@@ -320,7 +327,7 @@ impl Repository {
         let rev = &self.rev;
         [format!("refs/heads/{rev}"), format!("refs/tags/{rev}"), rev.clone()]
             .into_iter()
-            .find(|name| self.refs.contains_key(name))
+            .find(|name| self.remote_refs.contains_key(name))
     }
 
     /// Returns the id of the commit that `rev` refers to on the remote. If `rev` is not a ref but
@@ -328,21 +335,23 @@ impl Repository {
     ///
     /// Returns `None` if the remote has no `HEAD` and is empty, or the clone is bare. Fails for any
     /// other unknown `rev`.
-    fn commit(&self) -> Result<Option<String>, FunctionError> {
+    fn remote_commit(&self) -> Result<Option<String>, FunctionError> {
         match self.named_ref() {
             // For an annotated tag, the entry `name^{}` has the commit that it points to.
-            Some(name) => {
-                Ok(self.refs.get(&format!("{name}^{{}}")).or(self.refs.get(&name)).cloned())
-            }
-            None if self.rev == "HEAD" && (self.refs.is_empty() || self.is_bare) => Ok(None),
+            Some(name) => Ok(self
+                .remote_refs
+                .get(&format!("{name}^{{}}"))
+                .or(self.remote_refs.get(&name))
+                .cloned()),
+            None if self.rev == "HEAD" && (self.remote_refs.is_empty() || self.is_bare) => Ok(None),
             None if self.rev.bytes().all(|digit| digit.is_ascii_hexdigit()) => {
                 Ok(Some(self.rev.to_lowercase()))
             }
-            None => Err(self.no_revision()),
+            None => Err(self.unknown_revision_error()),
         }
     }
 
-    fn no_revision(&self) -> FunctionError {
+    fn unknown_revision_error(&self) -> FunctionError {
         FunctionError::Failed(format!(
             "No revision matching '{}' exists in the remote repository",
             self.rev
@@ -350,7 +359,7 @@ impl Repository {
     }
 
     /// Returns the glob in the argument `refspec_branch` or `refspec_tag`, which defaults to `*`.
-    fn pattern(&self, argument: &str) -> &str {
+    fn refspec_pattern(&self, argument: &str) -> &str {
         self.args.get(argument).and_then(Value::as_str).unwrap_or("*")
     }
 
@@ -362,13 +371,13 @@ impl Repository {
 
     /// Filters `refs` down to those that the local repository mirrors: the matching tags if tags
     /// are fetched, and the matching branches if the repository is bare.
-    fn followed(&self, mut refs: Refs) -> Result<Refs, ArgumentError> {
+    fn mirrored_refs(&self, mut refs: Refs) -> Result<Refs, ArgumentError> {
         let tags = self
             .follows_tags()?
-            .then(|| Glob::new(&format!("refs/tags/{}", self.pattern("refspec_tag"))));
+            .then(|| Glob::new(&format!("refs/tags/{}", self.refspec_pattern("refspec_tag"))));
         let branches = self
             .is_bare
-            .then(|| Glob::new(&format!("refs/heads/{}", self.pattern("refspec_branch"))));
+            .then(|| Glob::new(&format!("refs/heads/{}", self.refspec_pattern("refspec_branch"))));
         refs.retain(|name, _| {
             !name.ends_with("^{}") && tags.iter().chain(&branches).any(|glob| glob.matches(name))
         });
@@ -376,9 +385,9 @@ impl Repository {
     }
 
     /// Reads the current condition of the local repository by running git.
-    fn snapshot(&self, host: &Host) -> Result<Snapshot, FunctionError> {
+    fn snapshot(&self, host: &Host) -> Result<RepositorySnapshot, FunctionError> {
         let git = &self.git;
-        let config = |key: String| git.ask(host, &["config", "--get", &key]);
+        let config = |key: String| git.read_optional(host, &["config", "--get", &key]);
 
         let branch = git.branch(host)?;
         let branch_config = |part| {
@@ -386,15 +395,17 @@ impl Repository {
         };
 
         let upstream = branch_config("remote")?.zip(branch_config("merge")?);
-        let commit = git.commit(host, "HEAD")?;
+        let commit = git.resolve_commit(host, "HEAD")?;
         let has_work_tree = !self.is_bare && commit.is_some();
 
-        Ok(Snapshot {
+        Ok(RepositorySnapshot {
             url: config(format!("remote.{}.url", self.remote))?,
             upstream: upstream.map(|(remote, name)| {
                 format!("{remote}/{}", name.trim_start_matches("refs/heads/"))
             }),
-            refs: self.followed(refs(&git.ask(host, &["show-ref"])?.unwrap_or_default()))?,
+            refs: self.mirrored_refs(parse_refs(
+                &git.read_optional(host, &["show-ref"])?.unwrap_or_default(),
+            ))?,
             is_dirty: has_work_tree
                 && !git
                     .read(host, &["status", "--porcelain", "-uno", "--ignore-submodules"])?
@@ -412,19 +423,25 @@ impl Repository {
 
     /// Returns the condition that the repository should have after the update, given its current
     /// condition `old` and the remote's refs.
-    fn wanted(&self, old: &Snapshot) -> Result<Snapshot, FunctionError> {
-        let mut new =
-            Snapshot { url: Some(self.url.clone()), has_stale_submodules: false, ..old.clone() };
+    fn desired_snapshot(
+        &self,
+        old: &RepositorySnapshot,
+    ) -> Result<RepositorySnapshot, FunctionError> {
+        let mut new = RepositorySnapshot {
+            url: Some(self.url.clone()),
+            has_stale_submodules: false,
+            ..old.clone()
+        };
 
         // With `sync_tags`, local tags that the remote does not have are deleted.
         if self.args.flag("sync_tags", true)? && !self.is_bare {
             new.refs.clear();
         }
 
-        new.refs.extend(self.followed(self.refs.clone())?);
+        new.refs.extend(self.mirrored_refs(self.remote_refs.clone())?);
 
         // A bare repository or an empty remote has nothing to check out.
-        let Some(commit) = self.commit()?.filter(|_| !self.is_bare) else { return Ok(new) };
+        let Some(commit) = self.remote_commit()?.filter(|_| !self.is_bare) else { return Ok(new) };
         new.branch = self.branch.clone().or(new.branch);
 
         // With `update_head: False`, the current branch stays at its commit.
@@ -438,7 +455,7 @@ impl Repository {
         // Keep the current id if `commit` is an abbreviation of it.
         new.commit = new.commit.filter(|current| current.starts_with(&commit)).or(Some(commit));
         if self.rev != "HEAD" && new.branch.is_some() {
-            let is_branch = self.refs.contains_key(&format!("refs/heads/{}", self.rev));
+            let is_branch = self.remote_refs.contains_key(&format!("refs/heads/{}", self.rev));
             new.upstream = is_branch.then(|| format!("{}/{}", self.remote, self.rev));
         }
 
@@ -451,12 +468,12 @@ impl Repository {
     ///
     /// Fails if the target directory is not empty, unless `force_clone` allows emptying it. The
     /// root directory is never emptied.
-    fn clone_it(mut self, host: &Host) -> Looked {
+    fn plan_clone(mut self, host: &Host) -> CheckResult {
         let url = without_password(&self.url);
         let target = self.target.clone();
         let mut changes = json!({"new": format!("{url} => {target}")});
         let contents = host.children(&target)?;
-        if !contents.is_empty() && !self.is_barely_begun(host)? {
+        if !contents.is_empty() && !self.is_aborted_clone(host)? {
             if !self.args.flag("force_clone", false)? || host.resolve(&target).parent().is_none() {
                 return Err(FunctionError::Failed(format!(
                     "Target '{target}' exists, is non-empty and is not a git repository: \
@@ -467,7 +484,7 @@ impl Repository {
         }
 
         // Build the clone command. A shallow clone must start from the right branch or tag.
-        let mut clone = self.git.anywhere(&["clone", "--origin", &self.remote]);
+        let mut clone = self.git.standalone_command(&["clone", "--origin", &self.remote]);
         clone = clone
             .args(self.is_bare.then_some("--bare"))
             .args(self.args.flag("mirror", false)?.then_some("--mirror"));
@@ -477,22 +494,23 @@ impl Repository {
                 .args((self.rev != "HEAD").then(|| format!("--branch={}", self.rev)));
         }
 
-        Found::differs(
+        CheckOutcome::needs_change(
             StateResult::new(
                 format!("Repository {url} would be cloned to {target}"),
                 changes.clone(),
             ),
             move |host| {
                 // Verify the remote and `rev` before deleting anything in the target.
-                self.ask_remote(host)?;
+                self.load_remote_refs(host)?;
                 contents.iter().try_for_each(|path| host.remove(path))?;
                 host.run(&clone.args([&self.url, &self.git.dir]))?.checked()?;
 
                 // A new clone has no local work to lose, so it may be reset to `rev`.
                 self.args = self.args.with("force_reset", true);
-                let fresh = Snapshot { commit: None, ..self.snapshot(host)? };
-                self.check_out(host, &fresh, &self.wanted(&fresh)?)?;
-                changes["revision"] = json!({"old": null, "new": self.git.commit(host, "HEAD")?});
+                let fresh = RepositorySnapshot { commit: None, ..self.snapshot(host)? };
+                self.check_out(host, &fresh, &self.desired_snapshot(&fresh)?)?;
+                changes["revision"] =
+                    json!({"old": null, "new": self.git.resolve_commit(host, "HEAD")?});
                 Ok(StateResult::new(format!("{url} cloned to {target}"), changes))
             },
         )
@@ -502,7 +520,12 @@ impl Repository {
     /// snapshot `old` but not in `new`.
     ///
     /// Fails if the remote's history was rewritten, unless `force_fetch` or `mirror` is set.
-    fn fetch(&self, host: &HostMut, old: &Snapshot, new: &Snapshot) -> Result<(), FunctionError> {
+    fn fetch(
+        &self,
+        host: &HostMut,
+        old: &RepositorySnapshot,
+        new: &RepositorySnapshot,
+    ) -> Result<(), FunctionError> {
         let git = &self.git;
         let remote = &self.remote;
         if old.url != new.url {
@@ -514,8 +537,8 @@ impl Repository {
 
         // Fetch the matching branches and tags, and the ref that `rev` names. A shallow clone
         // fetches only that ref.
-        let branches = self.pattern("refspec_branch");
-        let tags = self.pattern("refspec_tag");
+        let branches = self.refspec_pattern("refspec_branch");
+        let tags = self.refspec_pattern("refspec_tag");
 
         let local_prefix =
             if self.is_bare { "refs/heads".into() } else { format!("refs/remotes/{remote}") };
@@ -555,23 +578,25 @@ impl Repository {
     fn check_out(
         &self,
         host: &HostMut,
-        old: &Snapshot,
-        new: &Snapshot,
+        old: &RepositorySnapshot,
+        new: &RepositorySnapshot,
     ) -> Result<bool, FunctionError> {
         let git = &self.git;
         let Some(commit) = new.commit.as_ref().filter(|_| !self.is_bare) else { return Ok(false) };
 
-        let commit = git.commit(host, commit)?.ok_or_else(|| self.no_revision())?;
+        let commit =
+            git.resolve_commit(host, commit)?.ok_or_else(|| self.unknown_revision_error())?;
         let switch_to = new.branch.as_ref().filter(|_| new.branch != old.branch);
         let mut is_forced = false;
         if switch_to.is_some() || new.commit != old.commit || new.is_dirty != old.is_dirty {
             // Commits are lost if the branch to move is not an ancestor of the new commit, or if
             // a detached HEAD has commits that no ref leads to.
             let base = switch_to.map_or(Ok(old.commit.clone()), |branch| {
-                git.commit(host, &format!("refs/heads/{branch}"))
+                git.resolve_commit(host, &format!("refs/heads/{branch}"))
             })?;
-            let is_ancestor =
-                |base: String| git.ask(host, &["merge-base", "--is-ancestor", &base, &commit]);
+            let is_ancestor = |base: String| {
+                git.read_optional(host, &["merge-base", "--is-ancestor", &base, &commit])
+            };
             let orphans_head = old.branch.is_none()
                 && !git
                     .read(host, &["rev-list", "-1", "HEAD", "--not", "--glob=refs/*", &commit])?

@@ -7,40 +7,40 @@ mod program;
 
 pub(super) use functions::FUNCTIONS;
 
-use crate::{Args, FunctionError, Host, State, parameters};
+use crate::{Args, FunctionError, Host, StateFunction, parameters};
 
-pub(super) const STATES: &[State] = &[
-    State {
+pub(super) const STATES: &[StateFunction] = &[
+    StateFunction {
         name: "git.cloned",
         doc: "Clones a repository once, and keeps it on a branch without fetching.",
         parameters: parameters!(
             "name, target, branch=None, user=None, password=None, identity=None, https_user=None, \
              https_pass=None, output_encoding=None"
         ),
-        look: latest::cloned,
+        check: latest::cloned,
         watch: None,
     },
-    State {
+    StateFunction {
         name: "git.config_set",
         doc: "Sets a key in the configuration of a repository or a user.",
         parameters: parameters!(
             "name, value=None, multivar=None, repo=None, user=None, password=None, \
              output_encoding=None, global=False"
         ),
-        look: config::set,
+        check: config::set,
         watch: None,
     },
-    State {
+    StateFunction {
         name: "git.config_unset",
         doc: "Removes the keys that match from the configuration of a repository or a user.",
         parameters: parameters!(
             "name, value_regex=None, repo=None, user=None, password=None, output_encoding=None, \
              global=False, all=False"
         ),
-        look: config::unset,
+        check: config::unset,
         watch: None,
     },
-    State {
+    StateFunction {
         name: "git.latest",
         doc: "Clones a repository and keeps it at a branch, tag or commit of its remote.",
         parameters: parameters!(
@@ -51,15 +51,15 @@ pub(super) const STATES: &[State] = &[
              refspec_branch='*', refspec_tag='*', output_encoding=None, force=None, \
              always_fetch=None"
         ),
-        look: latest::latest,
+        check: latest::latest,
         watch: None,
     },
 ];
 
 /// Returns an error message if `git` is not installed or the user in the `user` argument does not
 /// exist. An earlier state could still provide either.
-fn lacking(host: &Host, args: &Args) -> Result<Option<String>, FunctionError> {
-    let user = args.filled_text("user")?.filter(|user| host.uid(user).is_none());
+fn missing_prerequisite(host: &Host, args: &Args) -> Result<Option<String>, FunctionError> {
+    let user = args.non_empty_text("user")?.filter(|user| host.uid(user).is_none());
     let program = host.which("git").is_none().then(|| "git is not installed".into());
     Ok(program.or(user.map(|user| format!("User {user} is not available"))))
 }

@@ -3,7 +3,7 @@
 //! Git never prompts for input. An HTTPS password is passed only in the environment. It is offered
 //! only to the server that it is meant for, and is never written to the repository.
 
-use crate::file::absolute;
+use crate::file::absolute_path_arg;
 use crate::host::{Permissions, cannot};
 use crate::{Access, Args, ArgumentError, FunctionError, Host, HostMut, Program};
 use std::collections::BTreeMap;
@@ -42,14 +42,14 @@ impl Git {
     ) -> Result<Self, FunctionError> {
         let program = Program::new("git")
             .args(["-c", "core.fsmonitor=false"])
-            .runas(args.filled_text("user")?);
+            .runas(args.non_empty_text("user")?);
         let mut program = program
             .env("GIT_TERMINAL_PROMPT", "0")
             .env("GIT_OPTIONAL_LOCKS", "0")
             .env("GIT_EDITOR", "true");
 
         // Replace all configured credential helpers with one that is limited to this server.
-        if let Some(user) = args.filled_text("https_user")? {
+        if let Some(user) = args.non_empty_text("https_user")? {
             let server = url.strip_prefix("https://").and_then(|rest| rest.split('/').next());
             let server = server.ok_or_else(|| {
                 ArgumentError("https_user needs a URL that begins with https://".into())
@@ -68,7 +68,11 @@ impl Git {
                 keys.push(private_copy(host, args, &identity)?);
                 keys[keys.len() - 1].to_path_buf()
             } else {
-                host.path(absolute(host, &Args::default().with("identity", identity), "identity")?)
+                host.path(absolute_path_arg(
+                    host,
+                    &Args::default().with("identity", identity),
+                    "identity",
+                )?)
             };
 
             program = program.uses([&path], Access::ByName);
@@ -80,7 +84,7 @@ impl Git {
 
         // Check the paths for unsafe links, but do not pin them to file descriptors. Git makes its
         // paths absolute and opens them by name, so pinning would not help.
-        let dir = host.followed(dir.as_ref());
+        let dir = host.followed_path(dir.as_ref());
         let local_remote =
             Some(url.trim_start_matches("file://")).filter(|path| path.starts_with('/'));
         program =
@@ -90,19 +94,19 @@ impl Git {
 
     /// Stops git from searching the parent directories for a repository, so that an enclosing
     /// repository is never mistaken for this one.
-    pub(super) fn confined(self) -> Self {
+    pub(super) fn without_parent_search(self) -> Self {
         let parent = self.dir.rsplit_once('/').unwrap_or_default().0;
         Self { program: self.program.env("GIT_CEILING_DIRECTORIES", format!("{parent}/")), ..self }
     }
 
     /// Builds a git command that does not run inside the repository, such as `clone`.
-    pub(super) fn anywhere(&self, arguments: &[&str]) -> Program {
+    pub(super) fn standalone_command(&self, arguments: &[&str]) -> Program {
         self.program.clone().args(arguments.iter().copied())
     }
 
     /// Builds a git command that runs in the repository.
     pub(super) fn command(&self, arguments: &[&str]) -> Program {
-        self.anywhere(&[&["-C", &self.dir], arguments].concat())
+        self.standalone_command(&[&["-C", &self.dir], arguments].concat())
     }
 
     /// Runs a read-only git command in the repository and returns its output.
@@ -116,7 +120,7 @@ impl Git {
     /// `None` in that case, and otherwise the output.
     ///
     /// Fails if git reports an error.
-    pub(super) fn ask(
+    pub(super) fn read_optional(
         &self,
         host: &Host,
         arguments: &[&str],
@@ -140,8 +144,15 @@ impl Git {
     /// such commit.
     ///
     /// Fails if git reports an error.
-    pub(super) fn commit(&self, host: &Host, name: &str) -> Result<Option<String>, FunctionError> {
-        self.ask(host, &["rev-parse", "--quiet", "--verify", &format!("{name}^{{commit}}")])
+    pub(super) fn resolve_commit(
+        &self,
+        host: &Host,
+        name: &str,
+    ) -> Result<Option<String>, FunctionError> {
+        self.read_optional(
+            host,
+            &["rev-parse", "--quiet", "--verify", &format!("{name}^{{commit}}")],
+        )
     }
 
     /// Returns the branch that is checked out, or `None` if `HEAD` is detached.
@@ -154,7 +165,7 @@ impl Git {
 }
 
 /// Parses the output of `git ls-remote` or `git show-ref`.
-pub(super) fn refs(output: &str) -> Refs {
+pub(super) fn parse_refs(output: &str) -> Refs {
     output
         .lines()
         .filter_map(|line| line.split_once(['\t', ' ']))
@@ -166,8 +177,8 @@ pub(super) fn refs(output: &str) -> Refs {
 /// it is not set.
 ///
 /// Fails if the value begins with a dash, because git would treat it as an option.
-pub(super) fn word(args: &Args, argument: &str) -> Result<Option<String>, ArgumentError> {
-    match args.filled_text(argument)? {
+pub(super) fn non_option_arg(args: &Args, argument: &str) -> Result<Option<String>, ArgumentError> {
+    match args.non_empty_text(argument)? {
         Some(value) if value.starts_with('-') => Err(ArgumentError(format!(
             "{argument} {value:?} would be an option of git: leave out the dash"
         ))),
@@ -178,7 +189,7 @@ pub(super) fn word(args: &Args, argument: &str) -> Result<Option<String>, Argume
 /// Fetches the SSH key at `url` into a temporary file that only the user who runs git can read.
 fn private_copy(host: &Host, args: &Args, url: &str) -> Result<TempPath, FunctionError> {
     let mut key = host.fetch(url, args.saltenv())?.open()?;
-    let uid = args.filled_text("user")?.and_then(|user| host.uid(&user));
+    let uid = args.non_empty_text("user")?.and_then(|user| host.uid(&user));
     let copy = NamedTempFile::with_prefix("saltern-").and_then(|mut copy| {
         std::io::copy(&mut key, &mut copy)?;
         Permissions { uid, ..Permissions::mode(0o400) }.apply(copy.as_file())?;

@@ -10,20 +10,20 @@
 //! when the agent starts and on `saltutil.refresh_grains`, never while it is idle.
 
 use super::formulas;
-use crate::dir::Directory;
+use crate::dir::MinionDataDir;
 use crate::interfaces::interfaces;
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
 use std::net::IpAddr;
 
 /// The grains that neither the configuration nor `grains.setval` may set.
-pub const FIXED: [&str; 2] = ["id", "saltern_version"];
+pub const RESERVED_GRAINS: [&str; 2] = ["id", "saltern_version"];
 
 /// Merges the three layers of grains, and adds `id` and `saltern_version`.
 ///
 /// `configured` (from the minion's configuration) overrides `host` (the collected facts), and `set`
 /// (from `grains.setval`) overrides both.
-pub fn merged(id: &MinionId, host: &Map, configured: &Map, set: &Map) -> Map {
+pub fn merge_layers(id: &MinionId, host: &Map, configured: &Map, set: &Map) -> Map {
     let mut all = host.clone();
     all.insert("id".into(), json!(id));
     all.insert("saltern_version".into(), json!(env!("CARGO_PKG_VERSION")));
@@ -44,23 +44,23 @@ pub fn digest(grains: &Map) -> [u8; 32] {
 /// Collects the facts about this host. Blocks for a few milliseconds.
 pub fn host_facts() -> Map {
     let mut facts = Map::new();
-    kernel(&mut facts);
-    operating_system(&mut facts);
-    hardware(&mut facts);
-    network(&mut facts);
-    user(&mut facts);
+    add_kernel_facts(&mut facts);
+    add_os_facts(&mut facts);
+    add_hardware_facts(&mut facts);
+    add_network_facts(&mut facts);
+    add_user_facts(&mut facts);
     formulas::add(&mut facts);
     facts
 }
 
 /// The name of the file in the minion's data directory that stores the custom grains. These are the
 /// values that the state tree's `_grains` modules returned in the last run.
-pub const OF_TREE: &str = "grains-of-tree";
+pub const CUSTOM_GRAINS_FILE: &str = "grains-of-tree";
 
 /// Collects the facts about this host, and overrides them with the stored custom grains from the
 /// state tree's `_grains` modules. `dir` is the minion's data directory.
-pub fn facts_with_tree(dir: &Directory) -> Map {
-    host_facts().into_iter().chain(dir.map(OF_TREE).unwrap_or_default()).collect()
+pub fn facts_with_tree(dir: &MinionDataDir) -> Map {
+    host_facts().into_iter().chain(dir.load_map(CUSTOM_GRAINS_FILE).unwrap_or_default()).collect()
 }
 
 /// Returns the host name that the kernel reports.
@@ -69,12 +69,12 @@ pub fn hostname() -> String {
 }
 
 /// Returns the content of the file `path`, or an empty string if it cannot be read.
-pub(super) fn text_of(path: &str) -> String {
+pub(super) fn read_or_empty(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
 /// Adds the grains about the kernel and the CPU architecture.
-fn kernel(facts: &mut Map) {
+fn add_kernel_facts(facts: &mut Map) {
     let uname = rustix::system::uname();
     let text = |field: &std::ffi::CStr| field.to_string_lossy().into_owned();
     facts.insert("kernel".into(), json!(text(uname.sysname())));
@@ -129,10 +129,10 @@ fn os_family(id: &str, like: &str, os: &str) -> String {
 }
 
 /// Adds the grains about the distribution from `os-release`, and the machine id and init system.
-fn operating_system(facts: &mut Map) {
-    let mut text = text_of("/etc/os-release");
+fn add_os_facts(facts: &mut Map) {
+    let mut text = read_or_empty("/etc/os-release");
     if text.is_empty() {
-        text = text_of("/usr/lib/os-release");
+        text = read_or_empty("/usr/lib/os-release");
     }
 
     let field = |name: &str| {
@@ -156,24 +156,24 @@ fn operating_system(facts: &mut Map) {
     facts.insert("osrelease".into(), json!(release));
     facts.insert("os".into(), json!(os));
 
-    let machine_id = text_of("/etc/machine-id");
+    let machine_id = read_or_empty("/etc/machine-id");
     if !machine_id.trim().is_empty() {
         facts.insert("machine_id".into(), json!(machine_id.trim()));
     }
 
-    let init = text_of("/proc/1/comm");
+    let init = read_or_empty("/proc/1/comm");
     facts.insert("init".into(), json!(init.trim()));
 }
 
 /// Adds the grains about CPUs and memory. Memory sizes are in MiB.
-fn hardware(facts: &mut Map) {
-    let cpus = text_of("/proc/cpuinfo");
+fn add_hardware_facts(facts: &mut Map) {
+    let cpus = read_or_empty("/proc/cpuinfo");
     let count = cpus.lines().filter(|line| line.starts_with("processor")).count();
     let model = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));
     facts.insert("num_cpus".into(), json!(count.max(1)));
     facts.insert("cpu_model".into(), json!(model.map_or("Unknown", |(_, name)| name.trim())));
 
-    let memory = text_of("/proc/meminfo");
+    let memory = read_or_empty("/proc/meminfo");
     let mebibytes = |name: &str| {
         let line = memory.lines().find_map(|line| line.strip_prefix(name));
         let kibibytes = line.and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok());
@@ -184,7 +184,7 @@ fn hardware(facts: &mut Map) {
 }
 
 /// Adds the grains about host names, IP addresses and network interfaces.
-fn network(facts: &mut Map) {
+fn add_network_facts(facts: &mut Map) {
     let host = hostname();
     let short = host.split('.').next().unwrap_or_default().to_owned();
     let fqdn = fqdn(&host);
@@ -233,7 +233,7 @@ fn fqdn(host: &str) -> String {
         return host.to_owned();
     }
 
-    let hosts = text_of("/etc/hosts");
+    let hosts = read_or_empty("/etc/hosts");
     for line in hosts.lines() {
         let entry = line.split('#').next().unwrap_or_default();
         let names: Vec<&str> = entry.split_whitespace().skip(1).collect();
@@ -247,10 +247,10 @@ fn fqdn(host: &str) -> String {
 }
 
 /// Adds the grains about the user that the minion runs as.
-fn user(facts: &mut Map) {
+fn add_user_facts(facts: &mut Map) {
     let uid = rustix::process::geteuid().as_raw();
     let gid = rustix::process::getegid().as_raw();
-    let passwd = text_of("/etc/passwd");
+    let passwd = read_or_empty("/etc/passwd");
     let name = passwd.lines().find_map(|line| {
         let fields: Vec<&str> = line.split(':').collect();
         (fields.get(2)?.parse::<u32>() == Ok(uid)).then(|| fields[0])
@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_host_has_facts() {
+    fn host_facts_are_complete_and_stable() {
         let facts = host_facts();
         for key in [
             "os",
@@ -296,11 +296,12 @@ mod tests {
     }
 
     #[test]
-    fn later_layers_win() {
+    fn later_layers_override_earlier_ones() {
         let map = |value: Value| value.as_object().expect("a mapping").clone();
         let id = MinionId::new("web-1").expect("an id");
         let host = map(json!({"os": "Debian", "role": "x"}));
-        let all = merged(&id, &host, &map(json!({"role": "web"})), &map(json!({"role": "db"})));
+        let all =
+            merge_layers(&id, &host, &map(json!({"role": "web"})), &map(json!({"role": "db"})));
         assert_eq!(
             (&all["os"], &all["role"], &all["id"]),
             (&json!("Debian"), &json!("db"), &json!("web-1"))
@@ -308,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn families_follow_salt() {
+    fn os_names_and_families_match_salt() {
         for (id, like, os, family) in [
             ("debian", "", "Debian", "Debian"),
             ("ubuntu", "debian", "Ubuntu", "Debian"),

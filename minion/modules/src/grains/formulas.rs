@@ -1,7 +1,7 @@
 //! Additional grains that Salt formulas commonly branch on. All of them are read from files, so
 //! collecting them runs no program and makes no DNS query.
 
-use super::facts::text_of;
+use super::facts::read_or_empty;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::net::IpAddr;
@@ -27,18 +27,18 @@ const HYPERVISORS: [(&str, &str); 9] = [
 /// Adds the grains about the OS release, DNS, the user's group and shell, virtualization, and the
 /// Salt and Python versions. `facts` must already hold the basic host facts.
 pub(super) fn add(facts: &mut Map) {
-    release(facts);
+    add_release_facts(facts);
 
     // Look up the host's addresses in `/etc/hosts` instead of querying DNS.
     let fqdn = facts["fqdn"].clone();
-    let hosts = text_of("/etc/hosts");
+    let hosts = read_or_empty("/etc/hosts");
     let fqdn_entries =
         hosts.lines().filter(|line| line.split_whitespace().any(|name| fqdn == name));
     let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = fqdn_entries
         .filter_map(|line| line.split_whitespace().next()?.parse().ok())
         .partition(IpAddr::is_ipv4);
 
-    let groups = text_of("/etc/group");
+    let groups = read_or_empty("/etc/group");
     let gid = facts["gid"].to_string();
     let group = groups
         .lines()
@@ -46,12 +46,12 @@ pub(super) fn add(facts: &mut Map) {
         .and_then(|row| row.split(':').next());
 
     let more = [
-        ("dns", resolver(&text_of("/etc/resolv.conf"))),
+        ("dns", dns_grain(&read_or_empty("/etc/resolv.conf"))),
         ("fqdn_ip4", json!(v4)),
         ("fqdn_ip6", json!(v6)),
         ("groupname", json!(group.unwrap_or_default())),
         ("saltversion", json!(SALT_VERSION)),
-        ("saltversioninfo", numbers(SALT_VERSION)),
+        ("saltversioninfo", version_parts(SALT_VERSION)),
         ("shell", json!(std::env::var("SHELL").unwrap_or_else(|_| "/bin/sh".into()))),
         ("virtual", json!(virtualization())),
     ];
@@ -61,13 +61,13 @@ pub(super) fn add(facts: &mut Map) {
     // Take the Python version from the link's target, such as `python3.11`, without running it.
     let python = std::fs::canonicalize("/usr/bin/python3").unwrap_or_default();
     if let Some((_, version)) = python.to_string_lossy().rsplit_once("python") {
-        facts.insert("pythonversion".into(), numbers(version));
+        facts.insert("pythonversion".into(), version_parts(version));
     }
 }
 
 /// Adds the `lsb_distrib_*` and `osrelease_info` grains. Also adjusts `osrelease`, `osfinger` and
 /// `osarch` to the values that Salt reports for the distribution.
-fn release(facts: &mut Map) {
+fn add_release_facts(facts: &mut Map) {
     let text = |name: &str| facts[name].as_str().unwrap_or_default().to_owned();
     let os = text("os");
     let mut release = text("osrelease");
@@ -77,7 +77,7 @@ fn release(facts: &mut Map) {
     }
 
     // Debian's `os-release` has only the major version.
-    let point_release = text_of("/etc/debian_version");
+    let point_release = read_or_empty("/etc/debian_version");
     if os == "Debian" && point_release.starts_with(&format!("{release}.")) {
         release = point_release.trim().into();
     } else if os == "Ubuntu" {
@@ -93,17 +93,17 @@ fn release(facts: &mut Map) {
         (true, _) => facts["osarch"].clone(),
     };
 
-    facts.insert("osrelease_info".into(), numbers(&release));
+    facts.insert("osrelease_info".into(), version_parts(&release));
     facts["osrelease"] = json!(release);
 }
 
 /// Splits a version at its dots into a list. Numeric parts become numbers.
-fn numbers(version: &str) -> Value {
+fn version_parts(version: &str) -> Value {
     version.split('.').map(|part| part.parse::<u32>().map_or(json!(part), Value::from)).collect()
 }
 
 /// Builds the `dns` grain from the text of `resolv.conf`.
-fn resolver(configuration: &str) -> Value {
+fn dns_grain(configuration: &str) -> Value {
     let values = |key: &str| -> Vec<&str> {
         configuration
             .lines()
@@ -135,11 +135,11 @@ fn virtualization() -> &'static str {
         return "container";
     }
 
-    let firmware =
-        text_of("/sys/class/dmi/id/sys_vendor") + &text_of("/sys/class/dmi/id/product_name");
+    let firmware = read_or_empty("/sys/class/dmi/id/sys_vendor")
+        + &read_or_empty("/sys/class/dmi/id/product_name");
     match HYPERVISORS.iter().find(|(word, _)| firmware.contains(word)) {
         Some((_, name)) => name,
-        None if text_of("/proc/cpuinfo").contains(" hypervisor") => "virtual",
+        None if read_or_empty("/proc/cpuinfo").contains(" hypervisor") => "virtual",
         None => "physical",
     }
 }

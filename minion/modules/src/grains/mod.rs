@@ -4,15 +4,18 @@
 mod facts;
 mod formulas;
 
-pub use facts::{FIXED, OF_TREE, digest, facts_with_tree, host_facts, hostname, merged};
+pub use facts::{
+    CUSTOM_GRAINS_FILE, RESERVED_GRAINS, digest, facts_with_tree, host_facts, hostname,
+    merge_layers,
+};
 
-use super::{Args, Context, Function, Outcomes};
+use super::{Args, Context, Function, FunctionResult};
 use saltern_wire::{Map, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::now("grains.get", get),
-    Function::now("grains.item", item),
-    Function::now("grains.items", items),
+    Function::immediate("grains.get", get),
+    Function::immediate("grains.item", item),
+    Function::immediate("grains.items", items),
 ];
 
 /// Returns the grain `key`. If no grain has exactly that name, `key` is split at `delimiter` and
@@ -35,7 +38,7 @@ fn lookup<'a>(grains: &'a Map, key: &str, delimiter: &str) -> Option<&'a Value> 
 }
 
 /// Implements `grains.get`. A missing grain gives `default`, or an empty string.
-fn get(context: &Context, args: &Args) -> Outcomes {
+fn get(context: &Context, args: &Args) -> FunctionResult {
     let key = args.required_text("key")?;
     let delimiter =
         args.text("delimiter")?.filter(|text| !text.is_empty()).unwrap_or_else(|| ":".into());
@@ -45,7 +48,7 @@ fn get(context: &Context, args: &Args) -> Outcomes {
 
 /// Implements `grains.item`, which returns a map of the requested grains. A missing grain gives an
 /// empty string.
-fn item(context: &Context, args: &Args) -> Outcomes {
+fn item(context: &Context, args: &Args) -> FunctionResult {
     let value_of = |key: &String| {
         lookup(&context.grains, key, ":").cloned().unwrap_or_else(|| Value::String(String::new()))
     };
@@ -54,7 +57,7 @@ fn item(context: &Context, args: &Args) -> Outcomes {
     Ok(Value::Object(all).into())
 }
 
-fn items(context: &Context, _: &Args) -> Outcomes {
+fn items(context: &Context, _: &Args) -> FunctionResult {
     Ok(Value::Object((*context.grains).clone()).into())
 }
 
@@ -64,7 +67,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn colons_lead_into_nested_grains() {
+    fn lookup_follows_colons_into_nested_grains() {
         let grains =
             json!({"a": {"b": [1, {"c": 2}]}, "x:y": 3}).as_object().expect("a mapping").clone();
         for (key, expected) in [

@@ -4,7 +4,7 @@
 use saltern_wire::{Map, Value};
 
 /// A parsed INI file.
-pub(super) struct Document {
+pub(super) struct IniDocument {
     /// The sections in file order. The first has an empty name and holds the lines before the first
     /// header.
     pub(super) sections: Vec<Section>,
@@ -30,7 +30,7 @@ struct Line {
     text: String,
 }
 
-impl Document {
+impl IniDocument {
     /// Parses the text of an INI file whose keys and values are separated by `separator`. A line
     /// that is indented more than the preceding option continues that option's value.
     pub(super) fn parse(text: &str, separator: &str) -> Self {
@@ -42,12 +42,12 @@ impl Document {
         for line in text.lines() {
             let trimmed = line.trim();
             let line_indent = line.len() - line.trim_start().len();
-            if let Some((name, comment)) = header(trimmed) {
+            if let Some((name, comment)) = parse_header(trimmed) {
                 let next =
                     Section { name: name.into(), comment: comment.into(), lines: Vec::new() };
                 sections.push(std::mem::replace(&mut section, next));
                 option_indent = 0;
-            } else if is_remark(trimmed) {
+            } else if is_blank_or_comment(trimmed) {
                 section.lines.push(Line { key: None, text: line.into() });
             } else if let Some(continued) = section
                 .lines
@@ -55,7 +55,7 @@ impl Document {
                 .filter(|last| last.key.is_some() && line_indent > option_indent)
             {
                 continued.text.extend(["\n", line]);
-            } else if let Some((key, value)) = option(line, separator) {
+            } else if let Some((key, value)) = parse_option(line, separator) {
                 section.lines.push(Line { key: Some(key.into()), text: value.into() });
                 option_indent = line_indent;
             } else {
@@ -88,7 +88,7 @@ impl Document {
     }
 
     /// Adds an empty section unless it exists. Returns whether it was added.
-    pub(super) fn add(&mut self, section: &str) -> bool {
+    pub(super) fn add_section(&mut self, section: &str) -> bool {
         let is_new = self.sections.iter().all(|candidate| candidate.name != section);
         if is_new {
             self.sections.push(Section { name: section.into(), ..Section::default() });
@@ -109,7 +109,7 @@ impl Document {
 
         let is_commented = |line: &Line| {
             line.key.is_none()
-                && option(line.text.trim_start_matches('#'), &self.separator)
+                && parse_option(line.text.trim_start_matches('#'), &self.separator)
                     .is_some_and(|(commented_key, _)| commented_key == key)
         };
         let has_key = |line: &Line| line.key.as_deref() == Some(key);
@@ -160,30 +160,30 @@ impl Document {
 ///
 /// Continuation lines are indented, so that they are not mistaken for options. Blank lines and
 /// comment lines are dropped, because they cannot be part of a value.
-pub(super) fn as_written(value: &str) -> String {
+pub(super) fn normalize_value(value: &str) -> String {
     let mut lines = value.lines();
     let mut written = lines.next().unwrap_or_default().trim_start().to_owned();
-    for line in lines.filter(|line| !is_remark(line.trim())) {
+    for line in lines.filter(|line| !is_blank_or_comment(line.trim())) {
         written.extend([if line.starts_with([' ', '\t']) { "\n" } else { "\n  " }, line]);
     }
     written
 }
 
-fn is_remark(trimmed: &str) -> bool {
+fn is_blank_or_comment(trimmed: &str) -> bool {
     trimmed.is_empty() || trimmed.starts_with(['#', ';'])
 }
 
 /// Parses a section header such as `[name] ; comment`. Returns the name and the text after the
 /// bracket, or `None` if the line is not a header.
-pub(super) fn header(trimmed: &str) -> Option<(&str, &str)> {
+pub(super) fn parse_header(trimmed: &str) -> Option<(&str, &str)> {
     let rest = trimmed.strip_prefix('[')?;
     let mut splits = rest.match_indices(']').map(|(index, _)| (&rest[..index], &rest[index + 1..]));
-    splits.find(|(name, after)| !name.is_empty() && is_remark(after.trim()))
+    splits.find(|(name, after)| !name.is_empty() && is_blank_or_comment(after.trim()))
 }
 
 /// Splits `line` into a key and a value at the first `separator`. Returns `None` if the line is not
 /// an option.
-fn option<'a>(line: &'a str, separator: &str) -> Option<(&'a str, &'a str)> {
+fn parse_option<'a>(line: &'a str, separator: &str) -> Option<(&'a str, &'a str)> {
     let (key, value) = line.trim_start().split_once(separator)?;
     (!key.is_empty()).then_some((key.trim_end(), value.trim_start()))
 }

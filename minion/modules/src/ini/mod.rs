@@ -3,75 +3,81 @@
 
 mod document;
 
-use crate::file::{TextFile, absolute};
-use crate::{Args, Found, FunctionError, Host, Looked, State, StateResult, parameters, python};
-use document::Document;
+use crate::file::{TextFile, absolute_path_arg};
+use crate::{
+    Args, CheckOutcome, CheckResult, FunctionError, Host, StateFunction, StateResult, parameters,
+    python,
+};
+use document::IniDocument;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
-const OPTIONS_ABSENT: State = State {
+const OPTIONS_ABSENT: StateFunction = StateFunction {
     name: "ini.options_absent",
     doc: "Removes options from an INI file.",
     parameters: parameters!("name, sections=None, separator='=', encoding=None"),
-    look: |host, args| look(host, args, options_absent),
+    check: |host, args| check(host, args, options_absent),
     watch: None,
 };
 
-pub(super) const STATES: &[State] = &[
+pub(super) const STATES: &[StateFunction] = &[
     OPTIONS_ABSENT,
-    State {
+    StateFunction {
         name: "ini.options_present",
         doc: "Sets options in an INI file; with strict=True it removes all others.",
         parameters: parameters!(
             "name, sections=None, separator='=', strict=False, encoding=None, no_spaces=False"
         ),
-        look: |host, args| look(host, args, options_present),
+        check: |host, args| check(host, args, options_present),
         watch: None,
     },
-    State {
+    StateFunction {
         name: "ini.sections_absent",
         doc: "Removes sections from an INI file.",
-        look: |host, args| look(host, args, sections_absent),
+        check: |host, args| check(host, args, sections_absent),
         ..OPTIONS_ABSENT
     },
-    State {
+    StateFunction {
         name: "ini.sections_present",
         doc: "Adds sections to an INI file.",
-        look: |host, args| look(host, args, sections_present),
+        check: |host, args| check(host, args, sections_present),
         ..OPTIONS_ABSENT
     },
 ];
 
 /// Checks an `ini` state. `edit` applies the state to the parsed file in memory and returns the
 /// changes that it made.
-fn look(
+fn check(
     host: &Host,
     args: &Args,
-    edit: fn(&mut Document, &Args) -> Result<Map, FunctionError>,
-) -> Looked {
-    let file = TextFile::read_or_empty(host, args, &absolute(host, args, "name")?)?;
+    edit: fn(&mut IniDocument, &Args) -> Result<Map, FunctionError>,
+) -> CheckResult {
+    let file = TextFile::read_or_empty(host, args, &absolute_path_arg(host, args, "name")?)?;
     let mut document =
-        Document::parse(&file.text, args.filled_text("separator")?.as_deref().unwrap_or("="));
+        IniDocument::parse(&file.text, args.non_empty_text("separator")?.as_deref().unwrap_or("="));
     let changes = edit(&mut document, args)?;
     if changes.is_empty() {
-        return Found::as_wanted("No anomaly detected");
+        return CheckOutcome::in_sync("No anomaly detected");
     }
 
     let text = document.text(args.flag("no_spaces", false)?);
-    Found::differs(StateResult::new("Changes would take effect", changes.clone()), move |host| {
-        file.write(host, &text)?;
-        Ok(StateResult::new("Changes take effect", changes))
-    })
+    CheckOutcome::needs_change(
+        StateResult::new("Changes would take effect", changes.clone()),
+        move |host| {
+            file.write(host, &text)?;
+            Ok(StateResult::new("Changes take effect", changes))
+        },
+    )
 }
 
 /// Applies `ini.options_present` to `document` and returns the changes.
 ///
 /// In the `sections` argument, a map is a section, and any other value is an option before the
 /// first section. With `strict`, all other sections and options are removed.
-fn options_present(document: &mut Document, args: &Args) -> Result<Map, FunctionError> {
+fn options_present(document: &mut IniDocument, args: &Args) -> Result<Map, FunctionError> {
     let (sections, top_level): (Map, Map) =
         args.mapping("sections")?.into_iter().partition(|(_, value)| value.is_object());
-    let is_strict = args.flag("strict", false)? && args.filled("sections").is_some();
+    let is_strict = args.flag("strict", false)? && args.non_empty("sections").is_some();
     let mut changes = set_options(document, "", &top_level, is_strict)?;
     for (name, before) in
         remove_sections(document, |name| is_strict && !sections.contains_key(name))
@@ -82,7 +88,7 @@ fn options_present(document: &mut Document, args: &Args) -> Result<Map, Function
     for (name, options) in
         sections.iter().filter_map(|(name, options)| Some((name, options.as_object()?)))
     {
-        let is_new = document.add(name);
+        let is_new = document.add_section(name);
         let changed = set_options(document, name, options, is_strict)?;
         if is_new {
             changes.insert(name.clone(), json!({"before": null, "after": document.options(name)}));
@@ -99,7 +105,7 @@ fn options_present(document: &mut Document, args: &Args) -> Result<Map, Function
 ///
 /// Fails if a line of a value would be read back as a section header.
 fn set_options(
-    document: &mut Document,
+    document: &mut IniDocument,
     section: &str,
     desired: &Map,
     is_strict: bool,
@@ -113,8 +119,8 @@ fn set_options(
 
     for (key, value) in desired {
         let before = old.get(key).and_then(Value::as_str);
-        let after = document::as_written(&python::text(value));
-        if after.lines().skip(1).any(|line| document::header(line.trim()).is_some()) {
+        let after = document::normalize_value(&python::text(value));
+        if after.lines().skip(1).any(|line| document::parse_header(line.trim()).is_some()) {
             return Err(FunctionError::Failed(format!(
                 "A line in the value of {key} would begin a section: join it to the one before"
             )));
@@ -132,7 +138,7 @@ fn set_options(
 ///
 /// In the `sections` argument, a list or map names the options to remove from that section. With
 /// any other value, the key names an option before the first section.
-fn options_absent(document: &mut Document, args: &Args) -> Result<Map, FunctionError> {
+fn options_absent(document: &mut IniDocument, args: &Args) -> Result<Map, FunctionError> {
     let mut remove = |section: &str, keys: Vec<String>| {
         let mut removed = document.options(section);
         removed.retain(|key, _| keys.contains(key));
@@ -160,10 +166,10 @@ fn options_absent(document: &mut Document, args: &Args) -> Result<Map, FunctionE
 }
 
 /// Applies `ini.sections_present` to `document` and returns the changes.
-fn sections_present(document: &mut Document, args: &Args) -> Result<Map, FunctionError> {
+fn sections_present(document: &mut IniDocument, args: &Args) -> Result<Map, FunctionError> {
     let mut changes = Map::new();
     for name in args.texts("sections")? {
-        if document.add(&name) {
+        if document.add_section(&name) {
             changes.insert(name, json!({"before": null, "after": {}}));
         }
     }
@@ -171,14 +177,14 @@ fn sections_present(document: &mut Document, args: &Args) -> Result<Map, Functio
 }
 
 /// Applies `ini.sections_absent` to `document`, and returns the removed sections.
-fn sections_absent(document: &mut Document, args: &Args) -> Result<Map, FunctionError> {
+fn sections_absent(document: &mut IniDocument, args: &Args) -> Result<Map, FunctionError> {
     let names = args.texts("sections")?;
     Ok(remove_sections(document, |name| names.contains(name)))
 }
 
 /// Removes each named section for which `should_remove` is true. Returns the options that those
 /// sections had, by section name.
-fn remove_sections(document: &mut Document, should_remove: impl Fn(&String) -> bool) -> Map {
+fn remove_sections(document: &mut IniDocument, should_remove: impl Fn(&String) -> bool) -> Map {
     let names = document
         .sections
         .iter()

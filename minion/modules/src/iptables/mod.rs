@@ -7,9 +7,10 @@
 mod rule;
 
 use crate::python::{self, Regex};
-use crate::words::file_of;
+use crate::words::join_lines;
 use crate::{
-    Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, Program, State, parameters,
+    Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
+    StateFunction, parameters,
 };
 use saltern_wire::catalog::Parameter;
 use serde_json::json;
@@ -18,63 +19,66 @@ use std::path::PathBuf;
 const CHAIN: &[Parameter] = parameters!("name, table='filter', family='ipv4'");
 const RULE: &[Parameter] = parameters!("name, table='filter', family='ipv4', **kwargs");
 
-pub(crate) const STATES: &[State] = &[
-    State::new(
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction::new(
         "iptables.append",
         "A chain has this rule; a new one goes last.",
         RULE,
-        |host, args| look(host, args, append),
+        |host, args| check(host, args, append),
     ),
-    State::new("iptables.chain_absent", "There is no such chain.", CHAIN, |host, args| {
-        look(host, args, chain_absent)
+    StateFunction::new("iptables.chain_absent", "There is no such chain.", CHAIN, |host, args| {
+        check(host, args, chain_absent)
     }),
-    State::new("iptables.chain_present", "There is such a chain.", CHAIN, |host, args| {
-        look(host, args, chain_present)
+    StateFunction::new("iptables.chain_present", "There is such a chain.", CHAIN, |host, args| {
+        check(host, args, chain_present)
     }),
-    State::new("iptables.delete", "A chain lacks this rule.", RULE, |host, args| {
-        look(host, args, delete)
+    StateFunction::new("iptables.delete", "A chain lacks this rule.", RULE, |host, args| {
+        check(host, args, delete)
     }),
-    State::new("iptables.flush", "A chain or a table has no rules.", RULE, |host, args| {
-        look(host, args, flush)
+    StateFunction::new("iptables.flush", "A chain or a table has no rules.", RULE, |host, args| {
+        check(host, args, flush)
     }),
-    State::new(
+    StateFunction::new(
         "iptables.insert",
         "A chain has this rule; a new one goes to position.",
         RULE,
-        |host, args| look(host, args, insert),
+        |host, args| check(host, args, insert),
     ),
-    State::new("iptables.set_policy", "A built-in chain has this policy.", RULE, |host, args| {
-        look(host, args, set_policy)
-    }),
+    StateFunction::new(
+        "iptables.set_policy",
+        "A built-in chain has this policy.",
+        RULE,
+        |host, args| check(host, args, set_policy),
+    ),
 ];
 
 /// A function that compares one rule, chain or policy with the kernel's table, and returns the
 /// `iptables` commands that are needed.
-type Compare = fn(&Filter<'_>) -> Commands;
+type CompareFn = fn(&FilterTable<'_>) -> CommandsResult;
 
 /// The `iptables` commands to run. Each is the list of arguments that follow
 /// `iptables --table TABLE`.
-type Commands = Result<Vec<Vec<String>>, FunctionError>;
+type CommandsResult = Result<Vec<Vec<String>>, FunctionError>;
 
 /// Checks an `iptables` state by calling `compare` for each of its rules. The change runs all
 /// needed commands, and then saves the rules if requested.
-fn look(host: &Host, args: &Args, compare: Compare) -> Looked {
+fn check(host: &Host, args: &Args, compare: CompareFn) -> CheckResult {
     let name = args.required_text("name")?;
     let declarations = declarations(args)?;
     let mut needed = Vec::new();
     for args in &declarations {
-        match Filter::new(host, args).and_then(|filter| filter.foretell(compare)) {
+        match FilterTable::new(host, args).and_then(|filter| filter.pending_changes(compare)) {
             Ok(more) => needed.extend(more),
-            Err(failure) => return Found::or_lacking(Err(failure)),
+            Err(failure) => return CheckOutcome::or_missing_prerequisite(Err(failure)),
         }
     }
 
     if needed.is_empty() {
-        return Found::as_wanted(format!("iptables already has what {name} asks for"));
+        return CheckOutcome::in_sync(format!("iptables already has what {name} asks for"));
     }
 
-    Found::to_be("iptables", "changed", json!({name: needed}), move |host| {
-        declarations.iter().try_for_each(|args| act(host, args, compare))?;
+    CheckOutcome::known_change("iptables", "changed", json!({name: needed}), move |host| {
+        declarations.iter().try_for_each(|args| apply(host, args, compare))?;
         declarations.iter().try_for_each(|args| save(host, args))
     })
 }
@@ -92,8 +96,8 @@ fn declarations(args: &Args) -> Result<Vec<Args>, ArgumentError> {
 
 /// Runs the commands that one rule needs. The rule is compared again first, because an earlier item
 /// of `rules` may have shifted the positions.
-fn act(host: &HostMut, args: &Args, compare: Compare) -> Result<(), FunctionError> {
-    let filter = Filter::new(host, args)?;
+fn apply(host: &HostMut, args: &Args, compare: CompareFn) -> Result<(), FunctionError> {
+    let filter = FilterTable::new(host, args)?;
     compare(&filter)?
         .iter()
         .try_for_each(|words| host.execute(&filter.iptables.clone().args(words)))
@@ -101,14 +105,14 @@ fn act(host: &HostMut, args: &Args, compare: Compare) -> Result<(), FunctionErro
 
 /// Writes the kernel's rules to the file that `save` selects, unless that file is up to date.
 fn save(host: &HostMut, args: &Args) -> Result<(), FunctionError> {
-    let Some((file, text)) = Filter::new(host, args)?.unsaved()? else { return Ok(()) };
+    let Some((file, text)) = FilterTable::new(host, args)?.pending_save()? else { return Ok(()) };
     host.create_dirs(file.with_file_name(""))?;
     host.write(file, text, 0o644)
 }
 
 /// One table of the packet filter for IPv4 or IPv6, with the arguments of the rule that is being
 /// checked.
-struct Filter<'a> {
+struct FilterTable<'a> {
     host: &'a Host,
     args: &'a Args,
     is_ipv6: bool,
@@ -116,7 +120,7 @@ struct Filter<'a> {
     iptables: Program,
 }
 
-impl<'a> Filter<'a> {
+impl<'a> FilterTable<'a> {
     fn new(host: &'a Host, args: &'a Args) -> Result<Self, FunctionError> {
         let is_ipv6 = args.choice("family", &["ipv4", "ipv6"])? == Some("ipv6");
         let table = args
@@ -130,11 +134,11 @@ impl<'a> Filter<'a> {
 
     /// Describes the pending work for a dry run: the commands that `compare` finds, or else the
     /// need to save the rules. The list is empty if nothing is needed.
-    fn foretell(&self, compare: Compare) -> Result<Vec<String>, FunctionError> {
+    fn pending_changes(&self, compare: CompareFn) -> Result<Vec<String>, FunctionError> {
         let commands = compare(self)?;
         if commands.is_empty() {
             return Ok(Vec::from_iter(
-                self.unsaved()?.map(|(file, _)| format!("save to {}", file.display())),
+                self.pending_save()?.map(|(file, _)| format!("save to {}", file.display())),
             ));
         }
         Ok(commands.iter().map(|words| words.join(" ")).collect())
@@ -147,7 +151,7 @@ impl<'a> Filter<'a> {
     }
 
     /// Counts the lines of `iptables --list-rules` that begin with `words`.
-    fn count(&self, words: &[&str]) -> Result<usize, FunctionError> {
+    fn count_listed(&self, words: &[&str]) -> Result<usize, FunctionError> {
         let listed = self.host.output(&self.iptables.clone().arg("--list-rules"))?;
         Ok(listed
             .lines()
@@ -157,14 +161,14 @@ impl<'a> Filter<'a> {
 
     /// Returns the command-line arguments for `action` (such as `--append`) on the state's chain
     /// and rule.
-    fn rule(&self, action: &str) -> Result<Vec<String>, ArgumentError> {
-        Ok([vec![action.into(), self.chain("chain")?], rule::words(self.args)?].concat())
+    fn rule_command(&self, action: &str) -> Result<Vec<String>, ArgumentError> {
+        Ok([vec![action.into(), self.chain("chain")?], rule::rule_arguments(self.args)?].concat())
     }
 
     /// Returns whether the chain has the state's rule. A missing chain or jump target means that it
     /// does not.
     fn has_rule(&self) -> Result<bool, FunctionError> {
-        let output = self.host.query(&self.iptables.clone().args(self.rule("--check")?))?;
+        let output = self.host.query(&self.iptables.clone().args(self.rule_command("--check")?))?;
         let lacks_target = ["does not exist", "Couldn't load target"]
             .iter()
             .any(|message| output.stderr.contains(message));
@@ -175,11 +179,11 @@ impl<'a> Filter<'a> {
     /// not set or the file is up to date.
     ///
     /// Lines that match the `iptables.save_filters` setting are left out.
-    fn unsaved(&self) -> Result<Option<(PathBuf, String)>, FunctionError> {
-        let Some(save) = self.args.filled("save") else { return Ok(None) };
+    fn pending_save(&self) -> Result<Option<(PathBuf, String)>, FunctionError> {
+        let Some(save) = self.args.non_empty("save") else { return Ok(None) };
         let file = match save.as_str() {
-            Some(_) => crate::file::absolute(self.host, self.args, "save")?,
-            None => self.usual_file()?,
+            Some(_) => crate::file::absolute_path_arg(self.host, self.args, "save")?,
+            None => self.default_rules_file()?,
         };
 
         let mut text = self.host.output(&self.host.tool(if self.is_ipv6 {
@@ -191,16 +195,17 @@ impl<'a> Filter<'a> {
         let filters = self.host.tree().option("iptables.save_filters")?.unwrap_or_default();
         for pattern in filters.as_array().into_iter().flatten() {
             let pattern = Regex::new(&python::text(pattern))?;
-            text = file_of(text.lines().filter(|line| pattern.is_in(line) != Ok(true)));
+            text = join_lines(text.lines().filter(|line| pattern.is_match(line) != Ok(true)));
         }
 
-        let is_saved = essence(&self.host.read_config(&file)?).eq(essence(&text));
-        Ok((!is_saved).then(|| (file.into(), file_of(text.lines()))))
+        let is_saved =
+            significant_lines(&self.host.read_config(&file)?).eq(significant_lines(&text));
+        Ok((!is_saved).then(|| (file.into(), join_lines(text.lines()))))
     }
 
     /// Returns the file from which this distribution restores the rules at boot. Fails for an
     /// unknown distribution.
-    fn usual_file(&self) -> Result<String, ArgumentError> {
+    fn default_rules_file(&self) -> Result<String, ArgumentError> {
         let (program, version) = if self.is_ipv6 { ("ip6tables", 6) } else { ("iptables", 4) };
         match self.host.grain("os_family").unwrap_or_default() {
             "Debian" => Ok(format!("/etc/iptables/rules.v{version}")),
@@ -216,7 +221,7 @@ impl<'a> Filter<'a> {
 
 /// Returns the lines of `iptables-save` output without the parts that always change: comments,
 /// which hold dates, and the packet counters of chains.
-fn essence(saved: &str) -> impl Iterator<Item = &str> {
+fn significant_lines(saved: &str) -> impl Iterator<Item = &str> {
     let lines = saved.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines.map(|line| {
         line.rsplit_once(" [").filter(|_| line.starts_with(':')).map_or(line, |(chain, _)| chain)
@@ -224,16 +229,16 @@ fn essence(saved: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Returns `command` as the only command to run, or no commands if `is_in_sync` is true.
-fn unless(is_in_sync: bool, command: Vec<String>) -> Commands {
+fn command_unless(is_in_sync: bool, command: Vec<String>) -> CommandsResult {
     Ok(if is_in_sync { Vec::new() } else { vec![command] })
 }
 
-fn append(filter: &Filter<'_>) -> Commands {
-    unless(filter.has_rule()?, filter.rule("--append")?)
+fn append(filter: &FilterTable<'_>) -> CommandsResult {
+    command_unless(filter.has_rule()?, filter.rule_command("--append")?)
 }
 
 /// Returns the command that inserts the rule at `position`, unless the chain has it anywhere.
-fn insert(filter: &Filter<'_>) -> Commands {
+fn insert(filter: &FilterTable<'_>) -> CommandsResult {
     let position: isize = filter
         .args
         .integer("position")?
@@ -242,54 +247,57 @@ fn insert(filter: &Filter<'_>) -> Commands {
     // A negative position counts from the end of the chain.
     let position = match usize::try_from(position) {
         Ok(position) => position,
-        Err(_) => (filter.count(&["-A", &filter.chain("chain")?])? + 1)
+        Err(_) => (filter.count_listed(&["-A", &filter.chain("chain")?])? + 1)
             .saturating_add_signed(position)
             .max(1),
     };
 
-    let mut command = filter.rule("--insert")?;
+    let mut command = filter.rule_command("--insert")?;
     command.insert(2, position.to_string());
-    unless(filter.has_rule()?, command)
+    command_unless(filter.has_rule()?, command)
 }
 
 /// Returns the command that deletes the rule at `position`, or else the state's rule if the chain
 /// has it.
-fn delete(filter: &Filter<'_>) -> Commands {
+fn delete(filter: &FilterTable<'_>) -> CommandsResult {
     match filter.args.integer::<usize>("position")? {
         Some(position) => {
             Ok(vec![vec!["--delete".into(), filter.chain("chain")?, position.to_string()]])
         }
-        None => unless(!filter.has_rule()?, filter.rule("--delete")?),
+        None => command_unless(!filter.has_rule()?, filter.rule_command("--delete")?),
     }
 }
 
 /// Returns the command that flushes `chain`, or the whole table if no chain is given, unless there
 /// are no rules.
-fn flush(filter: &Filter<'_>) -> Commands {
-    let Some(chain) = filter.args.filled("chain").map(|_| filter.chain("chain")).transpose()?
+fn flush(filter: &FilterTable<'_>) -> CommandsResult {
+    let Some(chain) = filter.args.non_empty("chain").map(|_| filter.chain("chain")).transpose()?
     else {
-        return unless(filter.count(&["-A"])? == 0, vec!["--flush".into()]);
+        return command_unless(filter.count_listed(&["-A"])? == 0, vec!["--flush".into()]);
     };
-    unless(filter.count(&["-A", &chain])? == 0, vec!["--flush".into(), chain])
+    command_unless(filter.count_listed(&["-A", &chain])? == 0, vec!["--flush".into(), chain])
 }
 
-fn set_policy(filter: &Filter<'_>) -> Commands {
+fn set_policy(filter: &FilterTable<'_>) -> CommandsResult {
     let chain = filter.chain("chain")?;
     let policy = filter.args.word("policy", "")?;
-    unless(filter.count(&["-P", &chain, &policy])? > 0, vec!["--policy".into(), chain, policy])
+    command_unless(
+        filter.count_listed(&["-P", &chain, &policy])? > 0,
+        vec!["--policy".into(), chain, policy],
+    )
 }
 
-fn chain_present(filter: &Filter<'_>) -> Commands {
+fn chain_present(filter: &FilterTable<'_>) -> CommandsResult {
     let chain = filter.chain("name")?;
-    unless(
-        filter.count(&["-N", &chain])? > 0 || filter.count(&["-P", &chain])? > 0,
+    command_unless(
+        filter.count_listed(&["-N", &chain])? > 0 || filter.count_listed(&["-P", &chain])? > 0,
         vec!["--new-chain".into(), chain],
     )
 }
 
-fn chain_absent(filter: &Filter<'_>) -> Commands {
+fn chain_absent(filter: &FilterTable<'_>) -> CommandsResult {
     let chain = filter.chain("name")?;
-    if filter.count(&["-N", &chain])? == 0 {
+    if filter.count_listed(&["-N", &chain])? == 0 {
         return Ok(Vec::new());
     }
     Ok(vec![vec!["--flush".into(), chain.clone()], vec!["--delete-chain".into(), chain]])

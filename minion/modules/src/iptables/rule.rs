@@ -7,12 +7,12 @@ use crate::{Args, ArgumentError, python};
 use saltern_wire::{Map, Value};
 
 /// The state arguments that are not part of the rule itself, such as its chain and position.
-const PLACE: [&str; 5] = ["chain", "position", "save", "rules", "state"];
+const NON_RULE_ARGUMENTS: [&str; 5] = ["chain", "position", "save", "rules", "state"];
 
 /// The command line of a rule while it is being built.
-struct Rule {
+struct RuleBuilder {
     /// The state arguments that have not been converted yet.
-    left: Map,
+    remaining: Map,
     /// The command-line arguments so far.
     words: Vec<String>,
 }
@@ -21,47 +21,49 @@ struct Rule {
 /// without special handling becomes an option of the same name.
 ///
 /// Fails if a value is malformed or the rule is empty.
-pub(super) fn words(args: &Args) -> Result<Vec<String>, ArgumentError> {
-    let mut rule = Rule { left: args.keywords().clone(), words: Vec::new() };
-    rule.left.retain(|name, _| {
-        !PLACE.contains(&name.as_str()) && name != "match" && name != "match-set"
+pub(super) fn rule_arguments(args: &Args) -> Result<Vec<String>, ArgumentError> {
+    let mut rule = RuleBuilder { remaining: args.keywords().clone(), words: Vec::new() };
+    rule.remaining.retain(|name, _| {
+        !NON_RULE_ARGUMENTS.contains(&name.as_str()) && name != "match" && name != "match-set"
     });
     let matches = args.items("match")?;
 
     // The interfaces and the protocol come first. With the `policy` match, `proto` is an option of
     // that module instead.
-    rule.take("if", None, "-i")?;
-    rule.take("of", None, "-o")?;
-    rule.take("protocol", None, "-p")?;
+    rule.convert_argument("if", None, "-i")?;
+    rule.convert_argument("of", None, "-o")?;
+    rule.convert_argument("protocol", None, "-p")?;
     if matches != ["policy"] {
-        rule.take("proto", None, "-p")?;
+        rule.convert_argument("proto", None, "-p")?;
     }
 
     // Load the requested match modules, and add the options that Salt puts before the target.
     for module in &matches {
-        rule.load(module);
+        rule.load_module(module);
     }
-    rule.take("name_", None, "--name")?;
+    rule.convert_argument("name_", None, "--name")?;
     for set in args.list("match-set") {
         rule.words.extend(["-m".into(), "set".into()]);
-        rule.add("--match-set", set)?;
+        rule.add_option("--match-set", set)?;
     }
 
-    rule.take("connstate", Some("state"), "--state")?;
-    rule.take("dport", None, "--dport")?;
-    rule.take("sport", None, "--sport")?;
-    rule.take("dports", Some("multiport"), "--dports")?;
-    rule.take("sports", Some("multiport"), "--sports")?;
-    rule.take("comment", Some("comment"), "--comment")?;
-    if args.filled("set").is_some() {
-        rule.take("set", None, "--match-set")?;
+    rule.convert_argument("connstate", Some("state"), "--state")?;
+    rule.convert_argument("dport", None, "--dport")?;
+    rule.convert_argument("sport", None, "--sport")?;
+    rule.convert_argument("dports", Some("multiport"), "--dports")?;
+    rule.convert_argument("sports", Some("multiport"), "--sports")?;
+    rule.convert_argument("comment", Some("comment"), "--comment")?;
+    if args.non_empty("set").is_some() {
+        rule.convert_argument("set", None, "--match-set")?;
     }
 
     // All other options go after the target. Options of match modules may be there, and options of
     // the target must be.
-    ["target", "jump", "j"].iter().try_for_each(|name| rule.take(name, None, "--jump"))?;
-    for (name, value) in std::mem::take(&mut rule.left) {
-        rule.add(&format!("{}{name}", if name.len() == 1 { "-" } else { "--" }), &value)?;
+    ["target", "jump", "j"]
+        .iter()
+        .try_for_each(|name| rule.convert_argument(name, None, "--jump"))?;
+    for (name, value) in std::mem::take(&mut rule.remaining) {
+        rule.add_option(&format!("{}{name}", if name.len() == 1 { "-" } else { "--" }), &value)?;
     }
 
     if rule.words.is_empty() {
@@ -71,24 +73,24 @@ pub(super) fn words(args: &Args) -> Result<Vec<String>, ArgumentError> {
     Ok(rule.words)
 }
 
-impl Rule {
+impl RuleBuilder {
     /// Converts the state argument `name`, if it is given, to `option`. Loads the match module
     /// `module` first, if there is one.
-    fn take(
+    fn convert_argument(
         &mut self,
         name: &str,
         module: Option<&str>,
         option: &str,
     ) -> Result<(), ArgumentError> {
-        let Some(value) = self.left.shift_remove(name) else { return Ok(()) };
+        let Some(value) = self.remaining.shift_remove(name) else { return Ok(()) };
         if let Some(module) = module {
-            self.load(module);
+            self.load_module(module);
         }
-        self.add(option, &value)
+        self.add_option(option, &value)
     }
 
     /// Adds `-m module`, unless the rule already loads that match module.
-    fn load(&mut self, module: &str) {
+    fn load_module(&mut self, module: &str) {
         if !self.words.windows(2).any(|pair| pair == ["-m", module]) {
             self.words.extend(["-m".into(), module.into()]);
         }
@@ -99,7 +101,7 @@ impl Rule {
     /// A list is joined with commas. A leading `!` or `not` negates the option. A value with spaces
     /// becomes several arguments, and `True` or `None` becomes none. Comments and log prefixes
     /// always stay one argument.
-    fn add(&mut self, option: &str, value: &Value) -> Result<(), ArgumentError> {
+    fn add_option(&mut self, option: &str, value: &Value) -> Result<(), ArgumentError> {
         if option == "--comment" || option.ends_with("log-prefix") {
             self.words.extend([option.into(), python::text(value).trim_matches('"').into()]);
             return Ok(());
@@ -119,7 +121,8 @@ impl Rule {
             self.words.push("!".into());
         }
         self.words.push(option.into());
-        self.words.extend(Args::default().with(option, without_negation.join(",")).words(option)?);
+        self.words
+            .extend(Args::default().with(option, without_negation.join(",")).shell_words(option)?);
         Ok(())
     }
 }

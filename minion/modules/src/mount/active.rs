@@ -1,7 +1,7 @@
 //! Finds the file system that is mounted at a path, and compares it with a desired fstab entry. The
 //! kernel often reports devices and options in a different form than fstab uses.
 
-use super::fstab::Entry;
+use super::fstab::FstabEntry;
 use crate::host::cannot;
 use crate::python::{self, Regex};
 use crate::{Access, Args, FunctionError, Host};
@@ -26,12 +26,12 @@ const OPPOSITES: [(&str, &str); 6] = [
 ];
 
 /// The options that tmpfs does not report, because they are its defaults.
-const UNSHOWN: [&str; 3] = ["uid=0", "gid=0", "mode=1777"];
+const TMPFS_DEFAULTS: [&str; 3] = ["uid=0", "gid=0", "mode=1777"];
 
 /// A mounted file system, as one row of the JSON output of findmnt(8).
-pub(super) struct Active(Value);
+pub(super) struct ActiveMount(Value);
 
-impl Active {
+impl ActiveMount {
     /// Returns the topmost mount at the path `name`, or `None` if that is not a mount point.
     ///
     /// Fails if `findmnt` fails or its output cannot be parsed.
@@ -57,7 +57,7 @@ impl Active {
     /// the `device_name_regex` argument is accepted too.
     ///
     /// Fails if a regular expression is invalid or a path cannot be examined.
-    pub(super) fn is_of(
+    pub(super) fn matches_device(
         &self,
         host: &Host,
         args: &Args,
@@ -66,13 +66,13 @@ impl Active {
     ) -> Result<bool, FunctionError> {
         let source = self.source();
         for pattern in args.texts("device_name_regex")? {
-            if Regex::new(&pattern)?.begins(source)? {
+            if Regex::new(&pattern)?.matches_at_start(source)? {
                 return Ok(true);
             }
         }
 
         // Compare tags such as `UUID=…` and network sources by their text.
-        if let Some((tag, expected)) = tag(device) {
+        if let Some((tag, expected)) = parse_device_tag(device) {
             return Ok(self.0[tag]
                 .as_str()
                 .is_some_and(|actual| actual.eq_ignore_ascii_case(expected)));
@@ -111,7 +111,7 @@ impl Active {
         &self,
         host: &Host,
         args: &Args,
-        entry: &Entry,
+        entry: &FstabEntry,
         former: &[String],
     ) -> Result<Vec<String>, FunctionError> {
         // Collect the options that cannot be compared, because the kernel does not report them.
@@ -140,10 +140,10 @@ impl Active {
 
         let translations = args.mapping("extra_mount_translate_options")?;
         let is_in_effect = |option: &String| match translations.get(option) {
-            Some(reported) => self.has(host, &python::text(reported)),
+            Some(reported) => self.has_option(host, &python::text(reported)),
             // The kernel reports a percentage of memory in bytes, so rely on the old fstab entry.
             None if option.ends_with('%') => former.contains(option),
-            None => self.has(host, option),
+            None => self.has_option(host, option),
         };
 
         let to_add = entry.options.iter().filter(|option| !is_in_effect(option));
@@ -155,22 +155,22 @@ impl Active {
 
     /// Returns whether `option` is in effect on this mount, including options that are only
     /// implied.
-    fn has(&self, host: &Host, option: &str) -> bool {
+    fn has_option(&self, host: &Host, option: &str) -> bool {
         let reported: Vec<String> = python::text(&self.0["options"])
             .split(',')
-            .map(|reported| plain(host, reported))
+            .map(|reported| canonical_option(host, reported))
             .collect();
         let lacks = |name: &str| !reported.iter().any(|reported| key(reported) == name);
-        let option = plain(host, option);
+        let option = canonical_option(host, option);
         reported.contains(&option)
             || OPPOSITES.iter().any(|(name, opposite)| *name == option && lacks(opposite))
-            || UNSHOWN.contains(&option.as_str()) && lacks(key(&option))
+            || TMPFS_DEFAULTS.contains(&option.as_str()) && lacks(key(&option))
     }
 }
 
 /// Parses a device of the form `UUID=…`, `LABEL=…`, `PARTUUID=…` or `PARTLABEL=…`. Returns the
 /// matching column of `findmnt` and the value, or `None` for any other device.
-pub(super) fn tag(device: &str) -> Option<(&'static str, &str)> {
+pub(super) fn parse_device_tag(device: &str) -> Option<(&'static str, &str)> {
     let (tag, value) = device.split_once('=')?;
     let column = ["uuid", "label", "partuuid", "partlabel"]
         .into_iter()
@@ -189,14 +189,14 @@ fn key(option: &str) -> &str {
 }
 
 /// Returns the canonical spelling of a mount option, so that equivalent options compare equal.
-fn plain(host: &Host, option: &str) -> String {
+fn canonical_option(host: &Host, option: &str) -> String {
     let respelled = match option.split_once('=') {
         None if matches!(option, "tcp" | "udp") => Some(format!("proto={option}")),
         Some(("nfsvers", version)) => Some(format!("vers={version}")),
         Some(("uid", user)) => host.uid(user).map(|uid| format!("uid={uid}")),
         Some(("gid", group)) => host.gid(group).map(|gid| format!("gid={gid}")),
         Some(("mode", mode)) => Some(format!("mode={}", mode.trim_start_matches('0'))),
-        Some(("size", size)) => crate::words::bytes(size).map(|bytes| format!("size={bytes}")),
+        Some(("size", size)) => crate::words::parse_size(size).map(|bytes| format!("size={bytes}")),
         _ => None,
     };
     respelled.unwrap_or_else(|| option.into())

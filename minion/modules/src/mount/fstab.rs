@@ -1,6 +1,6 @@
 //! Parses and edits the entries of fstab(5). Lines that a state does not manage are left unchanged.
 
-use crate::words::file_of;
+use crate::words::join_lines;
 use crate::{Args, ArgumentError};
 
 /// The names that the `match_on` argument uses for the fields of an entry, in file order.
@@ -8,29 +8,29 @@ const FIELDS: [&str; 6] = ["device", "name", "fstype", "opts", "dump", "pass_num
 
 /// The file system types whose device can be mounted in several places, separated by spaces. Their
 /// entries are identified by mount point instead of by device.
-const SHARED: &str = "btrfs ceph cgroup debugfs devtmpfs fusectl glusterfs nfs nfs4 none proc \
+const MULTI_MOUNT_TYPES: &str = "btrfs ceph cgroup debugfs devtmpfs fusectl glusterfs nfs nfs4 none proc \
                       securityfs sysfs tmpfs";
 
 /// An entry of fstab, with escape sequences decoded.
 #[derive(Clone)]
-pub(super) struct Entry {
+pub(super) struct FstabEntry {
     pub(super) device: String,
     /// The mount point.
-    pub(super) name: String,
+    pub(super) mount_point: String,
     pub(super) fstype: String,
     pub(super) options: Vec<String>,
     pub(super) dump: u32,
     pub(super) pass_num: u32,
 }
 
-impl Entry {
+impl FstabEntry {
     /// Parses a line of fstab. Returns `None` for a comment, a blank line or a malformed entry.
     pub(super) fn parse(line: &str) -> Option<Self> {
         let mut fields =
             line.split_whitespace().take_while(|field| !field.starts_with('#')).map(unescaped);
         Some(Self {
             device: fields.next()?,
-            name: fields.next()?,
+            mount_point: fields.next()?,
             fstype: fields.next()?,
             options: fields
                 .next()
@@ -45,7 +45,7 @@ impl Entry {
 
     /// Returns whether the entry's mount point is `name`, ignoring trailing slashes.
     pub(super) fn is_at(&self, name: &str) -> bool {
-        self.name.trim_end_matches('/') == name.trim_end_matches('/')
+        self.mount_point.trim_end_matches('/') == name.trim_end_matches('/')
     }
 
     /// Adds this entry to the fstab content `text`, or updates the existing entries that it
@@ -55,7 +55,7 @@ impl Entry {
     /// if no change is needed.
     ///
     /// Fails if the `match_on` argument names an unknown field.
-    pub(super) fn kept_in(
+    pub(super) fn upsert_into(
         &self,
         text: &str,
         args: &Args,
@@ -74,7 +74,7 @@ impl Entry {
             is_updated |= differs;
             lines.push(if differs { self.line() } else { line.into() });
         }
-        let new = file_of(lines);
+        let new = join_lines(lines);
 
         Ok(if is_present {
             is_updated.then_some((new, "update"))
@@ -90,7 +90,7 @@ impl Entry {
         let mut names = args.texts("match_on")?;
         if names.is_empty() || names == ["auto"] {
             names = vec![
-                if SHARED.split(' ').any(|fstype| fstype == self.fstype) {
+                if MULTI_MOUNT_TYPES.split(' ').any(|fstype| fstype == self.fstype) {
                     "name"
                 } else {
                     "device"
@@ -110,14 +110,15 @@ impl Entry {
     /// Returns the fields in a form for comparison, with sorted options and no trailing slash on
     /// the mount point.
     fn comparable(&self) -> [String; 6] {
-        let mut normalized = Self { name: self.name.trim_end_matches('/').into(), ..self.clone() };
+        let mut normalized =
+            Self { mount_point: self.mount_point.trim_end_matches('/').into(), ..self.clone() };
         normalized.options.sort();
         normalized.fields()
     }
 
     /// Returns the fields as they are written in fstab, with spaces and tabs escaped.
     fn fields(&self) -> [String; 6] {
-        let Self { device, name, fstype, options, dump, pass_num } = self;
+        let Self { device, mount_point: name, fstype, options, dump, pass_num } = self;
         let fields =
             [device, name, fstype, &options.join(","), &dump.to_string(), &pass_num.to_string()];
         fields.map(|field| field.replace(' ', r"\040").replace('\t', r"\011"))

@@ -7,17 +7,18 @@
 mod active;
 mod fstab;
 
-use crate::file::{Ownership, absolute};
-use crate::words::{file_of, line};
+use crate::file::{Ownership, absolute_path_arg};
+use crate::words::{checked_line, join_lines};
 use crate::{
-    Access, Args, Found, FunctionError, Host, HostMut, Looked, Program, State, parameters,
+    Access, Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program, StateFunction,
+    parameters,
 };
-use active::Active;
-use fstab::{Entry, unescaped};
+use active::ActiveMount;
+use fstab::{FstabEntry, unescaped};
 use serde_json::json;
 
-pub(crate) const STATES: &[State] = &[
-    State::new(
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction::new(
         "mount.mounted",
         "A file system is mounted with these options, and stands in fstab. \
          It is remounted when a watched state changes.",
@@ -31,8 +32,8 @@ pub(crate) const STATES: &[State] = &[
         ),
         mounted,
     )
-    .on_watch(remounted),
-    State::new(
+    .on_watch(remount_on_watch),
+    StateFunction::new(
         "mount.unmounted",
         "Nothing is mounted at a path; with persist, fstab has no entry for it.",
         parameters!("name, device=None, config='/etc/fstab', persist=False, user=None, **kwargs"),
@@ -43,7 +44,7 @@ pub(crate) const STATES: &[State] = &[
 
 /// The actions that a `mount` state must perform, in the order of the fields.
 #[derive(Default)]
-struct Steps {
+struct MountSteps {
     /// The directory to create, and its owner.
     mount_point: Option<(String, Ownership)>,
     /// The `mount` and `umount` commands to run.
@@ -52,9 +53,9 @@ struct Steps {
     fstab: Option<(String, String)>,
 }
 
-impl Steps {
+impl MountSteps {
     /// Performs the steps in order, and stops at the first that fails.
-    fn take(self, host: &HostMut) -> Result<(), FunctionError> {
+    fn apply(self, host: &HostMut) -> Result<(), FunctionError> {
         if let Some((path, owner)) = self.mount_point {
             host.create_dirs_with(path.as_ref(), owner.permissions(host)?)?;
         }
@@ -65,21 +66,21 @@ impl Steps {
 
 /// Checks the `mount.mounted` state. Compares the desired entry with the current mount, and then
 /// with fstab.
-fn mounted(host: &Host, args: &Args) -> Looked {
-    let entry = wanted(host, args)?;
+fn mounted(host: &Host, args: &Args) -> CheckResult {
+    let entry = desired_entry(host, args)?;
     let (fstab_path, fstab) = read_fstab(host, args)?;
-    let name = &entry.name;
+    let name = &entry.mount_point;
 
     let persists = args.flag("persist", true)?;
-    let mut steps = Steps::default();
+    let mut steps = MountSteps::default();
     let mut changes = json!({});
-    match Active::at(host, name)? {
+    match ActiveMount::at(host, name)? {
         // Nothing is mounted there.
         None => {
             if args.flag("mkmnt", false)? && host.metadata(name)?.is_none() {
                 steps.mount_point = Some((
                     name.clone(),
-                    Ownership { user: args.filled_line("user")?, ..Ownership::default() },
+                    Ownership { user: args.non_empty_line("user")?, ..Ownership::default() },
                 ));
                 changes["mkmnt"] = json!(name);
             }
@@ -91,9 +92,9 @@ fn mounted(host: &Host, args: &Args) -> Looked {
         }
         Some(_) if !args.flag("mount", true)? => {}
         // Another device is mounted there. Replace it, but only if the new device exists.
-        Some(active) if !active.is_of(host, args, &entry.device, name)? => {
+        Some(active) if !active.matches_device(host, args, &entry.device, name)? => {
             if !may_exist(host, &entry.device)? {
-                return Found::lacking(format!(
+                return CheckOutcome::missing_prerequisite(format!(
                     "There is no device {}, so {name} keeps what it has",
                     entry.device
                 ));
@@ -107,9 +108,10 @@ fn mounted(host: &Host, args: &Args) -> Looked {
         }
         // The right device is mounted. The old fstab entry shows which options were removed.
         Some(active) => {
-            let is_former = |old: &Entry| persists && old.is_at(name) && old.device == entry.device;
+            let is_former =
+                |old: &FstabEntry| persists && old.is_at(name) && old.device == entry.device;
             let former =
-                fstab.lines().filter_map(Entry::parse).find(is_former).map(|old| old.options);
+                fstab.lines().filter_map(FstabEntry::parse).find(is_former).map(|old| old.options);
             let wrong = active.wrong_options(host, args, &entry, &former.unwrap_or_default())?;
             if !wrong.is_empty() {
                 steps.programs = remount(host, args, &entry)?;
@@ -119,71 +121,75 @@ fn mounted(host: &Host, args: &Args) -> Looked {
         }
     }
 
-    if let Some((text, change_kind)) = entry.kept_in(&fstab, args)?
+    if let Some((text, change_kind)) = entry.upsert_into(&fstab, args)?
         && persists
     {
         steps.fstab = Some((fstab_path, text));
         changes["persist"] = json!(change_kind);
     }
     if changes == json!({}) {
-        return Found::as_wanted(format!("Mount point {name} is in the correct state"));
+        return CheckOutcome::in_sync(format!("Mount point {name} is in the correct state"));
     }
 
     let verb = if steps.programs.is_empty() { "configured" } else { "mounted" };
-    Found::to_be(name, verb, changes, |host| steps.take(host))
+    CheckOutcome::known_change(name, verb, changes, |host| steps.apply(host))
 }
 
 /// Checks `mount.mounted` after a watched state has changed. The file system is always remounted,
 /// unless `mount` is false.
-fn remounted(host: &Host, args: &Args) -> Looked {
+fn remount_on_watch(host: &Host, args: &Args) -> CheckResult {
     if !args.flag("mount", true)? {
         return mounted(host, args);
     }
-    let entry = wanted(host, args)?;
-    let steps = Steps { programs: remount(host, args, &entry)?, ..Steps::default() };
-    Found::to_be(&entry.name, "remounted", json!({"remount": true}), |host| steps.take(host))
+    let entry = desired_entry(host, args)?;
+    let steps = MountSteps { programs: remount(host, args, &entry)?, ..MountSteps::default() };
+    CheckOutcome::known_change(&entry.mount_point, "remounted", json!({"remount": true}), |host| {
+        steps.apply(host)
+    })
 }
 
 /// Checks the `mount.unmounted` state. If `device` is given, only a mount or fstab entry of that
 /// device is removed.
-fn unmounted(host: &Host, args: &Args) -> Looked {
-    let name = absolute(host, args, "name")?;
-    let device = args.filled_line("device")?;
-    let mut steps = Steps::default();
+fn unmounted(host: &Host, args: &Args) -> CheckResult {
+    let name = absolute_path_arg(host, args, "name")?;
+    let device = args.non_empty_line("device")?;
+    let mut steps = MountSteps::default();
     let mut changes = json!({});
-    if let Some(active) = Active::at(host, &name)?
-        && device.as_ref().map_or(Ok(true), |device| active.is_of(host, args, device, &name))?
+    if let Some(active) = ActiveMount::at(host, &name)?
+        && device
+            .as_ref()
+            .map_or(Ok(true), |device| active.matches_device(host, args, device, &name))?
     {
         steps.programs = vec![umount(host, args, &name)?];
         changes["umount"] = json!(true);
     }
 
     let (fstab_path, fstab) = read_fstab(host, args)?;
-    let is_matching = |entry: Entry| {
+    let is_matching = |entry: FstabEntry| {
         entry.is_at(&name) && device.as_ref().is_none_or(|device| *device == entry.device)
     };
-    let should_remove = |line: &str| Entry::parse(line).is_some_and(is_matching);
+    let should_remove = |line: &str| FstabEntry::parse(line).is_some_and(is_matching);
     if args.flag("persist", false)? && fstab.lines().any(should_remove) {
         steps.fstab =
-            Some((fstab_path, file_of(fstab.lines().filter(|line| !should_remove(line)))));
+            Some((fstab_path, join_lines(fstab.lines().filter(|line| !should_remove(line)))));
         changes["persist"] = json!("purged");
     }
     if changes == json!({}) {
-        return Found::as_wanted("Target was already unmounted");
+        return CheckOutcome::in_sync("Target was already unmounted");
     }
 
-    Found::to_be(&name, "unmounted", changes, |host| steps.take(host))
+    CheckOutcome::known_change(&name, "unmounted", changes, |host| steps.apply(host))
 }
 
 /// Builds the desired fstab entry from the state's arguments.
-fn wanted(host: &Host, args: &Args) -> Result<Entry, FunctionError> {
-    let options = line("opts", &args.items("opts")?.join(","))?;
+fn desired_entry(host: &Host, args: &Args) -> Result<FstabEntry, FunctionError> {
+    let options = checked_line("opts", &args.items("opts")?.join(","))?;
     let device = args
-        .filled_line("device")?
+        .non_empty_line("device")?
         .ok_or_else(|| crate::ArgumentError("device is missing".into()))?;
-    Ok(Entry {
+    Ok(FstabEntry {
         device: unescaped(&device),
-        name: line("name", &absolute(host, args, "name")?)?,
+        mount_point: checked_line("name", &absolute_path_arg(host, args, "name")?)?,
         fstype: args.word("fstype", "._-,")?,
         options: if options.is_empty() { "defaults" } else { &options }
             .split(',')
@@ -196,14 +202,14 @@ fn wanted(host: &Host, args: &Args) -> Result<Entry, FunctionError> {
 
 /// Returns the path and the text of the fstab file that the `fstab_path` argument names.
 fn read_fstab(host: &Host, args: &Args) -> Result<(String, String), FunctionError> {
-    let fstab_path = args.filled_line("config")?.unwrap_or("/etc/fstab".into());
+    let fstab_path = args.non_empty_line("config")?.unwrap_or("/etc/fstab".into());
     host.read_config(&fstab_path).map(|text| (fstab_path, text))
 }
 
 /// Returns whether `device` exists, as far as that can be checked. A network source is assumed to
 /// exist, because only mounting it would show otherwise.
 fn may_exist(host: &Host, device: &str) -> Result<bool, FunctionError> {
-    if active::tag(device).is_some() {
+    if active::parse_device_tag(device).is_some() {
         return Ok(host.query(&host.tool("findfs").arg(device))?.retcode == 0);
     }
     Ok(!active::is_path(device) || host.metadata(device)?.is_some())
@@ -214,7 +220,7 @@ fn may_exist(host: &Host, device: &str) -> Result<bool, FunctionError> {
 fn mount(
     host: &Host,
     args: &Args,
-    entry: &Entry,
+    entry: &FstabEntry,
     more_options: &str,
 ) -> Result<Program, FunctionError> {
     let options = entry.options.join(",") + more_options;
@@ -225,23 +231,23 @@ fn mount(
         &entry.fstype,
         "--",
         &entry.device,
-        &entry.name,
+        &entry.mount_point,
     ]);
 
     let mount =
         mount.uses(Some(&entry.device).filter(|device| active::is_path(device)), Access::ByName);
-    Ok(mount.uses([&entry.name], Access::ByName).runas(args.filled_line("user")?))
+    Ok(mount.uses([&entry.mount_point], Access::ByName).runas(args.non_empty_line("user")?))
 }
 
 fn umount(host: &Host, args: &Args, name: &str) -> Result<Program, FunctionError> {
-    Ok(host.tool("umount").path_arg("", name, Access::ByName).runas(args.filled_line("user")?))
+    Ok(host.tool("umount").path_arg("", name, Access::ByName).runas(args.non_empty_line("user")?))
 }
 
 /// Returns the commands that apply the options of `entry` to the existing mount. NFS and FUSE
 /// accept new options only on a fresh mount, so they are unmounted first.
-fn remount(host: &Host, args: &Args, entry: &Entry) -> Result<Vec<Program>, FunctionError> {
+fn remount(host: &Host, args: &Args, entry: &FstabEntry) -> Result<Vec<Program>, FunctionError> {
     if matches!(entry.fstype.as_str(), "nfs" | "cvfs") || entry.fstype.starts_with("fuse") {
-        return Ok(vec![umount(host, args, &entry.name)?, mount(host, args, entry, "")?]);
+        return Ok(vec![umount(host, args, &entry.mount_point)?, mount(host, args, entry, "")?]);
     }
     Ok(vec![mount(host, args, entry, ",remount")?])
 }

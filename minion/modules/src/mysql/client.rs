@@ -6,8 +6,11 @@
 //! host's option files, unless the state names one.
 
 use saltern_host::host::cannot;
-use saltern_host::words::line;
-use saltern_host::{Args, ArgumentError, Found, FunctionError, Host, Looked, Ran, process, python};
+use saltern_host::words::checked_line;
+use saltern_host::{
+    Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, ProgramOutput, process,
+    python,
+};
 use serde_json::Value;
 use std::io::Write;
 use std::os::fd::AsRawFd;
@@ -29,9 +32,9 @@ const OPTIONS: &str = "--batch --raw --skip-column-names --binary-mode --skip-fo
                        --default-character-set=utf8mb4 --connect-timeout=30";
 
 /// The settings for connecting to a MySQL server, held as the text of an option file.
-pub(super) struct Client(String);
+pub(super) struct MysqlClient(String);
 
-impl Client {
+impl MysqlClient {
     /// Builds the connection settings from the state's `connection_*` arguments. The minion's
     /// `mysql.*` settings fill in the rest, unless `connection_default_file` is given.
     ///
@@ -42,7 +45,7 @@ impl Client {
             if args.keywords().contains_key(&argument)
                 || args.get("connection_default_file").is_some()
             {
-                return Ok(args.filled_text(&argument)?);
+                return Ok(args.non_empty_text(&argument)?);
             }
             Ok(host.tree().option(&format!("mysql.{name}"))?.as_ref().map(python::text))
         };
@@ -70,7 +73,7 @@ impl Client {
     ///
     /// Fails if `value` is not a single line.
     pub(super) fn with(&self, option: &str, value: &str) -> Result<Self, ArgumentError> {
-        let quoted = line(option, value)?.replace('\\', r"\\").replace('"', "\\\"");
+        let quoted = checked_line(option, value)?.replace('\\', r"\\").replace('"', "\\\"");
         Ok(Self(format!("{}{option}=\"{quoted}\"\n", self.0)))
     }
 
@@ -78,7 +81,7 @@ impl Client {
     /// columns.
     ///
     /// Fails if the client cannot connect or the server rejects a statement.
-    pub(super) fn ask(&self, host: &Host, sql: &str) -> Result<String, FunctionError> {
+    pub(super) fn run_sql(&self, host: &Host, sql: &str) -> Result<String, FunctionError> {
         let mut file = tempfile::tempfile().map_err(cannot("write to", std::env::temp_dir()))?;
         file.write_all(self.0.as_bytes()).map_err(cannot("write to", std::env::temp_dir()))?;
 
@@ -91,7 +94,7 @@ impl Client {
 
         // Run as the minion's user, not as the state's `runas`, because only the minion can read
         // the option file.
-        let output = host.wait(process::run(&host.context, &program))?;
+        let output = host.block_on(process::run(&host.context, &program))?;
 
         // Keep only the error line, up to its quotation of the SQL. The client repeats a failed
         // statement and the server quotes a part of it, and either may contain a password.
@@ -101,15 +104,15 @@ impl Client {
             .rfind(|line| line.starts_with("ERROR "))
             .unwrap_or(&output.stderr);
         let stderr = error.split(" near '").next().unwrap_or_default().to_owned();
-        Ran { stderr, ..output }.checked()
+        ProgramOutput { stderr, ..output }.checked()
     }
 
     /// Runs a `SELECT JSON_OBJECT(…)` query and parses its first row. Returns `None` if there are
     /// no rows.
     ///
     /// Fails if the query fails or the row is not JSON.
-    pub(super) fn row(&self, host: &Host, sql: &str) -> Result<Option<Value>, FunctionError> {
-        self.ask(host, sql)?
+    pub(super) fn query_row(&self, host: &Host, sql: &str) -> Result<Option<Value>, FunctionError> {
+        self.run_sql(host, sql)?
             .lines()
             .next()
             .map(str::parse)
@@ -118,9 +121,17 @@ impl Client {
     }
 
     /// Returns a pending change that runs `sql` when it is applied. `subject` and `verb` form the
-    /// state's comment, as in [`Found::to_be`].
-    pub(super) fn change(self, subject: &str, verb: &str, changes: Value, sql: String) -> Looked {
-        Found::to_be(subject, verb, changes, move |host| self.ask(host, &sql).map(drop))
+    /// state's comment, as in [`Found::known_change`].
+    pub(super) fn plan_change(
+        self,
+        subject: &str,
+        verb: &str,
+        changes: Value,
+        sql: String,
+    ) -> CheckResult {
+        CheckOutcome::known_change(subject, verb, changes, move |host| {
+            self.run_sql(host, &sql).map(drop)
+        })
     }
 }
 

@@ -1,15 +1,15 @@
 //! The `mysql_database.*` states.
 
-use super::client::{Client, identifier, literal};
-use saltern_host::words::line;
-use saltern_host::{Args, Found, FunctionError, Host, Looked, python};
+use super::client::{MysqlClient, identifier, literal};
+use saltern_host::words::checked_line;
+use saltern_host::{Args, CheckOutcome, CheckResult, FunctionError, Host, python};
 use serde_json::{Value, json};
 
 /// Checks the `mysql_database.present` state. The change creates the database, or alters its
 /// character set and collation.
-pub(super) fn present(host: &Host, args: &Args) -> Looked {
-    let name = line("name", &args.required_text("name")?)?;
-    let client = Client::new(host, args)?;
+pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
+    let name = checked_line("name", &args.required_text("name")?)?;
+    let client = MysqlClient::new(host, args)?;
     let subject = format!("Database {name}");
     let row = find(host, &client, &name)?.unwrap_or_default();
 
@@ -18,7 +18,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     let mut changes = json!({});
     let mut sql = format!("DATABASE {}", identifier(&name));
     for (argument, keyword) in [("character_set", "CHARACTER SET"), ("collate", "COLLATE")] {
-        let Some(desired) = args.filled_line(argument)? else { continue };
+        let Some(desired) = args.non_empty_line(argument)? else { continue };
         sql += &format!(" {keyword} {}", literal(&desired));
         if normalize(&desired) != normalize(&python::text(&row[argument])) {
             changes[argument] = json!({"before": row[argument], "now": desired});
@@ -26,7 +26,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     }
 
     if row.is_null() {
-        return client.change(
+        return client.plan_change(
             &subject,
             "created",
             json!({name: "Present"}),
@@ -35,16 +35,16 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     }
 
     if changes == json!({}) {
-        return Found::as_wanted(format!("{subject} is already present"));
+        return CheckOutcome::in_sync(format!("{subject} is already present"));
     }
 
-    client.change(&subject, "updated", changes, format!("ALTER {sql}"))
+    client.plan_change(&subject, "updated", changes, format!("ALTER {sql}"))
 }
 
 /// Checks the `mysql_database.absent` state. The system database `mysql` is never dropped.
-pub(super) fn absent(host: &Host, args: &Args) -> Looked {
-    let name = line("name", &args.required_text("name")?)?;
-    let client = Client::new(host, args)?;
+pub(super) fn absent(host: &Host, args: &Args) -> CheckResult {
+    let name = checked_line("name", &args.required_text("name")?)?;
+    let client = MysqlClient::new(host, args)?;
 
     if name.eq_ignore_ascii_case("mysql") {
         return Err(saltern_host::ArgumentError(
@@ -54,20 +54,20 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     }
 
     if find(host, &client, &name)?.is_none() {
-        return Found::as_wanted(format!(
+        return CheckOutcome::in_sync(format!(
             "Database {name} is not present, so it cannot be removed"
         ));
     }
 
     let sql = format!("DROP DATABASE {}", identifier(&name));
-    client.change(&format!("Database {name}"), "removed", json!({name: "Absent"}), sql)
+    client.plan_change(&format!("Database {name}"), "removed", json!({name: "Absent"}), sql)
 }
 
 /// Returns the character set and collation of the database `name`, or `None` if it does not exist.
-fn find(host: &Host, client: &Client, name: &str) -> Result<Option<Value>, FunctionError> {
+fn find(host: &Host, client: &MysqlClient, name: &str) -> Result<Option<Value>, FunctionError> {
     let columns = "JSON_OBJECT('character_set', default_character_set_name, 'collate', \
                    default_collation_name)";
-    client.row(
+    client.query_row(
         host,
         &format!(
             "SELECT {columns} FROM information_schema.schemata WHERE schema_name = {}",

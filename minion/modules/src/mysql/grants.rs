@@ -3,10 +3,10 @@
 //!
 //! Granting never creates a missing user, because that user would have no password.
 
-use super::client::{Client, identifier, literal};
+use super::client::{MysqlClient, identifier, literal};
 use super::user::Account;
-use saltern_host::words::{line, word};
-use saltern_host::{Args, ArgumentError, Found, FunctionError, Host, Looked, python};
+use saltern_host::words::{checked_line, checked_word};
+use saltern_host::{Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, python};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -28,42 +28,49 @@ type Privileges = BTreeSet<String>;
 /// The privileges that a `mysql_grants` state names, with the account and the object that they
 /// apply to.
 struct Grant {
-    client: Client,
+    client: MysqlClient,
     account: Account,
     /// The database and table, quoted as `SHOW GRANTS` prints them.
     object: String,
     /// The privileges that the state lists.
-    named: Privileges,
+    privileges: Privileges,
     /// A description of the grant for the state's comment.
     subject: String,
 }
 
 /// Checks the `mysql_grants.present` state. The change grants the missing privileges and sets the
 /// account's TLS requirements.
-pub(super) fn present(host: &Host, args: &Args) -> Looked {
+pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
     let grant = Grant::read(host, args)?;
     let Some(user) = grant.account.find(host, &grant.client)? else {
-        return Found::lacking(format!("User {} does not exist", grant.account));
+        return CheckOutcome::missing_prerequisite(format!(
+            "User {} does not exist",
+            grant.account
+        ));
     };
 
-    let held = grant.held(host)?;
+    let held = grant.current_privileges(host)?;
     let tls = required_tls(args, &user)?;
     let mut statements =
         Vec::from_iter(tls.map(|tls| format!("ALTER USER {} REQUIRE {tls}", grant.account.sql())));
 
     // With `revoke_first`, also revoke the privileges that the state does not list.
-    if !grant.named.iter().all(|privilege| covers(&held, privilege)) {
+    if !grant.privileges.iter().all(|privilege| covers(&held, privilege)) {
         if args.flag("revoke_first", false)? {
-            statements.extend(grant.statements("REVOKE", "FROM", held.difference(&grant.named)));
+            statements.extend(grant.statements(
+                "REVOKE",
+                "FROM",
+                held.difference(&grant.privileges),
+            ));
         }
-        statements.extend(grant.statements("GRANT", "TO", grant.named.iter()));
+        statements.extend(grant.statements("GRANT", "TO", grant.privileges.iter()));
     }
 
     if statements.is_empty() {
-        return Found::as_wanted(format!("{} is already present", grant.subject));
+        return CheckOutcome::in_sync(format!("{} is already present", grant.subject));
     }
 
-    grant.client.change(
+    grant.client.plan_change(
         &grant.subject,
         "added",
         json!({args.required_text("name")?: "Present"}),
@@ -73,26 +80,26 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
 
 /// Checks the `mysql_grants.absent` state. The change revokes the listed privileges that the
 /// account has.
-pub(super) fn absent(host: &Host, args: &Args) -> Looked {
+pub(super) fn absent(host: &Host, args: &Args) -> CheckResult {
     let grant = Grant::read(host, args)?;
     let held = match grant.account.find(host, &grant.client)? {
-        Some(_) => grant.held(host)?,
+        Some(_) => grant.current_privileges(host)?,
         None => Privileges::new(),
     };
     let statements = grant.statements(
         "REVOKE",
         "FROM",
-        grant.named.iter().filter(|privilege| covers(&held, privilege)),
+        grant.privileges.iter().filter(|privilege| covers(&held, privilege)),
     );
 
     if statements.is_empty() {
-        return Found::as_wanted(format!(
+        return CheckOutcome::in_sync(format!(
             "{} is not present, so it cannot be revoked",
             grant.subject
         ));
     }
 
-    grant.client.change(
+    grant.client.plan_change(
         &grant.subject,
         "revoked",
         json!({args.required_text("name")?: "Absent"}),
@@ -104,28 +111,35 @@ impl Grant {
     /// Reads the grant from the state's arguments.
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let grant = args.required_text("grant")?;
-        let database = line("database", &args.required_text("database")?)?;
+        let database = checked_line("database", &args.required_text("database")?)?;
         let account = Account::read(args, "user")?;
-        let mut named = privileges(&grant)?;
+        let mut named = parse_privileges(&grant)?;
         if args.flag("grant_option", false)? {
             named.insert(GRANT_OPTION.into());
         }
         let subject = format!("Grant {grant} on {database} to {account}");
-        let object = object(&database, args.flag("escape", true)?)?;
-        Ok(Self { client: Client::new(host, args)?, account, object, named, subject })
+        let object = quote_object(&database, args.flag("escape", true)?)?;
+        Ok(Self {
+            client: MysqlClient::new(host, args)?,
+            account,
+            object,
+            privileges: named,
+            subject,
+        })
     }
 
     /// Queries the privileges that the account currently has on this object. Privileges that are
     /// granted to `PUBLIC` do not count.
-    fn held(&self, host: &Host) -> Result<Privileges, FunctionError> {
+    fn current_privileges(&self, host: &Host) -> Result<Privileges, FunctionError> {
         let separator = format!(" ON {} TO ", self.object);
         let mut held = Privileges::new();
-        let output = self.client.ask(host, &format!("SHOW GRANTS FOR {}", self.account.sql()))?;
+        let output =
+            self.client.run_sql(host, &format!("SHOW GRANTS FOR {}", self.account.sql()))?;
         for (list, rest) in
             output.lines().filter_map(|line| line.strip_prefix("GRANT ")?.split_once(&separator))
         {
             if !rest.starts_with("PUBLIC") {
-                held.extend(privileges(list)?);
+                held.extend(parse_privileges(list)?);
                 if rest.contains(" WITH GRANT OPTION") {
                     held.insert(GRANT_OPTION.into());
                 }
@@ -134,8 +148,8 @@ impl Grant {
 
         // On `*.*`, MySQL 8 lists every privilege instead of `ALL PRIVILEGES`. Add `ALL PRIVILEGES`
         // if the account has every privilege that the server supports.
-        if self.named.contains(ALL) && held.contains("SUPER") {
-            let known = self.client.ask(host, "SHOW PRIVILEGES")?.to_uppercase();
+        if self.privileges.contains(ALL) && held.contains("SUPER") {
+            let known = self.client.run_sql(host, "SHOW PRIVILEGES")?.to_uppercase();
             let mut known = known.lines().filter_map(|row| row.split('\t').next());
             if known
                 .all(|name| held.contains(name) || ["USAGE", "PROXY", GRANT_OPTION].contains(&name))
@@ -183,7 +197,7 @@ fn covers(held: &Privileges, privilege: &str) -> bool {
 /// dropped, because it means no privilege.
 ///
 /// Fails if a name has unexpected characters or contains the keyword `ON`.
-fn privileges(list: &str) -> Result<Privileges, ArgumentError> {
+fn parse_privileges(list: &str) -> Result<Privileges, ArgumentError> {
     let mut privileges = Privileges::new();
 
     // Split at commas, except inside a parenthesized list of columns.
@@ -195,7 +209,7 @@ fn privileges(list: &str) -> Result<Privileges, ArgumentError> {
 
     for item in list.split(is_separator) {
         let (name, columns) = item.split_once('(').unwrap_or((item, ""));
-        let name = word(
+        let name = checked_word(
             "a privilege",
             &name.split_whitespace().collect::<Vec<_>>().join(" ").to_uppercase(),
             " _",
@@ -231,7 +245,7 @@ fn privileges(list: &str) -> Result<Privileges, ArgumentError> {
 /// If `escapes` is true, underscores in the database of `database.*` are escaped, because they
 /// would match any character. Otherwise, the state has quoted the names itself, and may prefix them
 /// with a routine type such as `PROCEDURE`.
-fn object(given: &str, escapes: bool) -> Result<String, ArgumentError> {
+fn quote_object(given: &str, escapes: bool) -> Result<String, ArgumentError> {
     let (database, table) = given
         .rsplit_once('.')
         .ok_or_else(|| ArgumentError(format!("database needs its tables, as in {given}.*")))?;
@@ -244,7 +258,7 @@ fn object(given: &str, escapes: bool) -> Result<String, ArgumentError> {
     let (kind, database) =
         match database.split_once(' ').filter(|_| !escapes && !database.starts_with('`')) {
             Some((kind, database)) => {
-                (word("a kind of routine", kind, "")?.to_uppercase() + " ", database)
+                (checked_word("a kind of routine", kind, "")?.to_uppercase() + " ", database)
             }
             None => (String::new(), database),
         };

@@ -7,10 +7,10 @@ mod grants;
 mod user;
 
 use crate::server_state;
-use saltern_host::{State, parameters};
+use saltern_host::{StateFunction, parameters};
 
 /// The MySQL states.
-pub const STATES: &[State] = &[
+pub const STATES: &[StateFunction] = &[
     server_state!(
         "mysql_database.absent",
         "There is no such database.",

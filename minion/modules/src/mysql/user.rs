@@ -1,14 +1,14 @@
 //! The `mysql_user.*` states.
 
-use super::client::{Client, identifier, literal};
-use saltern_host::words::line;
-use saltern_host::{Args, ArgumentError, Found, FunctionError, Host, Looked};
+use super::client::{MysqlClient, identifier, literal};
+use saltern_host::words::checked_line;
+use saltern_host::{Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host};
 use serde_json::{Value, json};
 use sha1::{Digest, Sha1};
 
 /// The authentication plugin whose password hash is unsalted, so that this module can compute and
 /// compare it.
-const NATIVE: &str = "mysql_native_password";
+const NATIVE_PLUGIN: &str = "mysql_native_password";
 
 /// A MySQL account: a user name and the host pattern that the user connects from.
 pub(super) struct Account {
@@ -23,7 +23,7 @@ impl Account {
     /// Fails if the name is missing, or if either value is not a single line.
     pub(super) fn read(args: &Args, argument: &str) -> Result<Self, ArgumentError> {
         let host = args.line("host")?.unwrap_or("localhost".into()).to_lowercase();
-        Ok(Self { user: line(argument, &args.required_text(argument)?)?, host })
+        Ok(Self { user: checked_line(argument, &args.required_text(argument)?)?, host })
     }
 
     /// Returns the account in SQL syntax, as `'user'@'host'`.
@@ -38,7 +38,7 @@ impl Account {
     pub(super) fn find(
         &self,
         host: &Host,
-        client: &Client,
+        client: &MysqlClient,
     ) -> Result<Option<Value>, FunctionError> {
         let sql = format!(
             "SELECT JSON_OBJECT('plugin', CAST(plugin AS CHAR), 'hash', \
@@ -48,7 +48,7 @@ impl Account {
             literal(&self.user),
             literal(&self.host)
         );
-        client.row(host, &sql)
+        client.query_row(host, &sql)
     }
 }
 
@@ -68,10 +68,10 @@ enum Credential {
 
 /// Checks the `mysql_user.present` state. The change creates the account, or updates its
 /// authentication plugin and password.
-pub(super) fn present(host: &Host, args: &Args) -> Looked {
+pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
     let account = Account::read(args, "name")?;
-    let client = Client::new(host, args)?;
-    let (plugin, credential) = wanted(host, args, &client)?;
+    let client = MysqlClient::new(host, args)?;
+    let (plugin, credential) = desired_authentication(host, args, &client)?;
     let clause = match &credential {
         Credential::Hash(hash) if hash.is_empty() => String::new(),
         Credential::Hash(hash) => format!("AS {}", literal(hash)),
@@ -81,7 +81,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     let sql = format!("USER {} IDENTIFIED WITH {} {clause}", account.sql(), identifier(&plugin));
     let subject = format!("User {account}");
     let Some(row) = account.find(host, &client)? else {
-        return client.change(
+        return client.plan_change(
             &subject,
             "added",
             json!({account.user: "Present"}),
@@ -98,15 +98,15 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
                 .with("user", &account.user)?
                 .with("password", password)?
                 .with("database", "")?;
-            user.ask(host, "SELECT CURRENT_USER()") == Ok(account.to_string())
+            user.run_sql(host, "SELECT CURRENT_USER()") == Ok(account.to_string())
         }
     };
 
     if is_in_sync {
-        return Found::as_wanted(format!("{subject} is already present"));
+        return CheckOutcome::in_sync(format!("{subject} is already present"));
     }
 
-    client.change(
+    client.plan_change(
         &format!("Password for user {account}"),
         "changed",
         json!({account.user: "Updated"}),
@@ -118,13 +118,13 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
 /// Salt, `auth_plugin` is ignored on MariaDB.
 ///
 /// Fails if no way to authenticate is given and `allow_passwordless` is not set.
-fn wanted(
+fn desired_authentication(
     host: &Host,
     args: &Args,
-    client: &Client,
+    client: &MysqlClient,
 ) -> Result<(String, Credential), FunctionError> {
     let is_mariadb =
-        || client.ask(host, "SELECT VERSION()").map(|version| version.contains("MariaDB"));
+        || client.run_sql(host, "SELECT VERSION()").map(|version| version.contains("MariaDB"));
     if args.flag("unix_socket", false)? {
         return Ok((
             if is_mariadb()? { "unix_socket" } else { "auth_socket" }.into(),
@@ -132,14 +132,15 @@ fn wanted(
         ));
     }
 
-    let plugin = match args.filled_line("auth_plugin")? {
+    let plugin = match args.non_empty_line("auth_plugin")? {
         Some(plugin) if !is_mariadb()? => plugin,
-        _ => NATIVE.into(),
+        _ => NATIVE_PLUGIN.into(),
     };
 
     // The hash of the native plugin is SHA-1 applied twice.
-    let credential = match (args.filled_line("password")?, args.filled_line("password_hash")?) {
-        (Some(password), _) if plugin != NATIVE => Credential::Password(password),
+    let credential = match (args.non_empty_line("password")?, args.non_empty_line("password_hash")?)
+    {
+        (Some(password), _) if plugin != NATIVE_PLUGIN => Credential::Password(password),
         (Some(password), _) => Credential::Hash(format!(
             "*{}",
             hex::encode_upper(Sha1::digest(Sha1::digest(password)))
@@ -158,12 +159,14 @@ fn wanted(
 }
 
 /// Checks the `mysql_user.absent` state.
-pub(super) fn absent(host: &Host, args: &Args) -> Looked {
+pub(super) fn absent(host: &Host, args: &Args) -> CheckResult {
     let account = Account::read(args, "name")?;
-    let client = Client::new(host, args)?;
+    let client = MysqlClient::new(host, args)?;
     if account.find(host, &client)?.is_none() {
-        return Found::as_wanted(format!("User {account} is not present, so it cannot be removed"));
+        return CheckOutcome::in_sync(format!(
+            "User {account} is not present, so it cannot be removed"
+        ));
     }
     let sql = format!("DROP USER {}", account.sql());
-    client.change(&format!("User {account}"), "removed", json!({account.user: "Absent"}), sql)
+    client.plan_change(&format!("User {account}"), "removed", json!({account.user: "Absent"}), sql)
 }

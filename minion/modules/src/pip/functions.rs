@@ -3,9 +3,11 @@
 //! Even a read-only function runs code from the Python environment. It runs that code as the user
 //! who could have put it there, so that permission to call `pip.list` cannot be used to gain root.
 
-use super::requirements::{self, Request, specifiers};
-use super::{Pip, packages, parse, version_of};
-use crate::{Args, Function, FunctionError, Host, HostMut, Outcomes, Ran, Returned};
+use super::requirements::{self, InstallRequest, specifiers};
+use super::{Pip, packages_from_json, parse, version_of};
+use crate::{
+    Args, Function, FunctionError, FunctionOutput, FunctionResult, Host, HostMut, ProgramOutput,
+};
 use saltern_wire::Value;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -15,7 +17,7 @@ use std::path::Path;
 pub(crate) const FUNCTIONS: &[Function] = &[
     Function::reads("pip.freeze", |host, args| {
         Ok(host
-            .output(&reader(host, args)?.command("freeze --all"))?
+            .output(&read_only_pip(host, args)?.command("freeze --all"))?
             .lines()
             .collect::<Value>()
             .into())
@@ -23,22 +25,26 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("pip.install", install),
     Function::reads("pip.is_installed", |host, args| {
         Ok(json!(
-            version_of(&reader(host, args)?.installed(host)?, &args.required_text("pkgname")?)
-                .is_some()
+            version_of(
+                &read_only_pip(host, args)?.installed(host)?,
+                &args.required_text("pkgname")?
+            )
+            .is_some()
         )
         .into())
     }),
     Function::reads("pip.list", list),
     Function::reads("pip.list_upgrades", |host, args| {
         let outdated =
-            host.output(&reader(host, args)?.command("list --outdated --format=json"))?;
-        Ok(json!(packages(&parse(&outdated)?, "/name", "/latest_version")).into())
+            host.output(&read_only_pip(host, args)?.command("list --outdated --format=json"))?;
+        Ok(json!(packages_from_json(&parse(&outdated)?, "/name", "/latest_version")).into())
     }),
     Function::writes("pip.uninstall", |host, args| {
-        uninstall(host, &specifiers(args, "pkgs")?, args).map(returned)
+        uninstall(host, &specifiers(args, "pkgs")?, args).map(return_with_retcode)
     }),
     Function::reads("pip.version", |host, args| {
-        Ok(json!(host.output(&reader(host, args)?.command("--version"))?.split(' ').nth(1)).into())
+        Ok(json!(host.output(&read_only_pip(host, args)?.command("--version"))?.split(' ').nth(1))
+            .into())
     }),
 ];
 
@@ -46,10 +52,10 @@ pub(crate) const FUNCTIONS: &[Function] = &[
 ///
 /// If the minion is root and another user owns part of the path to `bin_env`, pip runs as that
 /// user. Fails if more than one user other than root could put code there.
-fn reader(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
-    let pip = Pip::of(host, args)?;
+fn read_only_pip(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
+    let pip = Pip::from_args(host, args)?;
     let Some(bin_env) = args
-        .filled_line("bin_env")?
+        .non_empty_line("bin_env")?
         .filter(|path| path.contains('/') && rustix::process::geteuid().is_root())
     else {
         return Ok(pip);
@@ -99,17 +105,18 @@ fn reader(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
 }
 
 /// Implements `pip.list`, which returns the installed packages whose names begin with `prefix`.
-fn list(host: &Host, args: &Args) -> Outcomes {
-    let mut installed = reader(host, args)?.installed(host)?;
+fn list(host: &Host, args: &Args) -> FunctionResult {
+    let mut installed = read_only_pip(host, args)?.installed(host)?;
     let prefix = args.text("prefix")?.unwrap_or_default();
     installed.retain(|name, _| name.to_lowercase().starts_with(&prefix.to_lowercase()));
     Ok(json!(installed).into())
 }
 
-fn install(host: &HostMut, args: &Args) -> Outcomes {
-    let (install, _files) = Request::new(Pip::of(host, args)?, specifiers(args, "pkgs")?, args)?
-        .install_command(host)?;
-    host.run(&install).map(returned)
+fn install(host: &HostMut, args: &Args) -> FunctionResult {
+    let (install, _files) =
+        InstallRequest::new(Pip::from_args(host, args)?, specifiers(args, "pkgs")?, args)?
+            .install_command(host)?;
+    host.run(&install).map(return_with_retcode)
 }
 
 /// Runs `pip uninstall` for `names` and for the packages in the `requirements` files.
@@ -120,11 +127,11 @@ pub(super) fn uninstall(
     host: &HostMut,
     names: &[String],
     args: &Args,
-) -> Result<Ran, FunctionError> {
-    let (files, _dir) = requirements::files(host, args)?;
+) -> Result<ProgramOutput, FunctionError> {
+    let (files, _dir) = requirements::requirement_options(host, args)?;
     let options = args.options(&[("log", "--log"), ("timeout", "--timeout")])?;
     host.run(
-        &Pip::of(host, args)?
+        &Pip::from_args(host, args)?
             .command("uninstall --yes")
             .args(options)
             .args(files)
@@ -134,6 +141,6 @@ pub(super) fn uninstall(
 }
 
 /// Returns pip's output as the function's return, with pip's exit code as the retcode.
-fn returned(output: Ran) -> Returned {
-    Returned { value: output.to_value(), retcode: output.retcode }
+fn return_with_retcode(output: ProgramOutput) -> FunctionOutput {
+    FunctionOutput { value: output.to_value(), retcode: output.retcode }
 }

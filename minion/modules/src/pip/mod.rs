@@ -28,14 +28,14 @@ type Packages = BTreeMap<String, String>;
 
 /// The parameters that are passed to pip in environment variables, with the names of those
 /// variables. They are URLs that may contain a password, so they must stay off the command line.
-const VARIABLES: [(&str, &str); 3] = [
+const ENV_PARAMETERS: [(&str, &str); 3] = [
     ("index_url", "PIP_INDEX_URL"),
     ("extra_index_url", "PIP_EXTRA_INDEX_URL"),
     ("proxy", "PIP_PROXY"),
 ];
 
 /// The parameters that may name a local file or directory, separated by spaces.
-const PATHS: &str = "cache_dir cert download_cache editable find_links log pip_cache_dir \
+const PATH_PARAMETERS: &str = "cache_dir cert download_cache editable find_links log pip_cache_dir \
                      pip_download_cache source target";
 
 /// A runner of pip commands for one Python environment.
@@ -75,7 +75,9 @@ impl Pip {
             }
         };
 
-        for (name, variable) in VARIABLES.into_iter().filter(|(name, _)| args.get(name).is_some()) {
+        for (name, variable) in
+            ENV_PARAMETERS.into_iter().filter(|(name, _)| args.get(name).is_some())
+        {
             program = program.env(variable, args.items(name)?.join(" "));
         }
 
@@ -84,12 +86,12 @@ impl Pip {
         }
 
         // Declare the local paths, so that they are checked for unsafe links.
-        for name in PATHS.split_whitespace() {
+        for name in PATH_PARAMETERS.split_whitespace() {
             program = program.uses(args.texts(name)?, Access::ByName);
         }
 
         program = program.uses(args.items("requirements")?, Access::ByName);
-        if args.filled("cwd").is_some() {
+        if args.non_empty("cwd").is_some() {
             // `python -m pip` looks for pip in the working directory first.
             program = program.uses(["pip"], Access::Execute);
         }
@@ -98,14 +100,14 @@ impl Pip {
             .args(["--disable-pip-version-check", "--no-input"])
             .args(args.texts("global_options")?);
         Ok(Self {
-            program: program.runas(args.filled_line("user")?).cwd(args.filled_line("cwd")?),
-            target: args.filled_line("target")?,
+            program: program.runas(args.non_empty_line("user")?).cwd(args.non_empty_line("cwd")?),
+            target: args.non_empty_line("target")?,
         })
     }
 
     /// Creates a pip runner for the environment in the `bin_env` or `pip_bin` argument.
-    fn of(host: &Host, args: &Args) -> Result<Self, FunctionError> {
-        Self::new(host, args.filled_line("bin_env")?.or(args.filled_line("pip_bin")?), args)
+    fn from_args(host: &Host, args: &Args) -> Result<Self, FunctionError> {
+        Self::new(host, args.non_empty_line("bin_env")?.or(args.non_empty_line("pip_bin")?), args)
     }
 
     /// Builds a pip command from `words`, which are separated by spaces.
@@ -118,7 +120,7 @@ impl Pip {
         let list = self
             .command("list --format=json")
             .args(self.target.iter().map(|dir| format!("--path={dir}")));
-        Ok(packages(&parse(&host.output(&list)?)?, "/name", "/version"))
+        Ok(packages_from_json(&parse(&host.output(&list)?)?, "/name", "/version"))
     }
 }
 
@@ -129,7 +131,7 @@ fn parse(output: &str) -> Result<Value, FunctionError> {
 
 /// Collects the packages in the JSON array `list`. `name` and `version` are JSON pointers to those
 /// fields in each item.
-fn packages(list: &Value, name: &str, version: &str) -> Packages {
+fn packages_from_json(list: &Value, name: &str, version: &str) -> Packages {
     let text = |item: &Value, pointer| Some(item.pointer(pointer)?.as_str()?.to_owned());
     list.as_array()
         .into_iter()
@@ -149,7 +151,7 @@ fn version_of<'a>(packages: &'a Packages, name: &str) -> Option<&'a str> {
 }
 
 /// Returns `name==version` for each of `packages` that `other` lacks or has in a different version.
-fn beyond(packages: &Packages, other: &Packages) -> Vec<String> {
+fn packages_not_in(packages: &Packages, other: &Packages) -> Vec<String> {
     let differing = packages.iter().filter(|(name, version)| other.get(*name) != Some(version));
     differing.map(|(name, version)| format!("{name}=={version}")).collect()
 }

@@ -1,7 +1,7 @@
 //! Builds a `pip install` command from the arguments of a state or function, and predicts whether
 //! it would change anything.
 
-use super::{Packages, Pip, beyond, packages, parse, version_of};
+use super::{Packages, Pip, packages_from_json, packages_not_in, parse, version_of};
 use crate::host::cannot;
 use crate::{Args, ArgumentError, FunctionError, Host, HostMut, Program};
 use saltern_wire::Value;
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 /// Salt's parameters for options that no maintained version of pip has, separated by spaces.
-const DROPPED: &str = "mirrors build download pip_download no_install no_download \
+const REMOVED_PARAMETERS: &str = "mirrors build download pip_download no_install no_download \
                        allow_all_external allow_external allow_unverified process_dependency_links \
                        repo";
 
@@ -26,7 +26,7 @@ const SWITCHES: &[(&str, &str)] = &[
 ];
 
 /// The boolean parameters that let pip replace installed packages, each with its pip option.
-const REPLACING: &[(&str, &str)] = &[
+const REPLACING_SWITCHES: &[(&str, &str)] = &[
     ("upgrade", "--upgrade"),
     ("pip_upgrade", "--upgrade"),
     ("force_reinstall", "--force-reinstall"),
@@ -58,7 +58,7 @@ const OPTIONS: &[(&str, &str)] = &[
 const INCLUDES_MAX: usize = 100;
 
 /// A planned `pip install` command.
-pub(super) struct Request {
+pub(super) struct InstallRequest {
     pip: Pip,
     /// The packages to install, such as `django>=4`.
     specifiers: Vec<String>,
@@ -67,7 +67,7 @@ pub(super) struct Request {
     args: Args,
 }
 
-impl Request {
+impl InstallRequest {
     /// Translates `args` into the options for installing `specifiers` with `pip`.
     ///
     /// Fails if an argument is malformed, or if it needs an option that pip has removed.
@@ -76,15 +76,15 @@ impl Request {
         specifiers: Vec<String>,
         args: &Args,
     ) -> Result<Self, ArgumentError> {
-        for name in DROPPED.split(' ') {
-            if args.filled(name).is_some() {
-                args.refuse(name, "pip has dropped that option")?;
+        for name in REMOVED_PARAMETERS.split(' ') {
+            if args.non_empty(name).is_some() {
+                args.reject_keyword(name, "pip has dropped that option")?;
             }
         }
 
         let mut options = args.options(OPTIONS)?;
         options.extend(
-            [args.switches(SWITCHES)?, args.switches(REPLACING)?]
+            [args.switches(SWITCHES)?, args.switches(REPLACING_SWITCHES)?]
                 .concat()
                 .into_iter()
                 .map(Into::into),
@@ -121,7 +121,7 @@ impl Request {
     ///
     /// Fails if an argument is malformed, a requirements file cannot be fetched, or pip's report
     /// cannot be parsed.
-    pub(super) fn foresee(&self, host: &Host) -> Result<Option<Vec<String>>, FunctionError> {
+    pub(super) fn predict(&self, host: &Host) -> Result<Option<Vec<String>>, FunctionError> {
         let names = self.names()?;
 
         // An earlier state may still provide pip, the environment or the user. Until then, assume
@@ -136,7 +136,7 @@ impl Request {
         // installed, and no option forces a replacement.
         if names == self.specifiers
             && names.iter().all(is_met)
-            && (names.is_empty() || self.args.switches(REPLACING)?.is_empty())
+            && (names.is_empty() || self.args.switches(REPLACING_SWITCHES)?.is_empty())
         {
             return Ok(Some(Vec::new()));
         }
@@ -148,11 +148,12 @@ impl Request {
 
         // Let pip resolve the request. This fails on versions of pip without `--dry-run`.
         let (dry_run, _files) =
-            self.program(host, self.pip.command("install --dry-run --quiet --report=-"))?;
+            self.complete_command(host, self.pip.command("install --dry-run --quiet --report=-"))?;
         let Ok(report) = host.output(&dry_run) else { return Ok(None) };
-        let planned = packages(&parse(&report)?["install"], "/metadata/name", "/metadata/version");
+        let planned =
+            packages_from_json(&parse(&report)?["install"], "/metadata/name", "/metadata/version");
         let is_forced = self.args.flag("force_reinstall", false)?;
-        Ok(Some(beyond(&planned, &if is_forced { Packages::new() } else { installed })))
+        Ok(Some(packages_not_in(&planned, &if is_forced { Packages::new() } else { installed })))
     }
 
     /// Returns the `pip install` command, and the temporary directory with its requirements files.
@@ -160,7 +161,7 @@ impl Request {
     ///
     /// Fails if a requirements file cannot be fetched.
     pub(super) fn install_command(&self, host: &Host) -> Result<(Program, TempDir), FunctionError> {
-        self.program(
+        self.complete_command(
             host,
             self.pip.command("install").args(self.args.options(&[("log", "--log")])?),
         )
@@ -175,13 +176,17 @@ impl Request {
         let (install, _files) = self.install_command(host)?;
         host.run(&install)?.checked()?;
         let after = self.pip.installed(host)?;
-        Ok([beyond(&after, &before), beyond(&before, &after)])
+        Ok([packages_not_in(&after, &before), packages_not_in(&before, &after)])
     }
 
     /// Appends the options, requirements files and specifiers to `command`. Also returns the
     /// temporary directory that holds the copied requirements files.
-    fn program(&self, host: &Host, command: Program) -> Result<(Program, TempDir), FunctionError> {
-        let (files, dir) = files(host, &self.args)?;
+    fn complete_command(
+        &self,
+        host: &Host,
+        command: Program,
+    ) -> Result<(Program, TempDir), FunctionError> {
+        let (files, dir) = requirement_options(host, &self.args)?;
         Ok((command.args(&self.options).args(files).arg("--").args(&self.specifiers), dir))
     }
 }
@@ -216,7 +221,10 @@ pub(super) fn specifiers(args: &Args, parameter: &str) -> Result<Vec<String>, Ar
 /// the `user` who runs pip can read it.
 ///
 /// Fails if a file cannot be fetched or written.
-pub(crate) fn files(host: &Host, args: &Args) -> Result<(Vec<String>, TempDir), FunctionError> {
+pub(crate) fn requirement_options(
+    host: &Host,
+    args: &Args,
+) -> Result<(Vec<String>, TempDir), FunctionError> {
     let failed = cannot("write to", std::env::temp_dir());
     let private = Permissions::from_mode(0o700);
     let dir = tempfile::Builder::new().permissions(private).tempdir().map_err(&failed)?;
@@ -226,22 +234,27 @@ pub(crate) fn files(host: &Host, args: &Args) -> Result<(Vec<String>, TempDir), 
             Some(path) => {
                 let (path, saltenv) =
                     path.split_once("?saltenv=").unwrap_or((path, args.saltenv()));
-                copy(host, path, saltenv, dir.path())?
+                copy_with_includes(host, path, saltenv, dir.path())?
             }
             None => url.into(),
         };
         options.push(format!("--requirement={}", path.display()));
     }
 
-    let owner = args.filled_line("user")?.and_then(|user| host.uid(&user));
+    let owner = args.non_empty_line("user")?.and_then(|user| host.uid(&user));
     std::os::unix::fs::chown(&dir, owner, None).map_err(&failed)?;
     Ok((options, dir))
 }
 
 /// Copies the requirements file `root` from the state tree into `dir`, with all the files that it
 /// includes by a relative path. Returns the path of the copy of `root`.
-fn copy(host: &Host, root: &str, saltenv: &str, dir: &Path) -> Result<PathBuf, FunctionError> {
-    let root = beside(Path::new(""), root);
+fn copy_with_includes(
+    host: &Host,
+    root: &str,
+    saltenv: &str,
+    dir: &Path,
+) -> Result<PathBuf, FunctionError> {
+    let root = resolve_relative(Path::new(""), root);
     let mut pending = vec![root.clone()];
     for _ in 0..INCLUDES_MAX {
         let Some(path) = pending.pop() else { break };
@@ -271,7 +284,7 @@ fn copy(host: &Host, root: &str, saltenv: &str, dir: &Path) -> Result<PathBuf, F
             pending.extend(
                 included
                     .filter(|name| !name.starts_with('/') && !name.contains("://"))
-                    .map(|name| beside(&path, name)),
+                    .map(|name| resolve_relative(&path, name)),
             );
         }
     }
@@ -281,7 +294,7 @@ fn copy(host: &Host, root: &str, saltenv: &str, dir: &Path) -> Result<PathBuf, F
 
 /// Resolves the relative path `name` against the directory of `file`. `..` never leads above the
 /// root of the state tree.
-fn beside(file: &Path, name: &str) -> PathBuf {
+fn resolve_relative(file: &Path, name: &str) -> PathBuf {
     let mut path = file.parent().unwrap_or(file).to_owned();
     for part in name.split('/') {
         match part {

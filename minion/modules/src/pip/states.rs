@@ -1,14 +1,16 @@
 //! The `pip.installed` and `pip.removed` states.
 
 use super::functions::uninstall;
-use super::requirements::{Request, specifiers};
+use super::requirements::{InstallRequest, specifiers};
 use super::{Pip, version_of};
-use crate::{Args, Found, Host, HostMut, Looked, State, StateResult, parameters};
+use crate::{
+    Args, CheckOutcome, CheckResult, Host, HostMut, StateFunction, StateResult, parameters,
+};
 use saltern_wire::Value;
 use serde_json::json;
 
-pub(crate) const STATES: &[State] = &[
-    State {
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction {
         name: "pip.installed",
         doc: "Python packages are installed, in bin_env or for the host's python3.",
         parameters: parameters!(
@@ -21,17 +23,17 @@ pub(crate) const STATES: &[State] = &[
              env_vars=None, use_vt=False, trusted_host=None, no_cache_dir=False, cache_dir=None, \
              no_binary=None, extra_args=None, **kwargs"
         ),
-        look: installed,
+        check: installed,
         watch: None,
     },
-    State {
+    StateFunction {
         name: "pip.removed",
         doc: "A Python package is not installed.",
         parameters: parameters!(
             "name, requirements=None, bin_env=None, log=None, proxy=None, timeout=None, user=None, \
              cwd=None, use_vt=False"
         ),
-        look: removed,
+        check: removed,
         watch: None,
     },
 ];
@@ -40,15 +42,15 @@ const UNCHANGED: &str = "All specified packages are already installed";
 
 /// Checks the `pip.installed` state. `name` is the package only if none of `pkgs`, `requirements`
 /// and `editable` is given.
-fn installed(host: &Host, args: &Args) -> Looked {
+fn installed(host: &Host, args: &Args) -> CheckResult {
     let uses_name =
         ["pkgs", "requirements", "editable"].iter().all(|other| args.get(other).is_none());
-    let request = Request::new(
-        Pip::of(host, args)?,
+    let request = InstallRequest::new(
+        Pip::from_args(host, args)?,
         specifiers(args, if uses_name { "name" } else { "pkgs" })?,
         args,
     )?;
-    let predicted = request.foresee(host)?;
+    let predicted = request.predict(host)?;
     let names = request.names()?;
 
     // A forced reinstall does not change any version, so report the requested packages instead.
@@ -68,13 +70,13 @@ fn installed(host: &Host, args: &Args) -> Looked {
     };
 
     match predicted {
-        Some(to_install) if to_install.is_empty() => Found::as_wanted(UNCHANGED),
+        Some(to_install) if to_install.is_empty() => CheckOutcome::in_sync(UNCHANGED),
         Some(to_install) => {
             let comment =
                 format!("Python package(s) set to be installed: {}", to_install.join(", "));
-            Found::differs(StateResult::new(comment, changes(&to_install)), apply)
+            CheckOutcome::needs_change(StateResult::new(comment, changes(&to_install)), apply)
         }
-        None => Found::unknown(
+        None => CheckOutcome::may_change(
             StateResult::new(format!("pip will process {}", names.join(", ")), changes(&names)),
             apply,
         ),
@@ -87,21 +89,21 @@ fn changes(packages: &[String]) -> Value {
 }
 
 /// Checks the `pip.removed` state.
-fn removed(host: &Host, args: &Args) -> Looked {
+fn removed(host: &Host, args: &Args) -> CheckResult {
     let name = args.word("name", "._-")?;
     let args = args.clone();
-    if version_of(&Pip::of(host, &args)?.installed(host)?, &name).is_none() {
-        return Found::as_wanted("Package is not installed.");
+    if version_of(&Pip::from_args(host, &args)?.installed(host)?, &name).is_none() {
+        return CheckOutcome::in_sync("Package is not installed.");
     }
 
     let changes = json!({&name: "Removed"});
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("Package {name} is set to be removed"), changes.clone()),
         move |host| {
             let output = uninstall(host, std::slice::from_ref(&name), &args)?.checked()?;
             // pip does not remove a package that is outside its environment, but still exits with
             // 0.
-            if version_of(&Pip::of(host, &args)?.installed(host)?, &name).is_some() {
+            if version_of(&Pip::from_args(host, &args)?.installed(host)?, &name).is_some() {
                 return Ok(StateResult::unchanged(output).failed());
             }
             Ok(StateResult::new("Package was successfully removed.", changes))

@@ -2,14 +2,14 @@
 //! and otherwise with Python's `venv` module.
 
 use super::Pip;
-use super::requirements::{Request, specifiers};
+use super::requirements::{InstallRequest, specifiers};
 use crate::{
-    Access, Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, Program, State,
-    StateResult, parameters,
+    Access, Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
+    StateFunction, StateResult, parameters,
 };
 use serde_json::json;
 
-pub(crate) const STATES: &[State] = &[State {
+pub(crate) const STATES: &[StateFunction] = &[StateFunction {
     name: "virtualenv.managed",
     doc: "A virtual environment exists, and has the packages of requirements and pip_pkgs.",
     parameters: parameters!(
@@ -21,20 +21,20 @@ pub(crate) const STATES: &[State] = &[State {
          pip_upgrade=False, pip_pkgs=None, pip_no_cache_dir=False, pip_cache_dir=None, \
          no_binary=None, **kwargs"
     ),
-    look: managed,
+    check: managed,
     watch: None,
 }];
 
 /// Checks the `virtualenv.managed` state. The change creates or clears the environment if
 /// necessary, and then installs the requested packages.
-fn managed(host: &Host, args: &Args) -> Looked {
+fn managed(host: &Host, args: &Args) -> CheckResult {
     let name = args.required_text("name")?;
     if !name.starts_with('/') {
         return Err(ArgumentError(format!("the environment {name} needs an absolute path")).into());
     }
 
     let python = format!("{name}/bin/python");
-    let request = Request::new(
+    let request = InstallRequest::new(
         Pip::new(host, Some(python.clone()), args)?,
         specifiers(args, "pip_pkgs")?,
         args,
@@ -44,12 +44,13 @@ fn managed(host: &Host, args: &Args) -> Looked {
     // created the environment.
     let exists = host.is_file(&python) && host.is_file(format!("{name}/bin/activate"));
     let clears = exists && args.flag("clear", false)?;
-    let creation = (!exists || clears).then(|| creation(host, &name, clears, args)).transpose()?;
+    let creation =
+        (!exists || clears).then(|| creation_command(host, &name, clears, args)).transpose()?;
 
     // A new or cleared environment needs all requested packages. Otherwise, ask pip.
     let has_packages = !request.names()?.is_empty();
     let predicted_packages = if creation.is_none() && has_packages {
-        request.foresee(host)?
+        request.predict(host)?
     } else {
         Some(request.names()?)
     };
@@ -58,7 +59,7 @@ fn managed(host: &Host, args: &Args) -> Looked {
         (false, _) => ("created", "Created new virtualenv"),
         (true, true) => ("cleared", "Cleared existing virtualenv"),
         (true, false) if predicted_packages.as_ref().is_some_and(Vec::is_empty) => {
-            return Found::as_wanted("virtualenv exists");
+            return CheckOutcome::in_sync("virtualenv exists");
         }
         (true, false) => ("updated", "virtualenv exists"),
     };
@@ -68,7 +69,7 @@ fn managed(host: &Host, args: &Args) -> Looked {
         json!({"packages": {"new": predicted_packages}}),
     );
 
-    let version_command = Program::new(python).arg("--version").runas(args.filled_line("user")?);
+    let version_command = Program::new(python).arg("--version").runas(args.non_empty_line("user")?);
     let apply = move |host: &HostMut| {
         let mut changes = json!({});
         if let Some(creation) = creation {
@@ -92,16 +93,21 @@ fn managed(host: &Host, args: &Args) -> Looked {
     };
 
     if predicted_packages.is_some() {
-        Found::differs(predicted, apply)
+        CheckOutcome::needs_change(predicted, apply)
     } else {
-        Found::unknown(predicted, apply)
+        CheckOutcome::may_change(predicted, apply)
     }
 }
 
 /// Builds the command that creates the virtual environment in `dir`. If `clears` is set, the
 /// command first empties an existing environment.
-fn creation(host: &Host, dir: &str, clears: bool, args: &Args) -> Result<Program, FunctionError> {
-    let virtualenv = match args.filled_line("venv_bin")? {
+fn creation_command(
+    host: &Host,
+    dir: &str,
+    clears: bool,
+    args: &Args,
+) -> Result<Program, FunctionError> {
+    let virtualenv = match args.non_empty_line("venv_bin")? {
         Some(named) => (!matches!(named.as_str(), "venv" | "pyvenv")).then(|| Program::new(named)),
         None => host.has_tool("virtualenv").then(|| host.tool("virtualenv")),
     };
@@ -115,7 +121,7 @@ fn creation(host: &Host, dir: &str, clears: bool, args: &Args) -> Result<Program
                 ])?)
                 .args(args.switches(&[("never_download", "--never-download")])?),
             None => args
-                .filled_line("python")?
+                .non_empty_line("python")?
                 .map_or_else(|| host.tool("python3"), Program::new)
                 .args(["-m", "venv"]),
         };
@@ -125,7 +131,7 @@ fn creation(host: &Host, dir: &str, clears: bool, args: &Args) -> Result<Program
         .args(args.options(&[("prompt", "--prompt")])?)
         .args(clears.then_some("--clear"))
         .path_arg("", dir, Access::Execute)
-        .uses(args.filled_line("python")?.filter(|python| python.contains('/')), Access::Execute)
+        .uses(args.non_empty_line("python")?.filter(|python| python.contains('/')), Access::Execute)
         .uses(args.texts("extra_search_dir")?, Access::Execute)
-        .runas(args.filled_line("user")?))
+        .runas(args.non_empty_line("user")?))
 }

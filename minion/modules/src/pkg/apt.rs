@@ -5,9 +5,11 @@
 //! interpret a package name as a regular expression.
 
 use super::inventory;
-use super::provider::{Altered, Inventory, Item, Offer, Provider, Versions};
-use super::version::Scheme;
-use crate::{Access, Args, FunctionError, Host, HostMut, Program, Ran};
+use super::provider::{
+    AlteredFile, AvailableVersions, InstallItem, Inventory, PackageProvider, Versions,
+};
+use super::version::VersionScheme;
+use crate::{Access, Args, FunctionError, Host, HostMut, Program, ProgramOutput};
 use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -32,14 +34,15 @@ const INSTALL_SWITCHES: &[(&str, &str)] = &[
 ];
 
 /// The parameters that select the release to install from.
-const RELEASE: &[(&str, &str)] = &[("repo", "--target-release"), ("fromrepo", "--target-release")];
+const RELEASE_OPTIONS: &[(&str, &str)] =
+    &[("repo", "--target-release"), ("fromrepo", "--target-release")];
 
 /// The package provider for the Debian family.
 pub(super) struct Apt;
 
-impl Provider for Apt {
-    fn scheme(&self) -> Scheme {
-        Scheme::Debian
+impl PackageProvider for Apt {
+    fn scheme(&self) -> VersionScheme {
+        VersionScheme::Debian
     }
 
     fn normalize<'a>(&self, host: &Host, name: &'a str) -> &'a str {
@@ -108,23 +111,25 @@ impl Provider for Apt {
             Some((index.split(" [").next()?.to_owned(), fetched))
         };
 
-        Ok(when_unlocked(host, &update, args)?.checked()?.lines().filter_map(index).collect())
+        Ok(run_when_unlocked(host, &update, args)?.checked()?.lines().filter_map(index).collect())
     }
 
-    fn offers(
+    fn available_versions(
         &self,
         host: &Host,
         names: &[String],
         args: &Args,
-    ) -> Result<BTreeMap<String, Offer>, FunctionError> {
+    ) -> Result<BTreeMap<String, AvailableVersions>, FunctionError> {
         let policy = host.tool("apt-cache -q -o APT::Cmd::Pattern-Only=true policy");
         // The output has a line with each package's name, followed by its candidate and a table
         // of versions with their priorities. `***` marks the installed version.
-        let mut offers: Vec<(String, Offer)> = Vec::new();
-        for line in host.output(&policy.args(args.options(RELEASE)?).args(names))?.lines() {
+        let mut offers: Vec<(String, AvailableVersions)> = Vec::new();
+        for line in host.output(&policy.args(args.options(RELEASE_OPTIONS)?).args(names))?.lines() {
             let words: Vec<&str> = line.split_whitespace().collect();
             match (&words[..], offers.last_mut()) {
-                ([name], _) => offers.push((name.trim_end_matches(':').into(), Offer::default())),
+                ([name], _) => {
+                    offers.push((name.trim_end_matches(':').into(), AvailableVersions::default()))
+                }
                 (["Candidate:", version], Some((_, offer))) => offer.candidate = (*version).into(),
                 (["Installed:", _], _) => {}
                 (["***", version, priority] | [version, priority], Some((_, offer))) => {
@@ -147,7 +152,7 @@ impl Provider for Apt {
     ) -> Result<Versions, FunctionError> {
         let simulation = host
             .tool("apt-get --simulate")
-            .args(args.options(RELEASE)?)
+            .args(args.options(RELEASE_OPTIONS)?)
             .arg(upgrade_verb(dist_upgrade));
         let upgrade = |line: &str| {
             let (name, rest) = line.strip_prefix("Conf ")?.split_once(" (")?;
@@ -174,8 +179,8 @@ impl Provider for Apt {
         host.output(&host.tool("dpkg-query --listfiles").arg(name))
     }
 
-    fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, FunctionError> {
-        let altered = Altered::parse(&host.output(&host.tool("dpkg --verify").arg(name))?);
+    fn altered_files(&self, host: &Host, name: &str) -> Result<Vec<AlteredFile>, FunctionError> {
+        let altered = AlteredFile::parse(&host.output(&host.tool("dpkg --verify").arg(name))?);
         // Ignore configuration files. dpkg leaves them to the administrator, so reinstalling would
         // not restore them.
         Ok(altered.into_iter().filter(|file| file.kind != Some('c')).collect())
@@ -198,11 +203,11 @@ impl Provider for Apt {
     fn install(
         &self,
         host: &HostMut,
-        items: &[Item],
+        items: &[InstallItem],
         reinstall: bool,
         args: &Args,
     ) -> Result<(), FunctionError> {
-        if let Some(url) = args.filled_line("debconf")? {
+        if let Some(url) = args.non_empty_line("debconf")? {
             let answers = host.fetch(&url, args.saltenv())?;
             host.run(&host.tool("debconf-set-selections").path_arg(
                 "",
@@ -213,12 +218,12 @@ impl Provider for Apt {
         }
 
         // A specific version or a package file may be older than the installed version.
-        let is_pinned = items.iter().any(|item| !matches!(item, Item::Named(_)));
+        let is_pinned = items.iter().any(|item| !matches!(item, InstallItem::Named(_)));
         let install = installer(host, args)?
             .args(reinstall.then_some("--reinstall"))
             .args(is_pinned.then_some("--allow-downgrades"))
             .arg("install");
-        transact(host, install.args(items.iter().map(|item| item.word('='))), args)
+        run_transaction(host, install.args(items.iter().map(|item| item.to_argument('='))), args)
     }
 
     fn remove(
@@ -228,7 +233,7 @@ impl Provider for Apt {
         purge: bool,
         args: &Args,
     ) -> Result<(), FunctionError> {
-        transact(
+        run_transaction(
             host,
             host.tool("apt-get -q -y").arg(if purge { "purge" } else { "remove" }).args(names),
             args,
@@ -236,7 +241,7 @@ impl Provider for Apt {
     }
 
     fn upgrade(&self, host: &HostMut, args: &Args) -> Result<(), FunctionError> {
-        transact(
+        run_transaction(
             host,
             installer(host, args)?.arg(upgrade_verb(args.flag("dist_upgrade", false)?)),
             args,
@@ -277,12 +282,12 @@ fn installer(host: &Host, args: &Args) -> Result<Program, FunctionError> {
             ),
         )
         .args(args.switches(INSTALL_SWITCHES)?)
-        .args(args.options(RELEASE)?))
+        .args(args.options(RELEASE_OPTIONS)?))
 }
 
 /// Runs the `apt-get` command `transaction` non-interactively, waiting for the lock if necessary.
 /// If an earlier dpkg run was interrupted, repairs the package database first.
-fn transact(host: &HostMut, transaction: Program, args: &Args) -> Result<(), FunctionError> {
+fn run_transaction(host: &HostMut, transaction: Program, args: &Args) -> Result<(), FunctionError> {
     let variables = args.texts_by_name("env")?;
     let run = |program: Program| {
         let unattended = program
@@ -292,7 +297,7 @@ fn transact(host: &HostMut, transaction: Program, args: &Args) -> Result<(), Fun
             .env("UCF_FORCE_CONFFOLD", "1");
         let program =
             variables.iter().fold(unattended, |program, (name, value)| program.env(name, value));
-        host.change(|| when_unlocked(host, &program, args))
+        host.change(|| run_when_unlocked(host, &program, args))
     };
 
     let is_interrupted = || {
@@ -324,7 +329,9 @@ fn transact(host: &HostMut, transaction: Program, args: &Args) -> Result<(), Fun
     let output = run(transaction.arg("-oDPkg::Use-Pty=false"))?;
 
     // Include stdout in the error, because apt explains unmet dependencies there.
-    Ran { stderr: format!("{}\n{}", output.stdout, output.stderr), ..output }.checked().map(drop)
+    ProgramOutput { stderr: format!("{}\n{}", output.stdout, output.stderr), ..output }
+        .checked()
+        .map(drop)
 }
 
 /// Runs an apt command, and retries once a second while another process holds a lock. Fails after
@@ -332,7 +339,11 @@ fn transact(host: &HostMut, transaction: Program, args: &Args) -> Result<(), Fun
 ///
 /// apt's own option to wait is not enough, because it does not cover the locks on the indexes and
 /// on the downloads.
-fn when_unlocked(host: &Host, program: &Program, args: &Args) -> Result<Ran, FunctionError> {
+fn run_when_unlocked(
+    host: &Host,
+    program: &Program,
+    args: &Args,
+) -> Result<ProgramOutput, FunctionError> {
     let timeout_s = args.integer("lock_timeout")?.unwrap_or(LOCK_TIMEOUT_S);
     let mut waited_s = 0;
     loop {

@@ -1,7 +1,9 @@
 //! The package provider for dnf and rpm.
 
-use super::provider::{Altered, Inventory, Item, Offer, Provider, Versions};
-use super::version::Scheme;
+use super::provider::{
+    AlteredFile, AvailableVersions, InstallItem, Inventory, PackageProvider, Versions,
+};
+use super::version::VersionScheme;
 use crate::{Args, FunctionError, Host, HostMut, Program};
 use saltern_wire::Value;
 use std::collections::BTreeMap;
@@ -45,14 +47,14 @@ impl Dnf {
         let mut found: Vec<(String, String)> = found
             .map(|(name, version)| (self.normalize(host, name).into(), version.into()))
             .collect();
-        found.sort_by(|(_, left), (_, right)| Scheme::Rpm.compare(left, right, false));
+        found.sort_by(|(_, left), (_, right)| VersionScheme::Rpm.compare(left, right, false));
         Ok(found)
     }
 }
 
-impl Provider for Dnf {
-    fn scheme(&self) -> Scheme {
-        Scheme::Rpm
+impl PackageProvider for Dnf {
+    fn scheme(&self) -> VersionScheme {
+        VersionScheme::Rpm
     }
 
     fn normalize<'a>(&self, host: &Host, name: &'a str) -> &'a str {
@@ -81,13 +83,13 @@ impl Provider for Dnf {
         host.output(&dnf(host, args)?.args(["makecache", "--refresh"])).map(|_| Value::Bool(true))
     }
 
-    fn offers(
+    fn available_versions(
         &self,
         host: &Host,
         names: &[String],
         args: &Args,
-    ) -> Result<BTreeMap<String, Offer>, FunctionError> {
-        let mut offers = BTreeMap::<String, Offer>::new();
+    ) -> Result<BTreeMap<String, AvailableVersions>, FunctionError> {
+        let mut offers = BTreeMap::<String, AvailableVersions>::new();
         for (name, version) in self.repoquery(host, names, args)? {
             let offer = offers.entry(name).or_default();
             offer.candidate.clone_from(&version);
@@ -118,8 +120,8 @@ impl Provider for Dnf {
         host.output(&host.tool("rpm --query --list").arg(name))
     }
 
-    fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, FunctionError> {
-        Ok(Altered::parse(
+    fn altered_files(&self, host: &Host, name: &str) -> Result<Vec<AlteredFile>, FunctionError> {
+        Ok(AlteredFile::parse(
             &host.query(&host.tool("rpm --verify --nodeps --noscripts").arg(name))?.stdout,
         ))
     }
@@ -135,12 +137,12 @@ impl Provider for Dnf {
     fn install(
         &self,
         host: &HostMut,
-        items: &[Item],
+        items: &[InstallItem],
         reinstall: bool,
         args: &Args,
     ) -> Result<(), FunctionError> {
         let install = dnf(host, args)?.arg(if reinstall { "reinstall" } else { "install" });
-        host.run(&install.args(items.iter().map(|item| item.word('-'))))?.checked().map(drop)
+        host.run(&install.args(items.iter().map(|item| item.to_argument('-'))))?.checked().map(drop)
     }
 
     fn remove(

@@ -1,12 +1,12 @@
 //! The `pkg.*` execution functions.
 
-use super::install::{Installation, names};
-use super::wanted::{Version, Wanted, package_name};
+use super::install::{InstallPlan, package_names};
+use super::wanted::{RequestedPackage, VersionRequest, package_name};
 use super::{
-    hold_change, inventory, newer, observe, offers, provider, refresh, refresh_if, refresh_once,
-    removable, version_of,
+    available_versions, hold_change, inventory, is_newer_than_all, packages_to_remove, provider,
+    refresh, refresh_if, refresh_once, track_changes, version_of,
 };
-use crate::{Args, Function, FunctionError, Host, HostMut, Outcomes, Returned};
+use crate::{Args, Function, FunctionError, FunctionOutput, FunctionResult, Host, HostMut};
 use saltern_wire::target::Glob;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -34,7 +34,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
 
 /// Returns the only value in `results` by itself, or else the whole map. Salt's `pkg` functions use
 /// this shape, depending on how many names were requested.
-fn one_or_all(results: Map) -> Outcomes {
+fn one_or_all(results: Map) -> FunctionResult {
     if results.len() == 1
         && let Some(only) = results.values().next()
     {
@@ -52,11 +52,11 @@ fn packages(args: &Args) -> Result<Vec<String>, FunctionError> {
 ///
 /// If `work` fails after changing something, returns the changes and the error with retcode 1. If
 /// it fails without changes, fails with its error.
-fn transaction(host: &HostMut, work: impl FnOnce() -> Result<(), FunctionError>) -> Outcomes {
-    match observe(host, work)? {
+fn transaction(host: &HostMut, work: impl FnOnce() -> Result<(), FunctionError>) -> FunctionResult {
+    match track_changes(host, work)? {
         (changes, Ok(())) => Ok(Value::Object(changes).into()),
         (changes, Err(failure)) if changes.is_empty() => Err(failure),
-        (changes, Err(failure)) => Ok(Returned {
+        (changes, Err(failure)) => Ok(FunctionOutput {
             value: json!({"changes": changes, "errors": [failure.to_string()]}),
             retcode: 1,
         }),
@@ -65,7 +65,7 @@ fn transaction(host: &HostMut, work: impl FnOnce() -> Result<(), FunctionError>)
 
 /// Implements `pkg.version`, which returns the installed version of each named package. If any name
 /// has a `*`, the result is always a map.
-fn version(host: &Host, args: &Args) -> Outcomes {
+fn version(host: &Host, args: &Args) -> FunctionResult {
     let names = args.rest_texts()?;
     let inventory = inventory(host)?;
     let mut results = Map::new();
@@ -87,7 +87,7 @@ fn version(host: &Host, args: &Args) -> Outcomes {
 }
 
 /// Implements `pkg.version_cmp`, which returns -1, 0 or 1.
-fn version_cmp(host: &Host, args: &Args) -> Outcomes {
+fn version_cmp(host: &Host, args: &Args) -> FunctionResult {
     let left = args.required_text("pkg1")?;
     let right = args.required_text("pkg2")?;
     Ok(json!(
@@ -98,7 +98,7 @@ fn version_cmp(host: &Host, args: &Args) -> Outcomes {
 
 /// Implements `pkg.list_pkgs`. With `removed`, lists the packages that have only configuration
 /// files left.
-fn list_pkgs(host: &Host, args: &Args) -> Outcomes {
+fn list_pkgs(host: &Host, args: &Args) -> FunctionResult {
     let inventory = inventory(host)?;
     let as_list = args.flag("versions_as_list", false)?;
     let list =
@@ -112,12 +112,15 @@ fn list_pkgs(host: &Host, args: &Args) -> Outcomes {
 /// than the installed one. The version is an empty string otherwise.
 fn newer_versions(host: &Host, names: &[String], args: &Args) -> Result<Map, FunctionError> {
     refresh_once(host, args)?;
-    let offers = offers(host, names, args)?;
+    let offers = available_versions(host, names, args)?;
     let inventory = inventory(host)?;
     let scheme = provider(host)?.scheme();
     let result_for = |name: &String| {
         let is_newer = |offered: &&str| {
-            inventory.installed.get(name).is_none_or(|installed| newer(scheme, offered, installed))
+            inventory
+                .installed
+                .get(name)
+                .is_none_or(|installed| is_newer_than_all(scheme, offered, installed))
         };
         let offered = offers.get(name).map(|offer| offer.candidate.as_str()).filter(is_newer);
         (name.clone(), json!(offered.unwrap_or_default()))
@@ -125,33 +128,33 @@ fn newer_versions(host: &Host, names: &[String], args: &Args) -> Result<Map, Fun
     Ok(names.iter().map(result_for).collect())
 }
 
-fn latest_version(host: &Host, args: &Args) -> Outcomes {
+fn latest_version(host: &Host, args: &Args) -> FunctionResult {
     one_or_all(newer_versions(host, &packages(args)?, args)?)
 }
 
-fn upgrade_available(host: &Host, args: &Args) -> Outcomes {
+fn upgrade_available(host: &Host, args: &Args) -> FunctionResult {
     let versions = newer_versions(host, &[package_name(&args.required_text("name")?)?], args)?;
     Ok(json!(versions.values().any(|version| version != "")).into())
 }
 
-fn list_repo_pkgs(host: &Host, args: &Args) -> Outcomes {
-    let offers = offers(host, &packages(args)?, args)?;
+fn list_repo_pkgs(host: &Host, args: &Args) -> FunctionResult {
+    let offers = available_versions(host, &packages(args)?, args)?;
     Ok(offers.into_iter().map(|(name, offer)| (name, offer.versions)).collect::<Value>().into())
 }
 
-fn list_upgrades(host: &Host, args: &Args) -> Outcomes {
+fn list_upgrades(host: &Host, args: &Args) -> FunctionResult {
     refresh_if(host, args, true)?;
     Ok(json!(provider(host)?.upgrades(host, args.flag("dist_upgrade", true)?, args)?).into())
 }
 
-fn owner(host: &Host, args: &Args) -> Outcomes {
+fn owner(host: &Host, args: &Args) -> FunctionResult {
     let owner = |path: String| provider(host)?.owner(host, &path).map(|owner| (path, json!(owner)));
     one_or_all(args.rest_texts()?.into_iter().map(owner).collect::<Result<_, _>>()?)
 }
 
 /// Implements `pkg.file_list`, which returns the files of the named packages, and an error message
 /// for each package that could not be listed.
-fn file_list(host: &Host, args: &Args) -> Outcomes {
+fn file_list(host: &Host, args: &Args) -> FunctionResult {
     let mut files = Vec::new();
     let mut errors = Vec::new();
     for name in packages(args)? {
@@ -164,16 +167,16 @@ fn file_list(host: &Host, args: &Args) -> Outcomes {
 }
 
 /// Implements `pkg.install`, and returns the packages that changed.
-fn install(host: &HostMut, args: &Args) -> Outcomes {
-    let mut requested = Wanted::read(host, args)?;
+fn install(host: &HostMut, args: &Args) -> FunctionResult {
+    let mut requested = RequestedPackage::read(host, args)?;
     let inventory = inventory(host)?;
 
     // Unlike the state, this function upgrades a package that is already installed.
     for package in
         requested.iter_mut().filter(|package| inventory.installed.contains_key(&package.name))
     {
-        if matches!(package.version, Version::Any) {
-            package.version = Version::Latest;
+        if matches!(package.version, VersionRequest::Any) {
+            package.version = VersionRequest::Latest;
         }
     }
 
@@ -181,20 +184,20 @@ fn install(host: &HostMut, args: &Args) -> Outcomes {
 
     // As in Salt, the function accepts a virtual package name, and only the state rejects one.
     let args = &args.clone().with("resolve_capabilities", true);
-    transaction(host, || Installation::plan(host, &requested, args)?.carry_out(host, args))
+    transaction(host, || InstallPlan::plan(host, &requested, args)?.execute(host, args))
 }
 
-fn remove(host: &HostMut, args: &Args, purge: bool) -> Outcomes {
-    remove_all(host, &removable(host, args, purge)?, purge, args)
+fn remove(host: &HostMut, args: &Args, purge: bool) -> FunctionResult {
+    remove_all(host, &packages_to_remove(host, args, purge)?, purge, args)
 }
 
-fn remove_all(host: &HostMut, names: &[String], purge: bool, args: &Args) -> Outcomes {
+fn remove_all(host: &HostMut, names: &[String], purge: bool, args: &Args) -> FunctionResult {
     transaction(host, || {
         if names.is_empty() { Ok(()) } else { provider(host)?.remove(host, names, purge, args) }
     })
 }
 
-fn autoremove(host: &HostMut, args: &Args) -> Outcomes {
+fn autoremove(host: &HostMut, args: &Args) -> FunctionResult {
     let orphans = provider(host)?.orphans(host)?;
     if args.flag("list_only", false)? {
         return Ok(json!(orphans).into());
@@ -202,15 +205,15 @@ fn autoremove(host: &HostMut, args: &Args) -> Outcomes {
     remove_all(host, &orphans, args.flag("purge", false)?, args)
 }
 
-fn upgrade(host: &HostMut, args: &Args) -> Outcomes {
+fn upgrade(host: &HostMut, args: &Args) -> FunctionResult {
     refresh_if(host, args, true)?;
     transaction(host, || provider(host)?.upgrade(host, args))
 }
 
 /// Implements `pkg.hold`, or `pkg.unhold` if `held` is false. Returns a result like that of a state
 /// for each package.
-fn hold(host: &HostMut, args: &Args, held: bool) -> Outcomes {
-    let names = names(&Wanted::read(host, args)?);
+fn hold(host: &HostMut, args: &Args, held: bool) -> FunctionResult {
+    let names = package_names(&RequestedPackage::read(host, args)?);
     let before = inventory(host)?;
     provider(host)?.hold(host, &names, held)?;
 

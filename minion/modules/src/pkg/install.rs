@@ -1,8 +1,8 @@
 //! Determines which of the requested packages the host lacks, and installs them.
 
-use super::provider::{Item, Offer};
-use super::wanted::{Version, Wanted};
-use super::{inventory, newer, offers, provider, refresh_once};
+use super::provider::{AvailableVersions, InstallItem};
+use super::wanted::{RequestedPackage, VersionRequest};
+use super::{available_versions, inventory, is_newer_than_all, provider, refresh_once};
 use crate::host::cannot;
 use crate::{Args, Fetched, FunctionError, Host, HostMut};
 use saltern_wire::Value;
@@ -11,20 +11,20 @@ use std::path::Path;
 
 /// A plan for installing packages. It groups the requested packages by the action that they need.
 #[derive(Default)]
-pub(super) struct Installation {
+pub(super) struct InstallPlan {
     /// The packages that are not installed, or not in a matching version.
-    pub(super) missing: Vec<Wanted>,
+    pub(super) missing: Vec<RequestedPackage>,
     /// The packages that are installed but must be reinstalled.
-    pub(super) again: Vec<Wanted>,
+    pub(super) to_reinstall: Vec<RequestedPackage>,
     /// The packages that need no action.
-    pub(super) present: Vec<Wanted>,
+    pub(super) present: Vec<RequestedPackage>,
     /// The available versions of the packages that are requested in their latest version.
-    pub(super) latest: BTreeMap<String, Offer>,
+    pub(super) latest: BTreeMap<String, AvailableVersions>,
     /// The package files that have been fetched so far, by URL.
     files: BTreeMap<String, Fetched>,
 }
 
-impl Installation {
+impl InstallPlan {
     /// Compares the `requested` packages with the package database, and groups them by the action
     /// that they need.
     ///
@@ -32,18 +32,22 @@ impl Installation {
     /// fetched.
     pub(super) fn plan(
         host: &Host,
-        requested: &[Wanted],
+        requested: &[RequestedPackage],
         args: &Args,
     ) -> Result<Self, FunctionError> {
-        let latest = requested.iter().filter(|package| matches!(package.version, Version::Latest));
-        let mut plan = Self { latest: offers(host, &names(latest), args)?, ..Self::default() };
+        let latest =
+            requested.iter().filter(|package| matches!(package.version, VersionRequest::Latest));
+        let mut plan = Self {
+            latest: available_versions(host, &package_names(latest), args)?,
+            ..Self::default()
+        };
         for package in requested {
             if !plan.is_installed(host, package, args)? {
                 plan.missing.push(package.clone());
             } else if args.flag("reinstall", false)?
-                || !altered(host, &package.name, args)?.is_empty()
+                || !altered_files(host, &package.name, args)?.is_empty()
             {
-                plan.again.push(package.clone());
+                plan.to_reinstall.push(package.clone());
             } else {
                 plan.present.push(package.clone());
             }
@@ -54,25 +58,26 @@ impl Installation {
 
     /// Returns whether any package must be installed or reinstalled.
     pub(super) fn is_needed(&self) -> bool {
-        !(self.missing.is_empty() && self.again.is_empty())
+        !(self.missing.is_empty() && self.to_reinstall.is_empty())
     }
 
     /// Installs and reinstalls the planned packages, then verifies the result in the package
     /// database. Packages that were on hold remain on hold.
     ///
     /// Fails if the package manager fails, or if a package is still not as requested afterwards.
-    pub(super) fn carry_out(&mut self, host: &HostMut, args: &Args) -> Result<(), FunctionError> {
+    pub(super) fn execute(&mut self, host: &HostMut, args: &Args) -> Result<(), FunctionError> {
         let provider = provider(host)?;
         let before = inventory(host)?;
-        for (packages, reinstall) in [(&self.missing, false), (&self.again, true)] {
+        for (packages, reinstall) in [(&self.missing, false), (&self.to_reinstall, true)] {
             if packages.is_empty() {
                 continue;
             }
 
             let package_dir =
                 tempfile::tempdir().map_err(cannot("write to", std::env::temp_dir()))?;
-            let item = |package| item(host, package, &mut self.files, package_dir.path(), args);
-            let items: Vec<Item> = packages.iter().map(item).collect::<Result<_, _>>()?;
+            let item =
+                |package| to_install_item(host, package, &mut self.files, package_dir.path(), args);
+            let items: Vec<InstallItem> = packages.iter().map(item).collect::<Result<_, _>>()?;
             let result = provider.install(host, &items, reinstall, args);
 
             // Installing may release holds. Restore them even if the installation failed.
@@ -89,8 +94,8 @@ impl Installation {
         }
 
         // Do not rely on the package manager's exit code. Check each package again.
-        for package in [&self.missing[..], &self.again].concat() {
-            let altered = altered(host, &package.name, args)?.join(", ");
+        for package in [&self.missing[..], &self.to_reinstall].concat() {
+            let altered = altered_files(host, &package.name, args)?.join(", ");
             if !self.is_installed(host, &package, args)? || !altered.is_empty() {
                 let after = inventory(host)?;
                 let is_virtual = after.provided.contains(&package.name)
@@ -116,39 +121,39 @@ impl Installation {
     fn is_installed(
         &mut self,
         host: &Host,
-        Wanted { name, version }: &Wanted,
+        RequestedPackage { name, version }: &RequestedPackage,
         args: &Args,
     ) -> Result<bool, FunctionError> {
         let provider = provider(host)?;
         let inventory = inventory(host)?;
         let Some(installed) = inventory.installed.get(name) else {
             // Another package can provide the name only if no real package has that name.
-            let resolves = matches!(version, Version::Any | Version::Latest)
+            let resolves = matches!(version, VersionRequest::Any | VersionRequest::Latest)
                 && args.flag("resolve_capabilities", false)?;
             let is_provided = resolves && inventory.provided.contains(name);
-            let is_virtual =
-                is_provided && offers(host, std::slice::from_ref(name), args)?.is_empty();
+            let is_virtual = is_provided
+                && available_versions(host, std::slice::from_ref(name), args)?.is_empty();
             return Ok(is_virtual || args.flag("only_upgrade", false)?);
         };
 
         let scheme = provider.scheme();
         let or_newer = args.flag("allow_updates", false)?;
         Ok(match version {
-            Version::Any => true,
-            Version::Latest => self
+            VersionRequest::Any => true,
+            VersionRequest::Latest => self
                 .latest
                 .get(name)
-                .is_none_or(|offer| !newer(scheme, &offer.candidate, installed)),
-            Version::Within(constraint) => {
+                .is_none_or(|offer| !is_newer_than_all(scheme, &offer.candidate, installed)),
+            VersionRequest::Within(constraint) => {
                 installed.split(',').any(|current| constraint.allows(scheme, current, or_newer))
             }
-            Version::File(url) => {
+            VersionRequest::File(url) => {
                 let file_version = provider.version_in(
                     host,
                     &fetch(host, url, &mut self.files, args)?.path().to_string_lossy(),
                 )?;
                 installed.split(',').any(|current| current == file_version)
-                    || (or_newer && !newer(scheme, &file_version, installed))
+                    || (or_newer && !is_newer_than_all(scheme, &file_version, installed))
             }
         })
     }
@@ -158,19 +163,22 @@ impl Installation {
 /// latest version. Returns whether that is the case.
 ///
 /// Fails if the refresh fails.
-pub(super) fn refresh_for(
+pub(super) fn refresh_if_latest_requested(
     host: &Host,
-    requested: &[Wanted],
+    requested: &[RequestedPackage],
     args: &Args,
 ) -> Result<bool, FunctionError> {
-    let needs_indexes = requested.iter().any(|package| matches!(package.version, Version::Latest));
+    let needs_indexes =
+        requested.iter().any(|package| matches!(package.version, VersionRequest::Latest));
     if needs_indexes {
         refresh_once(host, args)?;
     }
     Ok(needs_indexes)
 }
 
-pub(super) fn names<'a>(packages: impl IntoIterator<Item = &'a Wanted>) -> Vec<String> {
+pub(super) fn package_names<'a>(
+    packages: impl IntoIterator<Item = &'a RequestedPackage>,
+) -> Vec<String> {
     packages.into_iter().map(|package| package.name.clone()).collect()
 }
 
@@ -192,25 +200,28 @@ fn fetch<'a>(
 ///
 /// A package file is copied into `dir` under a name with the extension that the package manager
 /// requires. Fails if no available version meets the constraint.
-fn item(
+fn to_install_item(
     host: &Host,
-    package: &Wanted,
+    package: &RequestedPackage,
     files: &mut BTreeMap<String, Fetched>,
     dir: &Path,
     args: &Args,
-) -> Result<Item, FunctionError> {
+) -> Result<InstallItem, FunctionError> {
     let provider = provider(host)?;
     let name = &package.name;
-    let offer =
-        || Ok::<_, FunctionError>(offers(host, std::slice::from_ref(name), args)?.remove(name));
+    let offer = || {
+        Ok::<_, FunctionError>(
+            available_versions(host, std::slice::from_ref(name), args)?.remove(name),
+        )
+    };
     match &package.version {
-        Version::Any => Ok(Item::Named(name.clone())),
-        Version::Latest => Ok(offer()?.map_or_else(
-            || Item::Named(name.clone()),
-            |offer| Item::Version(name.clone(), offer.candidate),
+        VersionRequest::Any => Ok(InstallItem::Named(name.clone())),
+        VersionRequest::Latest => Ok(offer()?.map_or_else(
+            || InstallItem::Named(name.clone()),
+            |offer| InstallItem::Version(name.clone(), offer.candidate),
         )),
-        Version::Within(constraint) => {
-            let Offer { candidate, versions } = offer()?.unwrap_or_default();
+        VersionRequest::Within(constraint) => {
+            let AvailableVersions { candidate, versions } = offer()?.unwrap_or_default();
             let scheme = provider.scheme();
             let matching =
                 || versions.iter().filter(|version| constraint.allows(scheme, version, false));
@@ -224,23 +235,23 @@ fn item(
                     "No repository has {package}: the versions are {versions:?}"
                 ))
             };
-            Ok(Item::Version(name.clone(), best.ok_or_else(no_match)?.clone()))
+            Ok(InstallItem::Version(name.clone(), best.ok_or_else(no_match)?.clone()))
         }
-        Version::File(url) => {
+        VersionRequest::File(url) => {
             let copy = dir.join(format!("{name}{}", provider.suffix()));
             let mut package = fetch(host, url, files, args)?.open()?;
             let copied = std::fs::File::create(&copy)
                 .and_then(|mut file| std::io::copy(&mut package, &mut file));
             copied.map_err(cannot("write", &copy))?;
-            Ok(Item::File(copy.display().to_string()))
+            Ok(InstallItem::File(copy.display().to_string()))
         }
     }
 }
 
 /// Returns the modified files of the installed package `name`, except those whose type is in
 /// `ignore_types`. Returns nothing unless the `pkg_verify` argument is set.
-fn altered(host: &Host, name: &str, args: &Args) -> Result<Vec<String>, FunctionError> {
-    if args.filled("pkg_verify").is_none() || !inventory(host)?.installed.contains_key(name) {
+fn altered_files(host: &Host, name: &str, args: &Args) -> Result<Vec<String>, FunctionError> {
+    if args.non_empty("pkg_verify").is_none() || !inventory(host)?.installed.contains_key(name) {
         return Ok(Vec::new());
     }
 
@@ -251,6 +262,6 @@ fn altered(host: &Host, name: &str, args: &Args) -> Result<Vec<String>, Function
         .flatten();
     let ignored: Vec<Option<char>> =
         types.filter_map(Value::as_str).map(|kind| kind.chars().next()).collect();
-    let files = provider(host)?.altered(host, name)?.into_iter();
+    let files = provider(host)?.altered_files(host, name)?.into_iter();
     Ok(files.filter(|file| !ignored.contains(&file.kind)).map(|file| file.path).collect())
 }

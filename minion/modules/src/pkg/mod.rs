@@ -26,22 +26,22 @@ pub(crate) use functions::FUNCTIONS;
 pub(crate) use states::STATES;
 
 use crate::{Args, FunctionError, Host};
-use provider::{Inventory, Offer, Provider, Versions};
+use provider::{AvailableVersions, Inventory, PackageProvider, Versions};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use version::Scheme;
-use wanted::{Version, Wanted};
+use version::VersionScheme;
+use wanted::{RequestedPackage, VersionRequest};
 
 /// Whether the current state run has refreshed the repository indexes.
 #[derive(Default)]
-struct Refreshed(Cell<bool>);
+struct IndexesRefreshed(Cell<bool>);
 
 /// Returns the package manager for the host's `os_family` grain. Fails if the family is not
 /// supported.
-fn provider(host: &Host) -> Result<&'static dyn Provider, FunctionError> {
+fn provider(host: &Host) -> Result<&'static dyn PackageProvider, FunctionError> {
     match host.grain("os_family").unwrap_or_default() {
         "Debian" => Ok(&apt::Apt),
         "RedHat" => Ok(&dnf::Dnf),
@@ -60,17 +60,21 @@ fn inventory(host: &Host) -> Result<Rc<Inventory>, FunctionError> {
 
 /// Returns the versions that the repositories have for each of `names`. Unknown packages are left
 /// out.
-fn offers(
+fn available_versions(
     host: &Host,
     names: &[String],
     args: &Args,
-) -> Result<BTreeMap<String, Offer>, FunctionError> {
-    if names.is_empty() { Ok(BTreeMap::new()) } else { provider(host)?.offers(host, names, args) }
+) -> Result<BTreeMap<String, AvailableVersions>, FunctionError> {
+    if names.is_empty() {
+        Ok(BTreeMap::new())
+    } else {
+        provider(host)?.available_versions(host, names, args)
+    }
 }
 
 /// Refreshes the repository indexes, and records that the current run has done so.
 fn refresh(host: &Host, args: &Args) -> Result<Value, FunctionError> {
-    provider(host)?.refresh(host, args).inspect(|_| host.kept::<Refreshed>().0.set(true))
+    provider(host)?.refresh(host, args).inspect(|_| host.run_data::<IndexesRefreshed>().0.set(true))
 }
 
 /// Refreshes the repository indexes if the `refresh` argument is true. `default` applies if the
@@ -82,29 +86,29 @@ fn refresh_if(host: &Host, args: &Args, default: bool) -> Result<(), FunctionErr
 /// Refreshes the repository indexes unless the current run already has. An explicit `refresh`
 /// argument overrides this.
 fn refresh_once(host: &Host, args: &Args) -> Result<(), FunctionError> {
-    refresh_if(host, args, !host.kept::<Refreshed>().0.get())
+    refresh_if(host, args, !host.run_data::<IndexesRefreshed>().0.get())
 }
 
 /// Returns whether `version` is newer than each of the comma-separated versions in `installed`.
-fn newer(scheme: Scheme, version: &str, installed: &str) -> bool {
+fn is_newer_than_all(scheme: VersionScheme, version: &str, installed: &str) -> bool {
     installed.split(',').all(|current| scheme.compare(version, current, false).is_gt())
 }
 
 /// Returns the packages that `args` name and that can be removed, as the package manager must be
 /// given them. If `purge` is set, this includes packages that have only configuration files left.
-fn removable(host: &Host, args: &Args, purge: bool) -> Result<Vec<String>, FunctionError> {
-    let requested = Wanted::read(host, args)?;
+fn packages_to_remove(host: &Host, args: &Args, purge: bool) -> Result<Vec<String>, FunctionError> {
+    let requested = RequestedPackage::read(host, args)?;
     let inventory = inventory(host)?;
     let scheme = provider(host)?.scheme();
     let mut names = Vec::new();
-    for Wanted { name, version } in requested {
+    for RequestedPackage { name, version } in requested {
         let residual = inventory.residual.get(&name).filter(|_| purge);
         let Some(current) =
             inventory.installed.get(&name).or(inventory.unfinished.get(&name)).or(residual)
         else {
             continue;
         };
-        let Version::Within(constraint) = version else {
+        let VersionRequest::Within(constraint) = version else {
             names.push(name);
             continue;
         };
@@ -126,7 +130,7 @@ fn removable(host: &Host, args: &Args, purge: bool) -> Result<Vec<String>, Funct
 ///
 /// The changes are returned even if `work` failed. The outer error means that the database could
 /// not be read.
-fn observe(
+fn track_changes(
     host: &Host,
     work: impl FnOnce() -> Result<(), FunctionError>,
 ) -> Result<(Map, Result<(), FunctionError>), FunctionError> {

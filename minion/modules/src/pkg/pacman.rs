@@ -2,8 +2,10 @@
 //!
 //! Installing a package upgrades the rest of the system only with `sysupgrade=True`.
 
-use super::provider::{Altered, Inventory, Item, Offer, Provider, Versions};
-use super::version::Scheme;
+use super::provider::{
+    AlteredFile, AvailableVersions, InstallItem, Inventory, PackageProvider, Versions,
+};
+use super::version::VersionScheme;
 use crate::{Args, FunctionError, Host, HostMut, Program};
 use saltern_wire::Value;
 use std::collections::BTreeMap;
@@ -11,15 +13,15 @@ use std::collections::BTreeMap;
 /// The package provider for Arch Linux.
 pub(super) struct Pacman;
 
-impl Provider for Pacman {
-    fn scheme(&self) -> Scheme {
-        Scheme::Pacman
+impl PackageProvider for Pacman {
+    fn scheme(&self) -> VersionScheme {
+        VersionScheme::Pacman
     }
 
     fn inventory(&self, host: &Host) -> Result<Inventory, FunctionError> {
         let mut inventory = Inventory::default();
         let mut name = "";
-        let listing = list(host, &host.tool("pacman --query --info"))?;
+        let listing = run_query(host, &host.tool("pacman --query --info"))?;
         for (field, value) in listing.lines().filter_map(|line| line.split_once(" : ")) {
             match field.trim_end() {
                 "Name" => name = value,
@@ -40,19 +42,20 @@ impl Provider for Pacman {
         host.output(&host.tool("pacman --sync --refresh")).map(|_| Value::Bool(true))
     }
 
-    fn offers(
+    fn available_versions(
         &self,
         host: &Host,
         names: &[String],
         _: &Args,
-    ) -> Result<BTreeMap<String, Offer>, FunctionError> {
+    ) -> Result<BTreeMap<String, AvailableVersions>, FunctionError> {
         let mut offers = BTreeMap::new();
         for line in host.output(&host.tool("pacman --sync --list"))?.lines() {
             if let [_, name, version, ..] = line.split(' ').collect::<Vec<_>>()[..]
                 && names.iter().any(|wanted| wanted == name)
             {
                 // The first repository that has the package provides the candidate version.
-                let first = || Offer { candidate: version.into(), versions: Vec::new() };
+                let first =
+                    || AvailableVersions { candidate: version.into(), versions: Vec::new() };
                 offers.entry(name.into()).or_insert_with(first).versions.push(version.into());
             }
         }
@@ -64,7 +67,7 @@ impl Provider for Pacman {
             [name, _, "->", version] => Some((name.to_owned(), version.to_owned())),
             _ => None,
         };
-        Ok(list(host, &host.tool("pacman --query --upgrades"))?
+        Ok(run_query(host, &host.tool("pacman --query --upgrades"))?
             .lines()
             .filter_map(upgrade)
             .collect())
@@ -90,12 +93,15 @@ impl Provider for Pacman {
         host.output(&host.tool("pacman --query --quiet --list").arg(name))
     }
 
-    fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, FunctionError> {
-        Ok(Altered::parse(&list(host, &host.tool("pacman --query --quiet --check").arg(name))?))
+    fn altered_files(&self, host: &Host, name: &str) -> Result<Vec<AlteredFile>, FunctionError> {
+        Ok(AlteredFile::parse(&run_query(
+            host,
+            &host.tool("pacman --query --quiet --check").arg(name),
+        )?))
     }
 
     fn orphans(&self, host: &Host) -> Result<Vec<String>, FunctionError> {
-        Ok(list(host, &host.tool("pacman --query --quiet --deps --unrequired"))?
+        Ok(run_query(host, &host.tool("pacman --query --quiet --deps --unrequired"))?
             .lines()
             .map(Into::into)
             .collect())
@@ -104,12 +110,12 @@ impl Provider for Pacman {
     fn install(
         &self,
         host: &HostMut,
-        items: &[Item],
+        items: &[InstallItem],
         reinstall: bool,
         args: &Args,
     ) -> Result<(), FunctionError> {
         let pacman = match items {
-            [Item::File(_), ..] => host.tool("pacman --noconfirm --upgrade"),
+            [InstallItem::File(_), ..] => host.tool("pacman --noconfirm --upgrade"),
             _ => host
                 .tool("pacman --noconfirm --sync")
                 .args(args.switches(&[("sysupgrade", "--sysupgrade")])?),
@@ -118,7 +124,7 @@ impl Provider for Pacman {
         let pacman = pacman.args(args.switches(&[("downloadonly", "--downloadonly")])?);
         let install = pacman
             .args((!reinstall).then_some("--needed"))
-            .args(items.iter().map(|item| item.word('=')));
+            .args(items.iter().map(|item| item.to_argument('=')));
         host.run(&install)?.checked().map(drop)
     }
 
@@ -140,7 +146,7 @@ impl Provider for Pacman {
 
 /// Runs a pacman query and returns its output. pacman also exits with 1 if the result is empty, so
 /// that code is an error only together with an error message.
-fn list(host: &Host, query: &Program) -> Result<String, FunctionError> {
+fn run_query(host: &Host, query: &Program) -> Result<String, FunctionError> {
     let output = host.query(query)?;
     if output.retcode == 1 && !output.stderr.contains("error:") {
         Ok(output.stdout)

@@ -1,6 +1,6 @@
 //! The interface between the `pkg.*` functions and a package manager.
 
-use super::version::Scheme;
+use super::version::VersionScheme;
 use crate::{Args, FunctionError, Host, HostMut};
 use saltern_wire::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ pub(super) struct Inventory {
 
 /// The versions of one package that the repositories have.
 #[derive(Debug, Default)]
-pub(super) struct Offer {
+pub(super) struct AvailableVersions {
     /// The version that the package manager installs by default.
     pub(super) candidate: String,
     /// All available versions.
@@ -36,7 +36,7 @@ pub(super) struct Offer {
 }
 
 /// One package as it is passed to the package manager for installation.
-pub(super) enum Item {
+pub(super) enum InstallItem {
     /// A package name. The package manager chooses the version.
     Named(String),
     /// A package name and an exact version.
@@ -45,10 +45,10 @@ pub(super) enum Item {
     File(String),
 }
 
-impl Item {
+impl InstallItem {
     /// Returns this item as a command-line argument. `separator` is the character that the package
     /// manager expects between a name and a version.
-    pub(super) fn word(&self, separator: char) -> String {
+    pub(super) fn to_argument(&self, separator: char) -> String {
         match self {
             Self::Named(argument) | Self::File(argument) => argument.clone(),
             Self::Version(name, version) => format!("{name}{separator}{version}"),
@@ -57,14 +57,14 @@ impl Item {
 }
 
 /// A file of a package that has been modified since it was installed.
-pub(super) struct Altered {
+pub(super) struct AlteredFile {
     pub(super) path: String,
     /// RPM's letter for the file's type, such as `c` for configuration or `d` for documentation.
     /// `None` for an ordinary file.
     pub(super) kind: Option<char>,
 }
 
-impl Altered {
+impl AlteredFile {
     /// Parses the output of `rpm --verify`. `dpkg --verify` uses the same format.
     pub(super) fn parse(output: &str) -> Vec<Self> {
         let file = |line: &str| {
@@ -83,9 +83,9 @@ impl Altered {
 /// Callers validate package names before passing them. Each implementation reads the options that
 /// it supports from `args`. A method fails if an option is malformed or the package manager reports
 /// an error.
-pub(super) trait Provider {
+pub(super) trait PackageProvider {
     /// Returns the rules by which this package manager compares versions.
-    fn scheme(&self) -> Scheme;
+    fn scheme(&self) -> VersionScheme;
 
     /// Returns the package name without its architecture suffix, if that is the host's native
     /// architecture or means any architecture.
@@ -101,12 +101,12 @@ pub(super) trait Provider {
 
     /// Returns the available versions of each of `names` that a repository has. `names` must not be
     /// empty.
-    fn offers(
+    fn available_versions(
         &self,
         host: &Host,
         names: &[String],
         args: &Args,
-    ) -> Result<BTreeMap<String, Offer>, FunctionError>;
+    ) -> Result<BTreeMap<String, AvailableVersions>, FunctionError>;
 
     /// Returns the packages and versions that an upgrade of the system would install.
     fn upgrades(
@@ -129,7 +129,7 @@ pub(super) trait Provider {
     fn files(&self, host: &Host, name: &str) -> Result<String, FunctionError>;
 
     /// Returns the files of the package `name` that have been modified since its installation.
-    fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, FunctionError>;
+    fn altered_files(&self, host: &Host, name: &str) -> Result<Vec<AlteredFile>, FunctionError>;
 
     /// Returns the packages that were installed as dependencies and are no longer needed.
     fn orphans(&self, host: &Host) -> Result<Vec<String>, FunctionError>;
@@ -145,7 +145,7 @@ pub(super) trait Provider {
     fn install(
         &self,
         host: &HostMut,
-        items: &[Item],
+        items: &[InstallItem],
         reinstall: bool,
         args: &Args,
     ) -> Result<(), FunctionError>;

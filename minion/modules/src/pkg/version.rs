@@ -1,13 +1,13 @@
 //! Compares package versions, and evaluates the version constraints in states.
 
 use crate::ArgumentError;
-use crate::words::word;
+use crate::words::checked_word;
 use saltern_wire::target::Glob;
 use std::cmp::Ordering;
 
 /// The rules by which a package manager orders versions of the form `[epoch:]version[-release]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scheme {
+pub(super) enum VersionScheme {
     /// The rules of deb-version(7).
     Debian,
     /// The rules of rpm-version(7).
@@ -17,26 +17,28 @@ pub(super) enum Scheme {
     Pacman,
 }
 
-impl Scheme {
+impl VersionScheme {
     /// Compares two versions by epoch, then version, then release. RPM and pacman ignore the
     /// release unless both versions have one.
     pub(super) fn compare(self, left: &str, right: &str, ignore_epoch: bool) -> Ordering {
-        let [left_epoch, left, left_release] = parts(left);
-        let [right_epoch, right, right_release] = parts(right);
-        let epoch = if ignore_epoch { Ordering::Equal } else { numbers(left_epoch, right_epoch) };
+        let [left_epoch, left, left_release] = split_version(left);
+        let [right_epoch, right, right_release] = split_version(right);
+        let epoch =
+            if ignore_epoch { Ordering::Equal } else { compare_numbers(left_epoch, right_epoch) };
         epoch.then_with(|| match self {
-            Self::Debian => debian(left, right).then_with(|| debian(left_release, right_release)),
+            Self::Debian => compare_debian(left, right)
+                .then_with(|| compare_debian(left_release, right_release)),
             Self::Rpm | Self::Pacman if left_release.is_empty() || right_release.is_empty() => {
-                self.rpm(left, right)
+                self.compare_segments(left, right)
             }
-            Self::Rpm | Self::Pacman => {
-                self.rpm(left, right).then_with(|| self.rpm(left_release, right_release))
-            }
+            Self::Rpm | Self::Pacman => self
+                .compare_segments(left, right)
+                .then_with(|| self.compare_segments(left_release, right_release)),
         })
     }
 
     /// Compares two version or release strings segment by segment, as RPM and pacman do.
-    fn rpm(self, left: &str, right: &str) -> Ordering {
+    fn compare_segments(self, left: &str, right: &str) -> Ordering {
         self.segments(left).cmp(&self.segments(right))
     }
 
@@ -45,16 +47,17 @@ impl Scheme {
     fn segments(self, mut text: &str) -> Vec<Segment<'_>> {
         let mut segments = Vec::new();
         loop {
-            let separator = take(&mut text, |c| !c.is_ascii_alphanumeric() && !"~^".contains(c));
+            let separator =
+                take_prefix(&mut text, |c| !c.is_ascii_alphanumeric() && !"~^".contains(c));
             let Some(first) = text.chars().next() else { break };
             segments.push(match first {
-                '0'..='9' => number(take(&mut text, |c| c.is_ascii_digit())),
+                '0'..='9' => number(take_prefix(&mut text, |c| c.is_ascii_digit())),
                 '~' | '^' => {
                     text = &text[1..];
                     if first == '~' { Segment::Tilde } else { Segment::Caret }
                 }
                 _ => {
-                    let letters = take(&mut text, |c| c.is_ascii_alphabetic());
+                    let letters = take_prefix(&mut text, |c| c.is_ascii_alphabetic());
                     let is_candidate = self == Self::Pacman && separator.is_empty();
                     if is_candidate {
                         Segment::Candidate(letters)
@@ -91,19 +94,19 @@ fn number(digits: &str) -> Segment<'_> {
     Segment::Number(digits.len(), digits)
 }
 
-fn numbers(left: &str, right: &str) -> Ordering {
+fn compare_numbers(left: &str, right: &str) -> Ordering {
     number(left).cmp(&number(right))
 }
 
 /// Splits a version into its epoch, upstream version and release. A missing part is empty.
-fn parts(text: &str) -> [&str; 3] {
+fn split_version(text: &str) -> [&str; 3] {
     let (epoch, rest) = text.split_once(':').unwrap_or(("", text));
     let (version, release) = rest.rsplit_once('-').unwrap_or((rest, ""));
     [epoch, version, release]
 }
 
 /// Removes and returns the longest prefix of `text` whose characters all satisfy `predicate`.
-fn take<'a>(text: &mut &'a str, predicate: impl Fn(char) -> bool) -> &'a str {
+fn take_prefix<'a>(text: &mut &'a str, predicate: impl Fn(char) -> bool) -> &'a str {
     let (front, rest) = text.split_at(text.find(|c| !predicate(c)).unwrap_or(text.len()));
     *text = rest;
     front
@@ -114,7 +117,7 @@ fn take<'a>(text: &mut &'a str, predicate: impl Fn(char) -> bool) -> &'a str {
 /// Each string is read as alternating runs of non-digits and digits. Digits are compared as
 /// numbers. Among non-digits, `~` sorts before the end of the run, then come letters, and then all
 /// other characters.
-fn debian<'a>(mut left: &'a str, mut right: &'a str) -> Ordering {
+fn compare_debian<'a>(mut left: &'a str, mut right: &'a str) -> Ordering {
     let weight = |byte: u8| match byte {
         b'~' => -1,
         _ if byte.is_ascii_alphabetic() => i32::from(byte),
@@ -125,8 +128,8 @@ fn debian<'a>(mut left: &'a str, mut right: &'a str) -> Ordering {
     while order.is_eq() && !(left.is_empty() && right.is_empty()) {
         let [left_part, right_part] = [&mut left, &mut right].map(|text| {
             let weights: Vec<i32> =
-                take(text, |c| !c.is_ascii_digit()).bytes().map(weight).chain([0]).collect();
-            (weights, number(take(text, |c| c.is_ascii_digit())))
+                take_prefix(text, |c| !c.is_ascii_digit()).bytes().map(weight).chain([0]).collect();
+            (weights, number(take_prefix(text, |c| c.is_ascii_digit())))
         });
         order = left_part.cmp(&right_part);
     }
@@ -136,7 +139,7 @@ fn debian<'a>(mut left: &'a str, mut right: &'a str) -> Ordering {
 
 /// The comparison operators, each with a test for the orderings that satisfy it. Longer operators
 /// come first, so that `>=` is not read as `>`.
-const OPERATORS: [(&str, Accepts); 7] = [
+const OPERATORS: [(&str, OrderingTest); 7] = [
     (">=", Ordering::is_ge),
     ("<=", Ordering::is_le),
     ("!=", Ordering::is_ne),
@@ -147,22 +150,22 @@ const OPERATORS: [(&str, Accepts); 7] = [
 ];
 
 /// A test of whether the result of a version comparison satisfies an operator.
-type Accepts = fn(Ordering) -> bool;
+type OrderingTest = fn(Ordering) -> bool;
 
 /// A requirement on a package's version: an exact version such as `1.2-3`, a glob such as `1.2*`,
 /// or comparisons such as `>=1.2,<2`.
 #[derive(Debug, Clone)]
-pub(super) struct Constraint {
+pub(super) struct VersionConstraint {
     /// The constraint as it was written in the state.
     pub(super) written: String,
     /// The conditions that must all hold, each an operator's test and the version to compare with.
-    conditions: Vec<(Accepts, String)>,
+    conditions: Vec<(OrderingTest, String)>,
     /// Whether to ignore epochs. If `None`, the epoch is compared only for a condition that has
     /// one.
     ignore_epoch: Option<bool>,
 }
 
-impl Constraint {
+impl VersionConstraint {
     /// Parses comma-separated conditions. A condition without an operator requires equality.
     ///
     /// Fails if a version is empty or has an invalid character.
@@ -172,7 +175,7 @@ impl Constraint {
                 .iter()
                 .find_map(|(operator, accepts)| Some((*accepts, text.strip_prefix(operator)?)));
             let (accepts, version) = found.unwrap_or((Ordering::is_eq, text));
-            Ok((accepts, word("a version", version.trim(), ".+-_:~^*")?))
+            Ok((accepts, checked_word("a version", version.trim(), ".+-_:~^*")?))
         };
 
         let conditions = written
@@ -185,7 +188,7 @@ impl Constraint {
 
     /// Returns whether `version` meets this constraint. If `or_newer` is set and the constraint is
     /// a single exact version, newer versions meet it too.
-    pub(super) fn allows(&self, scheme: Scheme, version: &str, or_newer: bool) -> bool {
+    pub(super) fn allows(&self, scheme: VersionScheme, version: &str, or_newer: bool) -> bool {
         let or_newer = or_newer && !self.written.contains(['<', '>', '!', ',']);
         self.conditions.iter().all(|(accepts, bound)| {
             let ignore_epoch = self.ignore_epoch.unwrap_or(!bound.contains(':'));

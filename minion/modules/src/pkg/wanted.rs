@@ -2,33 +2,33 @@
 //! `version`, by `pkgs`, or by `sources`.
 
 use super::provider;
-use super::version::Constraint;
-use crate::words::word;
+use super::version::VersionConstraint;
+use crate::words::checked_word;
 use crate::{Args, ArgumentError, FunctionError, Host};
 use saltern_wire::Value;
 use std::fmt;
 
 /// A package that a `pkg` state or function requests.
 #[derive(Debug, Clone)]
-pub(super) struct Wanted {
+pub(super) struct RequestedPackage {
     pub(super) name: String,
-    pub(super) version: Version,
+    pub(super) version: VersionRequest,
 }
 
 /// The requested version of a package.
 #[derive(Debug, Clone)]
-pub(super) enum Version {
+pub(super) enum VersionRequest {
     /// Any version is acceptable.
     Any,
     /// The newest version that the repositories have.
     Latest,
     /// A version that meets this constraint.
-    Within(Constraint),
+    Within(VersionConstraint),
     /// The version in the package file at this URL.
     File(String),
 }
 
-impl Wanted {
+impl RequestedPackage {
     /// Reads the requested packages from `sources`, from `pkgs`, or else from `name` and `version`.
     ///
     /// Fails if both `pkgs` and `sources` are given, if a name or version is malformed, or if the
@@ -38,13 +38,13 @@ impl Wanted {
         let provider = provider(host)?;
 
         // Collect pairs of a name and a version, or of a name and a URL for `sources`.
-        let uses_sources = args.get("sources").is_some() && args.filled("pkgs").is_none();
+        let uses_sources = args.get("sources").is_some() && args.non_empty("pkgs").is_none();
         let pairs = if uses_sources {
             args.texts_by_name("sources")?
         } else if args.get("pkgs").is_some() {
-            args.list("pkgs").iter().map(pair).collect::<Result<_, _>>()?
+            args.list("pkgs").iter().map(parse_pkgs_item).collect::<Result<_, _>>()?
         } else {
-            let version = args.filled_text("version")?.unwrap_or_default();
+            let version = args.non_empty_text("version")?.unwrap_or_default();
             args.required_text("name")?
                 .split(',')
                 .map(|name| (name.trim().into(), version.clone()))
@@ -53,10 +53,10 @@ impl Wanted {
 
         let parse_package = |(name, version): (String, String)| {
             let version = match version.as_str() {
-                _ if uses_sources => Version::File(version),
-                "" => Version::Any,
-                "latest" => Version::Latest,
-                _ => Version::Within(Constraint::parse(
+                _ if uses_sources => VersionRequest::File(version),
+                "" => VersionRequest::Any,
+                "latest" => VersionRequest::Latest,
+                _ => VersionRequest::Within(VersionConstraint::parse(
                     &version,
                     args.optional_flag("ignore_epoch")?,
                 )?),
@@ -71,9 +71,9 @@ impl Wanted {
     }
 }
 
-impl fmt::Display for Wanted {
+impl fmt::Display for RequestedPackage {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Version::Within(Constraint { written, .. }) = &self.version else {
+        let VersionRequest::Within(VersionConstraint { written, .. }) = &self.version else {
             return out.write_str(&self.name);
         };
 
@@ -96,12 +96,12 @@ pub(super) fn package_name(name: &str) -> Result<String, ArgumentError> {
             "{name:?} is no name of a package: files belong into sources"
         )));
     }
-    word("a package", name, ".+-_:@()")
+    checked_word("a package", name, ".+-_:@()")
 }
 
 /// Parses an item of `pkgs`, which is a name or `name: version`. Returns the name and the version,
 /// which is empty if there is none.
-fn pair(item: &Value) -> Result<(String, String), ArgumentError> {
+fn parse_pkgs_item(item: &Value) -> Result<(String, String), ArgumentError> {
     let entry = item.as_object().filter(|map| map.len() == 1).and_then(|map| map.iter().next());
     match (item, entry) {
         (Value::String(name), _) | (_, Some((name, Value::Null))) => {

@@ -1,18 +1,18 @@
 //! The states `postgres_database.present` and `postgres_database.absent`.
 
-use super::psql::{Clause, Object, alterations, check_fixed, clauses, identifier, literal};
-use saltern_host::{Args, Found, Host, Looked};
+use super::psql::{Clause, PgObject, alterations, clauses, identifier, literal, require_unchanged};
+use saltern_host::{Args, CheckOutcome, CheckResult, Host};
 use serde_json::json;
 
 /// The query for a database's owner, tablespace, encoding and locale. [`Object::find`] appends the
 /// comparison with the name.
-const QUERY: &str = "SELECT pg_get_userbyid(datdba) AS owner, spcname AS tablespace, \
+const DATABASE_QUERY: &str = "SELECT pg_get_userbyid(datdba) AS owner, spcname AS tablespace, \
                      pg_encoding_to_char(encoding) AS encoding, datcollate AS lc_collate, \
                      datctype AS lc_ctype FROM pg_database JOIN pg_tablespace t ON t.oid = \
                      dattablespace WHERE datname";
 
 /// The state arguments that become clauses of `CREATE DATABASE`.
-const CREATION: [Clause; 6] = [
+const CREATE_CLAUSES: [Clause; 6] = [
     ("owner", "OWNER", identifier),
     ("tablespace", "TABLESPACE", identifier),
     ("template", "TEMPLATE", identifier),
@@ -23,7 +23,7 @@ const CREATION: [Clause; 6] = [
 
 /// The query for the kind and name of every object that users have created in a database. It leaves
 /// out objects that belong to an extension, and sequences that are owned by a table.
-const CONTENT: &str = "SELECT kind, name FROM ( SELECT 'SCHEMA' AS kind, quote_ident(nspname) AS name, oid, \
+const USER_OBJECTS_QUERY: &str = "SELECT kind, name FROM ( SELECT 'SCHEMA' AS kind, quote_ident(nspname) AS name, oid, \
      oid AS schema FROM pg_namespace UNION ALL SELECT 'TABLE', oid::regclass::text, oid, \
      relnamespace FROM pg_class WHERE relkind IN ('r', 'p', 'v', 'm', \
      'f') UNION ALL SELECT 'SEQUENCE', oid::regclass::text, oid, \
@@ -36,14 +36,16 @@ const CONTENT: &str = "SELECT kind, name FROM ( SELECT 'SCHEMA' AS kind, quote_i
 /// tablespace.
 ///
 /// Fails if the encoding or locale of an existing database differs, because neither can be altered.
-pub(super) fn present(host: &Host, args: &Args) -> Looked {
-    let database = Object::new(host, args, "Database")?;
-    let create = database.statement("CREATE", &clauses(args, &CREATION)?);
-    let Some(row) = database.find(host, QUERY)? else { return database.create(create) };
+pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
+    let database = PgObject::new(host, args, "Database")?;
+    let create = database.statement("CREATE", &clauses(args, &CREATE_CLAUSES)?);
+    let Some(row) = database.find(host, DATABASE_QUERY)? else { return database.create(create) };
 
     // The encoding and locale are fixed at creation. Ignore spelling, as in `UTF-8` and `utf8`.
     for argument in ["encoding", "lc_collate", "lc_ctype"] {
-        check_fixed(args, &row, argument, |name| name.to_lowercase().replace(['-', '_'], ""))?;
+        require_unchanged(args, &row, argument, |name| {
+            name.to_lowercase().replace(['-', '_'], "")
+        })?;
     }
 
     let (changes, sql) = alterations(
@@ -60,8 +62,8 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
         return database.alter(changes, sql);
     };
 
-    let Object { psql, name, .. } = database;
-    Found::to_be(
+    let PgObject { psql, name, .. } = database;
+    CheckOutcome::known_change(
         &format!("Database {name}"),
         "updated with its content",
         json!({&name: changes}),
@@ -69,9 +71,9 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
             // Alter the database itself last. If this run is interrupted, the next run still finds
             // the old owner and repeats the work.
             let alter_each_object = format!(
-                "SELECT format('ALTER %s %s OWNER TO %I', kind, name, {owner}) FROM ({CONTENT}) q"
+                "SELECT format('ALTER %s %s OWNER TO %I', kind, name, {owner}) FROM ({USER_OBJECTS_QUERY}) q"
             );
-            psql.database(&name).execute(
+            psql.with_database(&name).execute(
                 host,
                 &format!(
                     "SET search_path = pg_catalog; BEGIN; {alter_each_object} \\gexec\nCOMMIT;"
@@ -83,13 +85,13 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
 }
 
 /// Checks `postgres_database.absent`, and plans to terminate the database's sessions and drop it.
-pub(super) fn absent(host: &Host, args: &Args) -> Looked {
-    let database = Object::new(host, args, "Database")?;
+pub(super) fn absent(host: &Host, args: &Args) -> CheckResult {
+    let database = PgObject::new(host, args, "Database")?;
     let sql = format!(
         "SET search_path = pg_catalog; SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
          WHERE datname = {} AND pid <> pg_backend_pid(); {}",
         literal(&database.name),
         database.statement("DROP", "")
     );
-    database.remove(host, QUERY, sql)
+    database.remove(host, DATABASE_QUERY, sql)
 }

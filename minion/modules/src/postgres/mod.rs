@@ -11,7 +11,7 @@ mod tablespace;
 mod user;
 
 use crate::server_state;
-use saltern_host::{State, parameters};
+use saltern_host::{StateFunction, parameters};
 
 /// Builds a state's parameter list from its own parameters and the connection parameters that all
 /// `postgres_*` states share.
@@ -25,7 +25,7 @@ macro_rules! connected {
 }
 
 /// The table of all `postgres_*` states.
-pub const STATES: &[State] = &[
+pub const STATES: &[StateFunction] = &[
     server_state!(
         "postgres_database.absent",
         "There is no such database. Its sessions are ended.",

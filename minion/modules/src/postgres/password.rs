@@ -9,7 +9,7 @@ use saltern_host::{Args, ArgumentError, Host};
 use sha2::{Digest, Sha256};
 
 /// The prefix of a stored SCRAM hash.
-const SCRAM: &str = "SCRAM-SHA-256$";
+const SCRAM_PREFIX: &str = "SCRAM-SHA-256$";
 
 /// The number of PBKDF2 iterations for a new SCRAM hash. This is PostgreSQL's default.
 const ITERATIONS: u32 = 4096;
@@ -40,11 +40,11 @@ impl<'a> Password<'a> {
         let is_scram = args
             .choice("encrypted", &["scram-sha-256", "md5", "true"])?
             .map(|method| method == "scram-sha-256");
-        Ok(args.filled_line(argument)?.map(|given| Self { role, given, is_scram }))
+        Ok(args.non_empty_line(argument)?.map(|given| Self { role, given, is_scram }))
     }
 
     /// Returns whether the `stored` hash matches this password and uses an acceptable method.
-    pub(super) fn is_stored_as(&self, stored: &str) -> bool {
+    pub(super) fn matches_stored_hash(&self, stored: &str) -> bool {
         if self.is_hash() {
             return stored == self.given;
         }
@@ -77,7 +77,7 @@ impl<'a> Password<'a> {
     /// Returns whether the state gave an MD5 or SCRAM hash instead of clear text.
     fn is_hash(&self) -> bool {
         let digest = self.given.strip_prefix("md5").and_then(|digits| hex::decode(digits).ok());
-        self.given.starts_with(SCRAM) || digest.is_some_and(|digest| digest.len() == 16)
+        self.given.starts_with(SCRAM_PREFIX) || digest.is_some_and(|digest| digest.len() == 16)
     }
 
     fn md5(&self) -> String {
@@ -93,14 +93,15 @@ impl<'a> Password<'a> {
         let key = |name: &str| mac.clone().chain_update(name).finalize().into_bytes();
         let [stored, server] = [Sha256::digest(key("Client Key")), key("Server Key")]
             .map(|key| BASE64_STANDARD.encode(key));
-        format!("{SCRAM}{iterations}:{}${stored}:{server}", BASE64_STANDARD.encode(salt))
+        format!("{SCRAM_PREFIX}{iterations}:{}${stored}:{server}", BASE64_STANDARD.encode(salt))
     }
 }
 
 /// Extracts the iteration count and the salt from a stored SCRAM hash. Returns `None` if `stored`
 /// is not such a hash, or if its count exceeds [`ITERATIONS_MAX`].
 fn scram_parameters(stored: &str) -> Option<(u32, Vec<u8>)> {
-    let (iterations, salt) = stored.strip_prefix(SCRAM)?.split('$').next()?.split_once(':')?;
+    let (iterations, salt) =
+        stored.strip_prefix(SCRAM_PREFIX)?.split('$').next()?.split_once(':')?;
     iterations
         .parse()
         .ok()

@@ -6,20 +6,20 @@
 //! server only warns when it does not carry out a grant.
 
 use super::psql::{Psql, identifier, literal, required};
-use saltern_host::words::word;
-use saltern_host::{Args, ArgumentError, Found, FunctionError, Host, Looked, python};
+use saltern_host::words::checked_word;
+use saltern_host::{Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, python};
 use serde_json::json;
 
 /// The valid values of the `object_type` argument.
-const TYPES: [&str; 8] =
+const OBJECT_TYPES: [&str; 8] =
     ["table", "sequence", "function", "schema", "database", "tablespace", "language", "group"];
 
-pub(super) fn present(host: &Host, args: &Args) -> Looked {
-    Privileges::read(host, args, true)?.look(host)
+pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
+    Privileges::read(host, args, true)?.check(host)
 }
 
-pub(super) fn absent(host: &Host, args: &Args) -> Looked {
-    Privileges::read(host, args, false)?.look(host)
+pub(super) fn absent(host: &Host, args: &Args) -> CheckResult {
+    Privileges::read(host, args, false)?.check(host)
 }
 
 /// The parsed arguments of a `postgres_privileges` state.
@@ -41,12 +41,13 @@ impl Privileges {
     /// Parses and validates the state's arguments.
     fn read(host: &Host, args: &Args, present: bool) -> Result<Self, FunctionError> {
         let kind = args
-            .choice("object_type", &TYPES)?
+            .choice("object_type", &OBJECT_TYPES)?
             .ok_or_else(|| ArgumentError("object_type is missing".into()))?;
 
         let names = args.items("privileges")?.into_iter().map(|name| name.to_uppercase());
-        let names = names
-            .map(|name| word("a privilege", if name == "TEMP" { "TEMPORARY" } else { &name }, ""));
+        let names = names.map(|name| {
+            checked_word("a privilege", if name == "TEMP" { "TEMPORARY" } else { &name }, "")
+        });
         let names = names.collect::<Result<Vec<_>, _>>()?;
         if names.is_empty() != (kind == "group") {
             return Err(ArgumentError(
@@ -60,7 +61,7 @@ impl Privileges {
             role: required(args, "name")?,
             kind,
             object: required(args, "object_name")?,
-            schema: args.filled_line("prepend")?.unwrap_or("public".into()),
+            schema: args.non_empty_line("prepend")?.unwrap_or("public".into()),
             names,
             grant_option: args.flag("grant_option", false)?,
             present,
@@ -69,44 +70,49 @@ impl Privileges {
 
     /// Compares the role's privileges with the desired ones, and plans the grants or revocations
     /// that are needed.
-    fn look(self, host: &Host) -> Looked {
+    fn check(self, host: &Host) -> CheckResult {
         let privileges =
             if self.names.is_empty() { "Membership".into() } else { self.names.join(", ") };
         let subject = format!("{privileges} of {} on the {} {}", self.role, self.kind, self.object);
         let (verb, state) =
             if self.present { ("granted", "Present") } else { ("revoked", "Absent") };
 
-        let sql = self.statements(host)?;
+        let sql = self.pending_statements(host)?;
         if sql.is_empty() {
-            return Found::as_wanted(format!(
+            return CheckOutcome::in_sync(format!(
                 "{subject} is {} granted",
                 if self.present { "already" } else { "not" }
             ));
         }
 
-        Found::to_be(&subject.clone(), verb, json!({&self.role: state}), move |host| {
-            self.psql.execute(host, &format!("BEGIN; {sql} COMMIT;"))?;
+        CheckOutcome::known_change(
+            &subject.clone(),
+            verb,
+            json!({&self.role: state}),
+            move |host| {
+                self.psql.execute(host, &format!("BEGIN; {sql} COMMIT;"))?;
 
-            // The server only warns about a grant that it ignores, so verify the result.
-            if self.statements(host)?.is_empty() {
-                return Ok(());
-            }
-            Err(FunctionError::Failed(format!(
-                "{subject} was not {verb}: connect as the role that grants it, with db_user"
-            )))
-        })
+                // The server only warns about a grant that it ignores, so verify the result.
+                if self.pending_statements(host)?.is_empty() {
+                    return Ok(());
+                }
+                Err(FunctionError::Failed(format!(
+                    "{subject} was not {verb}: connect as the role that grants it, with db_user"
+                )))
+            },
+        )
     }
 
     /// Returns the `GRANT` or `REVOKE` statements that are still needed, one per object. The string
     /// is empty if nothing has to change.
     ///
     /// Fails if privileges are to be granted on an object that does not exist.
-    fn statements(&self, host: &Host) -> Result<String, FunctionError> {
+    fn pending_statements(&self, host: &Host) -> Result<String, FunctionError> {
         let is_group = self.kind == "group";
         let rows = self
             .psql
             .rows(host, &if is_group { self.membership_query() } else { self.acl_query() })?;
-        if rows.is_empty() && self.present && !self.means_all() {
+        if rows.is_empty() && self.present && !self.selects_all_objects() {
             return Err(FunctionError::Failed(format!(
                 "No {} {} is in the catalog of maintenance_db",
                 self.kind, self.object
@@ -153,7 +159,7 @@ impl Privileges {
     /// Builds a query with one row per object. The column `name` is the object's quoted name, and
     /// `has` is whether the role holds the privileges on it.
     fn acl_query(&self) -> String {
-        let (type_code, objects) = self.objects();
+        let (type_code, objects) = self.objects_query();
         let default = format!("acldefault('{type_code}', owner)");
         let held = format!(
             "ARRAY(SELECT privilege_type FROM aclexplode(coalesce(acl, \
@@ -174,10 +180,10 @@ impl Privileges {
 
     /// Returns the one-letter code that PostgreSQL's `acldefault` uses for the object type, and a
     /// query for the name, access control list and owner of each object that the state selects.
-    fn objects(&self) -> (char, String) {
+    fn objects_query(&self) -> (char, String) {
         let name = literal(&self.object);
         let schema = literal(&identifier(&self.schema));
-        let all = self.means_all();
+        let all = self.selects_all_objects();
 
         let named_in_catalog = |table, prefix, owner| {
             format!(
@@ -224,7 +230,7 @@ impl Privileges {
 
     /// Returns whether the object name is `ALL`, which selects every table, sequence or function of
     /// the schema.
-    fn means_all(&self) -> bool {
+    fn selects_all_objects(&self) -> bool {
         self.object.eq_ignore_ascii_case("all")
             && matches!(self.kind, "table" | "sequence" | "function")
     }

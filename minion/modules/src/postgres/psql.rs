@@ -6,7 +6,7 @@
 
 use saltern_host::host::cannot;
 use saltern_host::{
-    Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, Program, python,
+    Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program, python,
 };
 use serde_json::{Value, json};
 
@@ -47,7 +47,7 @@ impl Psql {
         // State arguments override configuration options. A host that is a path is a local socket.
         let mut is_local = true;
         for (argument, name, variable) in CONNECTION {
-            let Some(value) = args.filled_line(argument)?.or(setting(name)?) else { continue };
+            let Some(value) = args.non_empty_line(argument)?.or(setting(name)?) else { continue };
             is_local &= argument != "db_host" || value.starts_with('/');
             program = program.env(variable, value);
         }
@@ -58,11 +58,11 @@ impl Psql {
 
         // A local connection runs as the `postgres` account unless the state names a user.
         let default_user = is_local.then(|| "postgres".into());
-        Ok(Self(program.timeout(timeout).runas(args.filled_line("user")?.or(default_user))))
+        Ok(Self(program.timeout(timeout).runas(args.non_empty_line("user")?.or(default_user))))
     }
 
     /// Returns a copy of this command that connects to the database `name` on the same server.
-    pub(super) fn database(&self, name: &str) -> Self {
+    pub(super) fn with_database(&self, name: &str) -> Self {
         Self(self.0.clone().env("PGDATABASE", name))
     }
 
@@ -91,15 +91,15 @@ impl Psql {
 }
 
 /// The named PostgreSQL object that a state manages, such as a database, role or schema.
-pub(super) struct Object {
+pub(super) struct PgObject {
     pub(super) psql: Psql,
     pub(super) name: String,
-    /// The object's kind as it is written in messages, such as `Database`. Its upper-case form is
+    /// The object's kind as it is written in messages, such as `DatabaseLabel`. Its upper-case form is
     /// the SQL keyword.
     kind: &'static str,
 }
 
-impl Object {
+impl PgObject {
     /// Reads the object's name and the connection parameters from the state's arguments.
     pub(super) fn new(host: &Host, args: &Args, kind: &'static str) -> Result<Self, FunctionError> {
         Ok(Self { name: required(args, "name")?, psql: Psql::new(host, args)?, kind })
@@ -119,24 +119,27 @@ impl Object {
     }
 
     /// Returns a check result that plans to create the object by running `sql`.
-    pub(super) fn create(self, sql: String) -> Looked {
+    pub(super) fn create(self, sql: String) -> CheckResult {
         self.change("created", json!("Present"), sql)
     }
 
     /// Returns a check result that plans to update the object by running `sql`. If `sql` is empty,
     /// the result reports that the object is already in sync.
-    pub(super) fn alter(self, changes: Value, sql: String) -> Looked {
+    pub(super) fn alter(self, changes: Value, sql: String) -> CheckResult {
         if sql.is_empty() {
-            return Found::as_wanted(format!("{} {} is already present", self.kind, self.name));
+            return CheckOutcome::in_sync(format!(
+                "{} {} is already present",
+                self.kind, self.name
+            ));
         }
         self.change("updated", changes, sql)
     }
 
     /// Returns a check result that plans to remove the object by running `sql`. If the lookup
     /// `query` finds no such object, the result reports that nothing has to change.
-    pub(super) fn remove(self, host: &Host, query: &str, sql: String) -> Looked {
+    pub(super) fn remove(self, host: &Host, query: &str, sql: String) -> CheckResult {
         if self.find(host, query)?.is_none() {
-            return Found::as_wanted(format!(
+            return CheckOutcome::in_sync(format!(
                 "{} {} is not present, so it cannot be removed",
                 self.kind, self.name
             ));
@@ -146,11 +149,14 @@ impl Object {
 
     /// Returns a check result that plans to run `sql`. `verb` is the past participle for the
     /// state's comment, such as "created".
-    fn change(self, verb: &str, changes: Value, sql: String) -> Looked {
+    fn change(self, verb: &str, changes: Value, sql: String) -> CheckResult {
         let Self { psql, name, kind } = self;
-        Found::to_be(&format!("{kind} {name}"), verb, json!({name: changes}), move |host| {
-            psql.execute(host, &sql)
-        })
+        CheckOutcome::known_change(
+            &format!("{kind} {name}"),
+            verb,
+            json!({name: changes}),
+            move |host| psql.execute(host, &sql),
+        )
     }
 }
 
@@ -163,7 +169,7 @@ pub(super) type Clause = (&'static str, &'static str, fn(&str) -> String);
 pub(super) fn clauses(args: &Args, table: &[Clause]) -> Result<String, ArgumentError> {
     let clause = |(argument, keywords, quote): &Clause| {
         Ok(args
-            .filled_line(argument)?
+            .non_empty_line(argument)?
             .map(|value| format!(" {keywords} {}", quote(&value)))
             .unwrap_or_default())
     };
@@ -175,7 +181,7 @@ pub(super) fn clauses(args: &Args, table: &[Clause]) -> Result<String, ArgumentE
 ///
 /// Returns the state's `changes` mapping and the `ALTER` statements for the arguments that differ.
 pub(super) fn alterations(
-    object: &Object,
+    object: &PgObject,
     args: &Args,
     row: &Value,
     table: &[Clause],
@@ -183,7 +189,8 @@ pub(super) fn alterations(
     let mut changes = json!({});
     let mut sql = String::new();
     for (argument, keywords, quote) in table {
-        if let Some(value) = args.filled_line(argument)?.filter(|value| row[argument] != *value) {
+        if let Some(value) = args.non_empty_line(argument)?.filter(|value| row[argument] != *value)
+        {
             sql += &object.statement("ALTER", &format!("{keywords} {}", quote(&value)));
             changes[argument] = json!({"old": row[argument], "new": value});
         }
@@ -195,14 +202,14 @@ pub(super) fn alterations(
 ///
 /// Fails if the state gives `argument` and its value differs from the column of the same name in
 /// `row`. Both values are passed through `normalize` before they are compared.
-pub(super) fn check_fixed(
+pub(super) fn require_unchanged(
     args: &Args,
     row: &Value,
     argument: &str,
     normalize: fn(&str) -> String,
 ) -> Result<(), ArgumentError> {
     let current = python::text(&row[argument]);
-    match args.filled_line(argument)?.filter(|wanted| normalize(wanted) != normalize(&current)) {
+    match args.non_empty_line(argument)?.filter(|wanted| normalize(wanted) != normalize(&current)) {
         Some(wanted) => Err(ArgumentError(format!(
             "{argument} is {current}, and becomes {wanted} only by a dump and a restore"
         ))),
@@ -212,7 +219,7 @@ pub(super) fn check_fixed(
 
 /// Returns the value of a required state argument. Fails if it is missing or is not a single line.
 pub(super) fn required(args: &Args, argument: &str) -> Result<String, ArgumentError> {
-    saltern_host::words::line(argument, &args.required_text(argument)?)
+    saltern_host::words::checked_line(argument, &args.required_text(argument)?)
 }
 
 /// Quotes `name` as an SQL identifier.

@@ -1,13 +1,13 @@
 //! The states `postgres_tablespace.present` and `postgres_tablespace.absent`.
 
-use super::psql::{Object, alterations, check_fixed, clauses, identifier, literal};
-use saltern_host::words::word;
-use saltern_host::{Args, Host, Looked};
+use super::psql::{PgObject, alterations, clauses, identifier, literal, require_unchanged};
+use saltern_host::words::checked_word;
+use saltern_host::{Args, CheckResult, Host};
 use serde_json::json;
 
 /// The query for a tablespace's owner, directory and options. [`Object::find`] appends the
 /// comparison with the name.
-const TABLESPACE: &str = "SELECT pg_get_userbyid(spcowner) AS owner, \
+const TABLESPACE_QUERY: &str = "SELECT pg_get_userbyid(spcowner) AS owner, \
                           pg_tablespace_location(oid) AS directory, \
                           spcoptions FROM pg_tablespace WHERE spcname";
 
@@ -15,19 +15,23 @@ const TABLESPACE: &str = "SELECT pg_get_userbyid(spcowner) AS owner, \
 /// and options.
 ///
 /// Fails if an existing tablespace is in another directory.
-pub(super) fn present(host: &Host, args: &Args) -> Looked {
-    let tablespace = Object::new(host, args, "Tablespace")?;
+pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
+    let tablespace = PgObject::new(host, args, "Tablespace")?;
     let create = tablespace.statement(
         "CREATE",
         &clauses(args, &[("owner", "OWNER", identifier), ("directory", "LOCATION", literal)])?,
     );
-    let row = tablespace.find(host, TABLESPACE)?;
+    let row = tablespace.find(host, TABLESPACE_QUERY)?;
 
     // Collect the options that do not have the desired value yet.
     let stored = row.as_ref().and_then(|row| row["spcoptions"].as_array());
     let mut options = Vec::new();
     for (name, value) in args.texts_by_name("options")? {
-        let option = format!("{}={}", word("an option", &name, "_")?, word(&name, &value, ".")?);
+        let option = format!(
+            "{}={}",
+            checked_word("an option", &name, "_")?,
+            checked_word(&name, &value, ".")?
+        );
         if stored.is_none_or(|stored| !stored.contains(&json!(option))) {
             options.push(option);
         }
@@ -39,7 +43,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
         .collect();
     let Some(row) = row else { return tablespace.create(create + &set_options) };
 
-    check_fixed(args, &row, "directory", |path| path.trim_end_matches('/').into())?;
+    require_unchanged(args, &row, "directory", |path| path.trim_end_matches('/').into())?;
     let (mut changes, sql) =
         alterations(&tablespace, args, &row, &[("owner", "OWNER TO", identifier)])?;
     if !options.is_empty() {
@@ -50,8 +54,8 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
 }
 
 /// Checks `postgres_tablespace.absent`, and plans to drop the tablespace if it exists.
-pub(super) fn absent(host: &Host, args: &Args) -> Looked {
-    let tablespace = Object::new(host, args, "Tablespace")?;
+pub(super) fn absent(host: &Host, args: &Args) -> CheckResult {
+    let tablespace = PgObject::new(host, args, "Tablespace")?;
     let sql = tablespace.statement("DROP", "");
-    tablespace.remove(host, TABLESPACE, sql)
+    tablespace.remove(host, TABLESPACE_QUERY, sql)
 }

@@ -4,9 +4,9 @@
 //! mention keep their values.
 
 use super::password::Password;
-use super::psql::{Object, identifier, literal};
-use saltern_host::words::line;
-use saltern_host::{Args, FunctionError, Host, Looked};
+use super::psql::{PgObject, identifier, literal};
+use saltern_host::words::checked_line;
+use saltern_host::{Args, CheckResult, FunctionError, Host};
 use serde_json::json;
 
 /// The boolean attributes of a role. Each row has the state argument, the column in `pg_roles`, and
@@ -22,9 +22,9 @@ const ATTRIBUTES: [(&str, &str, &str); 6] = [
 
 /// Checks `postgres_user.present`, and plans to create the role or to update its attributes,
 /// password and groups.
-pub(super) fn present(host: &Host, args: &Args) -> Looked {
-    let role = Object::new(host, args, "User")?;
-    let valid_until = args.filled_line("valid_until")?;
+pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
+    let role = PgObject::new(host, args, "User")?;
+    let valid_until = args.non_empty_line("valid_until")?;
     let expiry = literal(valid_until.as_deref().unwrap_or("infinity"));
     let query = format!(
         "SELECT *, coalesce(rolvaliduntil, 'infinity') = {expiry}::timestamptz AS has_expiry, \
@@ -50,7 +50,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
         options += &format!(" VALID UNTIL {expiry}");
         changes["valid_until"] = valid_until.into();
     }
-    if let Some(hash) = new_password(host, args, &role, row.is_null())? {
+    if let Some(hash) = password_hash_to_store(host, args, &role, row.is_null())? {
         options += &format!(" PASSWORD {}", literal(&hash));
         changes["password"] = true.into();
     }
@@ -65,7 +65,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     for group in &groups {
         sql += &format!(
             "GRANT {} TO {};\n",
-            identifier(&line("groups", group)?),
+            identifier(&checked_line("groups", group)?),
             identifier(&role.name)
         );
         changes["groups"] = json!(groups);
@@ -83,10 +83,10 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
 
 /// Returns the password hash to store for the role, or `None` if the password does not have to
 /// change. `default_password` applies only to a new role.
-fn new_password(
+fn password_hash_to_store(
     host: &Host,
     args: &Args,
-    role: &Object,
+    role: &PgObject,
     is_new: bool,
 ) -> Result<Option<String>, FunctionError> {
     let default = Password::read(args, "default_password", &role.name)?.filter(|_| is_new);
@@ -99,7 +99,7 @@ fn new_password(
     if !is_new && !args.flag("refresh_password", false)? {
         let row =
             role.find(host, "SELECT rolpassword FROM pg_authid WHERE rolname")?.unwrap_or_default();
-        if row["rolpassword"].as_str().is_some_and(|stored| password.is_stored_as(stored)) {
+        if row["rolpassword"].as_str().is_some_and(|stored| password.matches_stored_hash(stored)) {
             return Ok(None);
         }
     }
@@ -107,8 +107,8 @@ fn new_password(
 }
 
 /// Checks `postgres_user.absent`, and plans to drop the role if it exists.
-pub(super) fn absent(host: &Host, args: &Args) -> Looked {
-    let role = Object::new(host, args, "User")?;
+pub(super) fn absent(host: &Host, args: &Args) -> CheckResult {
+    let role = PgObject::new(host, args, "User")?;
     let sql = role.statement("DROP", "");
     role.remove(host, "SELECT rolname FROM pg_roles WHERE rolname", sql)
 }

@@ -25,7 +25,7 @@ struct Status {
     running: bool,
     /// Whether the service is starting or stopping, for example between two crashes. Such a service
     /// counts as neither running nor dead.
-    changing: bool,
+    in_transition: bool,
     /// Whether the service starts at boot. `None` if it cannot be enabled or disabled, like a
     /// static systemd unit.
     enabled: Option<bool>,

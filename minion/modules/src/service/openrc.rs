@@ -1,13 +1,13 @@
 //! Manages OpenRC services through `rc-service` and `rc-update`.
 
 use super::{Action, Provider, Selection, Status};
-use crate::words::word;
+use crate::words::checked_word;
 use crate::{Args, FunctionError, Host, HostMut};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The exit codes of `rc-service NAME status` for a service that is stopping, starting, inactive or
 /// crashed.
-const UNSETTLED: [i32; 4] = [4, 8, 16, 32];
+const TRANSITION_EXIT_CODES: [i32; 4] = [4, 8, 16, 32];
 
 pub(super) struct OpenRc;
 
@@ -17,7 +17,7 @@ impl Provider for OpenRc {
             return Ok(Status { enabled: Some(false), ..Status::default() });
         };
 
-        let probe = match args.filled_line("sig")? {
+        let probe = match args.non_empty_line("sig")? {
             Some(signature) => host.tool("pgrep -f --").arg(signature),
             None => host.tool("rc-service").args([name, "status"]),
         };
@@ -28,7 +28,7 @@ impl Provider for OpenRc {
         Ok(Status {
             available: true,
             running: code == 0,
-            changing: UNSETTLED.contains(&code),
+            in_transition: TRANSITION_EXIT_CODES.contains(&code),
             enabled: Some(enabled),
         })
     }
@@ -64,12 +64,12 @@ impl Provider for OpenRc {
         let requested_levels = args.items("runlevels")?;
         let requested_levels: Vec<String> = requested_levels
             .iter()
-            .map(|level| word("a runlevel", level, "-_"))
+            .map(|level| checked_word("a runlevel", level, "-_"))
             .collect::<Result<_, _>>()?;
 
         let program = match action {
             // OpenRC refuses to start a crashed service, so such a service is restarted instead.
-            Action::Start if !self.status(host, name, args)?.changing => service("start"),
+            Action::Start if !self.status(host, name, args)?.in_transition => service("start"),
             Action::Start | Action::Restart => service("restart"),
             Action::Stop => service("stop"),
             Action::Reload | Action::ForceReload => service("reload"),

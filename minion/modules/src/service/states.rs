@@ -4,41 +4,44 @@
 //! earlier state that would install the service has not run.
 
 use super::{Action, name, perform, status, systemd};
-use crate::{Args, Found, FunctionError, Host, HostMut, Looked, State, StateResult, parameters};
+use crate::{
+    Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, StateFunction, StateResult,
+    parameters,
+};
 use serde_json::json;
 
-pub(crate) const STATES: &[State] = &[
-    State {
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction {
         name: "service.dead",
         doc: "A service does not run; with enable, it does or does not start at boot.",
         parameters: parameters!(
             "name, enable=None, sig=None, init_delay=None, no_block=False, **kwargs"
         ),
-        look: |host, args| running(host, args, false),
-        watch: Some(|host, args| running(host, args, false)),
+        check: |host, args| check_running(host, args, false),
+        watch: Some(|host, args| check_running(host, args, false)),
     },
-    State {
+    StateFunction {
         name: "service.disabled",
         doc: "A service does not start at boot.",
         parameters: parameters!("name, **kwargs"),
-        look: |host, args| enabled(host, args, false),
-        watch: Some(|host, args| enabled(host, args, false)),
+        check: |host, args| check_enabled(host, args, false),
+        watch: Some(|host, args| check_enabled(host, args, false)),
     },
-    State {
+    StateFunction {
         name: "service.enabled",
         doc: "A service starts at boot.",
         parameters: parameters!("name, **kwargs"),
-        look: |host, args| enabled(host, args, true),
-        watch: Some(|host, args| enabled(host, args, true)),
+        check: |host, args| check_enabled(host, args, true),
+        watch: Some(|host, args| check_enabled(host, args, true)),
     },
-    State {
+    StateFunction {
         name: "service.masked",
         doc: "A systemd unit cannot be started.",
         parameters: parameters!("name, runtime=False"),
-        look: |host, args| masked(host, args, true),
-        watch: Some(|host, args| masked(host, args, true)),
+        check: |host, args| check_masked(host, args, true),
+        watch: Some(|host, args| check_masked(host, args, true)),
     },
-    State {
+    StateFunction {
         name: "service.running",
         doc: "A service runs; with enable, it does or does not start at boot. \
               A watched change restarts or reloads it.",
@@ -46,23 +49,23 @@ pub(crate) const STATES: &[State] = &[
             "name, enable=None, sig=None, init_delay=None, reload=False, force=False, \
              full_restart=False, no_block=False, unmask=False, unmask_runtime=False, **kwargs"
         ),
-        look: |host, args| running(host, args, true),
-        watch: Some(restarted),
+        check: |host, args| check_running(host, args, true),
+        watch: Some(restart_on_watch),
     },
-    State {
+    StateFunction {
         name: "service.unmasked",
         doc: "A systemd unit is not masked.",
         parameters: parameters!("name, runtime=False"),
-        look: |host, args| masked(host, args, false),
-        watch: Some(|host, args| masked(host, args, false)),
+        check: |host, args| check_masked(host, args, false),
+        watch: Some(|host, args| check_masked(host, args, false)),
     },
 ];
 
 /// Checks `service.running` (if `should_run` is true) or `service.dead`, and plans to unmask, start
 /// or stop, and enable or disable the service as needed.
-fn running(host: &Host, args: &Args, should_run: bool) -> Looked {
+fn check_running(host: &Host, args: &Args, should_run: bool) -> CheckResult {
     // Reject invalid arguments during the check, before anything changes.
-    args.refuse("enabled", "the parameter is called enable")?;
+    args.reject_keyword("enabled", "the parameter is called enable")?;
     args.seconds("init_delay")?;
     let name = name(args)?;
     let enable = args.optional_flag("enable")?;
@@ -74,8 +77,8 @@ fn running(host: &Host, args: &Args, should_run: bool) -> Looked {
 
     // Work out what has to change. `new_enabled` is set only if the boot setting differs.
     let new_enabled = enable.filter(|enable| current.enabled == Some(!enable));
-    let masks = systemd::masks_to_lift(host, &name, args)?;
-    let must_start_or_stop = current.running != should_run || current.changing;
+    let masks = systemd::masks_to_remove(host, &name, args)?;
+    let must_start_or_stop = current.running != should_run || current.in_transition;
     let (state, action) =
         if should_run { ("running", Action::Start) } else { ("dead", Action::Stop) };
 
@@ -84,9 +87,9 @@ fn running(host: &Host, args: &Args, should_run: bool) -> Looked {
         (true, _) => {
             format!("Service {name} is set to {}", if should_run { "start" } else { "be killed" })
         }
-        (false, Some(enable)) => format!("Service {name} set to be {}", boot(enable).1),
+        (false, Some(enable)) => format!("Service {name} set to be {}", boot_action(enable).1),
         (false, None) if masks.is_empty() => {
-            return Found::as_wanted(format!("The service {name} is already {state}"));
+            return CheckOutcome::in_sync(format!("The service {name} is already {state}"));
         }
         (false, None) => format!("Service {name} would be unmasked"),
     };
@@ -94,10 +97,12 @@ fn running(host: &Host, args: &Args, should_run: bool) -> Looked {
     // Choose the comment for a real run.
     let state = if must_start_or_stop { state } else { "in the desired state" };
     let applied_comment = match (new_enabled, enable) {
-        (Some(enable), _) => format!("Service {name} has been {}, and is {state}", boot(enable).1),
+        (Some(enable), _) => {
+            format!("Service {name} has been {}, and is {state}", boot_action(enable).1)
+        }
         _ if !must_start_or_stop => format!("Service {name} was unmasked"),
         (None, Some(enable)) => {
-            format!("Service {name} is already {}, and is {state}", boot(enable).1)
+            format!("Service {name} is already {}, and is {state}", boot_action(enable).1)
         }
         (None, None) if should_run => format!("Started service {name}"),
         (None, None) => format!("Service {name} was killed"),
@@ -105,7 +110,7 @@ fn running(host: &Host, args: &Args, should_run: bool) -> Looked {
 
     let changes = json!({&name: should_run || new_enabled.is_some()});
     let args = args.clone();
-    Found::differs(StateResult::new(predicted_comment, changes.clone()), move |host| {
+    CheckOutcome::needs_change(StateResult::new(predicted_comment, changes.clone()), move |host| {
         for runtime in masks {
             systemd::set_masked(host, &name, false, runtime)?;
         }
@@ -113,7 +118,7 @@ fn running(host: &Host, args: &Args, should_run: bool) -> Looked {
             perform_and_wait(host, &args, action)?;
         }
         if let Some(enable) = new_enabled {
-            perform(host, &args, boot(enable).0)?;
+            perform(host, &args, boot_action(enable).0)?;
         }
 
         // Verify that the service really started or stopped, unless the state does not wait.
@@ -133,7 +138,7 @@ fn running(host: &Host, args: &Args, should_run: bool) -> Looked {
 
 /// Plans the reaction of `service.running` to a watched change. A running service is restarted or
 /// reloaded, and a stopped service is started.
-fn restarted(host: &Host, args: &Args) -> Looked {
+fn restart_on_watch(host: &Host, args: &Args) -> CheckResult {
     let is_running = status(host, args)?.running;
     let reload = args.flag("reload", false)?;
     let force = args.flag("force", false)?;
@@ -146,7 +151,7 @@ fn restarted(host: &Host, args: &Args) -> Looked {
 
     let changes = json!({name(args)?: true});
     let args = args.clone();
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("Service is set to be {done}"), changes.clone()),
         move |host| {
             perform_and_wait(host, &args, action)?;
@@ -157,24 +162,24 @@ fn restarted(host: &Host, args: &Args) -> Looked {
 
 /// Checks `service.enabled` (if `enable` is true) or `service.disabled`, and plans to change
 /// whether the service starts at boot.
-fn enabled(host: &Host, args: &Args, enable: bool) -> Looked {
+fn check_enabled(host: &Host, args: &Args, enable: bool) -> CheckResult {
     let name = name(args)?;
     let current = status(host, args)?;
-    let (action, state) = boot(enable);
+    let (action, state) = boot_action(enable);
     if !current.available {
         return unavailable(host, &name, enable.then_some(state));
     }
 
     // A service without a boot setting, such as a static unit, satisfies both states.
     if current.enabled != Some(!enable) {
-        return Found::as_wanted(format!(
+        return CheckOutcome::in_sync(format!(
             "Service {name} is already {state}, and is in the desired state"
         ));
     }
 
     let changes = json!({&name: true});
     let args = args.clone();
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("Service {name} set to be {state}"), changes.clone()),
         move |host| {
             perform(host, &args, action)?;
@@ -188,17 +193,17 @@ fn enabled(host: &Host, args: &Args, enable: bool) -> Looked {
 
 /// Checks `service.masked` (if `mask` is true) or `service.unmasked`, and plans to change the
 /// unit's mask.
-fn masked(host: &Host, args: &Args, mask: bool) -> Looked {
+fn check_masked(host: &Host, args: &Args, mask: bool) -> CheckResult {
     let name = name(args)?;
     let runtime = args.flag("runtime", false)?;
     let prefix = if runtime { "runtime " } else { "" };
     let state = format!("{prefix}{}", if mask { "masked" } else { "unmasked" });
     if systemd::is_masked(host, &name, runtime) == mask {
-        return Found::as_wanted(format!("Service {name} is already {state}"));
+        return CheckOutcome::in_sync(format!("Service {name} is already {state}"));
     }
 
     let changes = json!({format!("{prefix}masked"): {"old": !mask, "new": mask}});
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("Service {name} would be {state}"), changes.clone()),
         move |host| {
             systemd::set_masked(host, &name, mask, runtime)?;
@@ -212,7 +217,7 @@ fn masked(host: &Host, args: &Args, mask: bool) -> Looked {
 /// `goal` is `None` if the state wants the service dead or disabled, which a missing service
 /// already is. Otherwise `goal` is "started" or "enabled". Then a dry run predicts that change, and
 /// applying the state fails.
-fn unavailable(host: &Host, name: &str, goal: Option<&str>) -> Looked {
+fn unavailable(host: &Host, name: &str, goal: Option<&str>) -> CheckResult {
     let is_script = host.has_systemd()
         && host.is_file(format!("/etc/init.d/{}", name.trim_end_matches(".service")));
     let remedy = if is_script {
@@ -222,18 +227,18 @@ fn unavailable(host: &Host, name: &str, goal: Option<&str>) -> Looked {
     };
     let message = format!("The named service {name} is not available{remedy}");
 
-    let Some(goal) = goal else { return Found::as_wanted(message) };
+    let Some(goal) = goal else { return CheckOutcome::in_sync(message) };
     let predicted_comment = format!(
         "Service {name} not present; if created in this state run, it would have been {goal}"
     );
-    Found::differs(StateResult::new(predicted_comment, json!({name: true})), |_| {
+    CheckOutcome::needs_change(StateResult::new(predicted_comment, json!({name: true})), |_| {
         Err(FunctionError::Failed(message))
     })
 }
 
 /// Returns the action that enables or disables a service at boot, and the word for its result in
 /// comments.
-fn boot(enable: bool) -> (Action, &'static str) {
+fn boot_action(enable: bool) -> (Action, &'static str) {
     if enable { (Action::Enable, "enabled") } else { (Action::Disable, "disabled") }
 }
 

@@ -31,13 +31,13 @@ impl Provider for Systemd {
 
         // Ask `is-enabled`, which reads the unit files. The properties in systemd's memory may be
         // older.
-        let on_disk = host.query(&host.tool("systemctl is-enabled").arg(unit(name)))?.stdout;
+        let on_disk = host.query(&host.tool("systemctl is-enabled").arg(unit_name(name)))?.stdout;
         let file_state = if on_disk == "alias" { property("UnitFileState") } else { &on_disk };
 
         // `is-enabled` also reports on SysV init scripts. As in Salt, a script counts as available
         // only after systemd has generated a unit for it.
         let has_unit_file = if is_script {
-            host.is_file(format!("/etc/systemd/system/{}", unit(name)))
+            host.is_file(format!("/etc/systemd/system/{}", unit_name(name)))
         } else {
             !matches!(file_state, "" | "not-found")
         };
@@ -45,7 +45,7 @@ impl Provider for Systemd {
         Ok(Status {
             available: is_loaded || has_unit_file,
             running: matches!(property("ActiveState"), "active" | "reloading"),
-            changing: matches!(property("ActiveState"), "activating" | "deactivating"),
+            in_transition: matches!(property("ActiveState"), "activating" | "deactivating"),
             enabled: match file_state {
                 "enabled" => Some(true),
                 "static" | "indirect" | "generated" | "transient" => None,
@@ -74,7 +74,7 @@ impl Provider for Systemd {
         action: Action,
         args: &Args,
     ) -> Result<(), FunctionError> {
-        for runtime in masks_to_lift(host, name, args)? {
+        for runtime in masks_to_remove(host, name, args)? {
             set_masked(host, name, false, runtime)?;
         }
 
@@ -98,7 +98,7 @@ impl Provider for Systemd {
             });
 
         // Use the unit's real name, because a unit cannot be enabled by its alias.
-        host.run(&systemctl.arg(properties.get("Id").cloned().unwrap_or_else(|| unit(name))))?
+        host.run(&systemctl.arg(properties.get("Id").cloned().unwrap_or_else(|| unit_name(name))))?
             .checked()
             .map(drop)
     }
@@ -112,13 +112,13 @@ pub(super) fn show(
     properties: Option<&str>,
 ) -> Result<BTreeMap<String, String>, FunctionError> {
     // A template unit exists only as a file, and `systemctl` refuses to show it.
-    if unit(name).contains("@.") {
+    if unit_name(name).contains("@.") {
         return Ok(BTreeMap::new());
     }
 
     let show =
         host.tool("systemctl show").args(properties.map(|names| format!("--property={names}")));
-    let output = host.output(&show.arg(unit(name)))?;
+    let output = host.output(&show.arg(unit_name(name)))?;
     Ok(output
         .lines()
         .filter_map(|line| line.split_once('='))
@@ -134,7 +134,8 @@ pub(super) fn reload_units(host: &HostMut) -> Result<(), FunctionError> {
 /// Returns whether the unit is masked, either until the next boot (if `runtime` is true) or
 /// permanently.
 pub(super) fn is_masked(host: &Host, name: &str, runtime: bool) -> bool {
-    let link = format!("/{}/systemd/system/{}", if runtime { "run" } else { "etc" }, unit(name));
+    let link =
+        format!("/{}/systemd/system/{}", if runtime { "run" } else { "etc" }, unit_name(name));
     host.link(link).is_some_and(|target| target == Path::new("/dev/null"))
 }
 
@@ -146,12 +147,14 @@ pub(super) fn set_masked(
     runtime: bool,
 ) -> Result<(), FunctionError> {
     let systemctl = host.tool(if masked { "systemctl mask" } else { "systemctl unmask" });
-    host.run(&systemctl.args(runtime.then_some("--runtime")).arg(unit(name)))?.checked().map(drop)
+    host.run(&systemctl.args(runtime.then_some("--runtime")).arg(unit_name(name)))?
+        .checked()
+        .map(drop)
 }
 
 /// Returns the unit's existing masks that the arguments `unmask` and `unmask_runtime` ask to
 /// remove. In the result, `true` means the runtime mask and `false` for the permanent mask.
-pub(super) fn masks_to_lift(
+pub(super) fn masks_to_remove(
     host: &Host,
     name: &str,
     args: &Args,
@@ -164,7 +167,7 @@ pub(super) fn masks_to_lift(
 }
 
 /// Returns the full unit name, appending `.service` if `name` has no unit suffix.
-fn unit(name: &str) -> String {
+fn unit_name(name: &str) -> String {
     let has_type = name.rsplit_once('.').is_some_and(|(_, end)| UNIT_TYPES.contains(&end));
     if has_type { name.into() } else { format!("{name}.service") }
 }

@@ -2,14 +2,14 @@
 //! message, or to stop a run whose pillar is incomplete.
 
 use crate::{
-    Args, ArgumentError, Change, Found, FunctionError, Host, Look, Looked, State, StateResult,
-    parameters, python,
+    Args, ArgumentError, Change, CheckFn, CheckOutcome, CheckResult, FunctionError, Host,
+    StateFunction, StateResult, parameters, python,
 };
 use saltern_wire::Value;
 use serde_json::json;
 
-pub(crate) const STATES: &[State] = &[
-    State {
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction {
         parameters: parameters!(
             "name, present=None, boolean=None, integer=None, string=None, listing=None, \
              dictionary=None, verbose=False"
@@ -20,7 +20,7 @@ pub(crate) const STATES: &[State] = &[
             check_pillar,
         )
     },
-    State {
+    StateFunction {
         parameters: parameters!(
             "name, changes=True, result=True, comment='', warnings=None, \
              allow_test_mode_failure=False"
@@ -28,11 +28,11 @@ pub(crate) const STATES: &[State] = &[
         ..state("test.configurable_test_state", "Reports what it is told to.", configurable)
     },
     state("test.fail_with_changes", "Fails and pretends a change.", |_, args| {
-        let report = StateResult::new(comment(args, "Failure!"), pretended()).failed();
-        Found::differs(
+        let report = StateResult::new(comment(args, "Failure!"), pretended_changes()).failed();
+        CheckOutcome::needs_change(
             StateResult::new(
                 "If we weren't testing, this would be failed with changes",
-                pretended(),
+                pretended_changes(),
             ),
             |_| Ok(report),
         )
@@ -42,31 +42,37 @@ pub(crate) const STATES: &[State] = &[
             StateResult::unchanged("If we weren't testing, this would be a failure!").failed();
         pretend(foretold, StateResult::unchanged(comment(args, "Failure!")).failed())
     }),
-    state("test.nop", "Does nothing.", |_, _| Found::as_wanted("Success!")),
-    State {
+    state("test.nop", "Does nothing.", |_, _| CheckOutcome::in_sync("Success!")),
+    StateFunction {
         parameters: parameters!("name, text, **kwargs"),
         ..state("test.show_notification", "Shows a text.", |_, args| {
-            Found::as_wanted(args.get("text").map(python::text).unwrap_or_default())
+            CheckOutcome::in_sync(args.get("text").map(python::text).unwrap_or_default())
         })
     },
     state("test.succeed_with_changes", "Succeeds and pretends a change.", |_, args| {
-        let report = StateResult::new(comment(args, "Success!"), pretended());
-        Found::differs(
+        let report = StateResult::new(comment(args, "Success!"), pretended_changes());
+        CheckOutcome::needs_change(
             StateResult::new(
                 "If we weren't testing, this would be successful with changes",
-                pretended(),
+                pretended_changes(),
             ),
             |_| Ok(report),
         )
     }),
     state("test.succeed_without_changes", "Succeeds.", |_, args| {
-        Found::as_wanted(comment(args, "Success!"))
+        CheckOutcome::in_sync(comment(args, "Success!"))
     }),
 ];
 
 /// Defines a test state that accepts any keyword argument and uses the common `watch` handler.
-const fn state(name: &'static str, doc: &'static str, check: Look) -> State {
-    State { name, doc, parameters: parameters!("name, **kwargs"), look: check, watch: Some(watch) }
+const fn state(name: &'static str, doc: &'static str, check: CheckFn) -> StateFunction {
+    StateFunction {
+        name,
+        doc,
+        parameters: parameters!("name, **kwargs"),
+        check,
+        watch: Some(watch),
+    }
 }
 
 /// Returns the state's `comment` argument, or `default` if there is none.
@@ -75,20 +81,20 @@ fn comment(args: &Args, default: &str) -> String {
 }
 
 /// Returns the fake `changes` mapping that Salt's test states report.
-fn pretended() -> Value {
+fn pretended_changes() -> Value {
     json!({"testing": {"old": "Unchanged", "new": "Something pretended to change"}})
 }
 
 /// Returns a check result that reports `predicted` in a dry run and `applied` in a real run,
 /// without doing anything.
-fn pretend(predicted: StateResult, applied: StateResult) -> Looked {
-    Ok(Found::Differs(Change::new(predicted, |_| Ok(applied))))
+fn pretend(predicted: StateResult, applied: StateResult) -> CheckResult {
+    Ok(CheckOutcome::NeedsChange(Change::new(predicted, |_| Ok(applied))))
 }
 
 /// Handles a watched change by reporting the requisites that changed.
-fn watch(_: &Host, args: &Args) -> Looked {
+fn watch(_: &Host, args: &Args) -> CheckResult {
     let changes =
-        json!({"Requisites with changes": args.plumbing("__reqs__").unwrap_or(&json!([]))});
+        json!({"Requisites with changes": args.internal("__reqs__").unwrap_or(&json!([]))});
     let report = StateResult::new(comment(args, "Watch statement fired."), changes);
     let report = StateResult { result: Some(args.flag("result", true)?), ..report };
     pretend(report.clone(), report)
@@ -96,7 +102,7 @@ fn watch(_: &Host, args: &Args) -> Looked {
 
 /// Implements `test.configurable_test_state`, which reports the result, changes and comment that
 /// its arguments specify.
-fn configurable(host: &Host, args: &Args) -> Looked {
+fn configurable(host: &Host, args: &Args) -> CheckResult {
     // `changes` and `result` may be "Random". A hash of the time provides one random byte for each.
     let random_bytes = blake3::hash(&host.context.clock.wall_unix_micros().to_le_bytes());
     let flag = |name: &str, byte_index: usize| match args.get(name).and_then(Value::as_str) {
@@ -108,7 +114,8 @@ fn configurable(host: &Host, args: &Args) -> Looked {
     let changes = flag("changes", 0)?;
     let result = flag("result", 1)?;
 
-    let report = StateResult::new(comment(args, ""), if changes { pretended() } else { json!({}) });
+    let report =
+        StateResult::new(comment(args, ""), if changes { pretended_changes() } else { json!({}) });
     let report = StateResult { result: Some(result), warnings: args.texts("warnings")?, ..report };
 
     // A dry run reports a failure only if the state allows that. Otherwise its result is `None` if
@@ -123,7 +130,7 @@ fn configurable(host: &Host, args: &Args) -> Looked {
 
 /// Implements `test.check_pillar`. Fails if a listed pillar key is missing or has the wrong type,
 /// or if the state lists no key.
-fn check_pillar(host: &Host, args: &Args) -> Looked {
+fn check_pillar(host: &Host, args: &Args) -> CheckResult {
     // Each row has the state argument, Python's name for the type, and the test for that type. In
     // Python, a boolean is also an integer.
     let checks = [
@@ -157,7 +164,7 @@ fn check_pillar(host: &Host, args: &Args) -> Looked {
     let passed =
         if show_passed { format!("Those keys passed the check:\n{passed}") } else { String::new() };
     if failed.is_empty() {
-        Found::as_wanted(passed)
+        CheckOutcome::in_sync(passed)
     } else {
         Err(FunctionError::Failed(failed + &passed))
     }

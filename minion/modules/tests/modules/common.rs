@@ -1,6 +1,6 @@
 //! Helpers that all module tests share.
 
-use crate::files::sandbox::allows;
+use crate::files::sandbox::machine_allows;
 use saltern_modules::Context;
 use saltern_wire::io::Clock;
 use std::process::{Command, Output};
@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A clock that is fixed at noon on 1 June 2026.
-struct Stopped;
+struct FrozenClock;
 
-impl Clock for Stopped {
+impl Clock for FrozenClock {
     fn monotonic(&self) -> Duration {
         Duration::ZERO
     }
@@ -27,19 +27,19 @@ pub fn context() -> Context {
         id,
         job: None,
         grains: Arc::default(),
-        clock: Arc::new(Stopped),
+        clock: Arc::new(FrozenClock),
         output_bytes_max: 1 << 20,
     }
 }
 
 /// The environment variable that is set in the child process when a test reruns itself.
-pub const INNER: &str = "SALTERN_TEST_INNER";
+pub const RERUN_VAR: &str = "SALTERN_TEST_INNER";
 
 /// Runs the current test again in a child process and returns its output.
 ///
 /// `prefix` is shell code that is placed before the test command, such as `unshare -Urm`. The child
 /// receives `value` in the environment variable [`RERUN_VAR`].
-pub fn again(prefix: &str, value: &str) -> Output {
+pub fn rerun_current_test(prefix: &str, value: &str) -> Output {
     let program = std::env::current_exe().expect("a program");
     let thread = std::thread::current();
     let mut command = Command::new("sh");
@@ -47,7 +47,7 @@ pub fn again(prefix: &str, value: &str) -> Output {
         .args(["-c", &format!(r#"{prefix} "$0" --nocapture --exact "$1""#)])
         .arg(program)
         .args(thread.name());
-    command.env(INNER, value).output().expect("sh")
+    command.env(RERUN_VAR, value).output().expect("sh")
 }
 
 /// Returns whether the current test runs in its own mount namespace, where it may mount file
@@ -57,9 +57,9 @@ pub fn again(prefix: &str, value: &str) -> Output {
 /// passed, and returns `false`. The caller must then return. If the machine does not allow
 /// namespaces, the test is skipped.
 pub fn may_mount() -> bool {
-    let is_rerun = std::env::var_os(INNER).is_some();
-    if !is_rerun && allows("unshare -Urm mount -t tmpfs none /tmp") {
-        let output = again("unshare -Urm", "");
+    let is_rerun = std::env::var_os(RERUN_VAR).is_some();
+    if !is_rerun && machine_allows("unshare -Urm mount -t tmpfs none /tmp") {
+        let output = rerun_current_test("unshare -Urm", "");
         let printed =
             String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         println!("{printed}");

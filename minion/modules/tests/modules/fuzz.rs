@@ -18,8 +18,8 @@ use std::rc::Rc;
 /// runs succeeded.
 ///
 /// Panics if a state succeeded but a further dry run still finds something to change.
-fn edit(host: &Sandbox, file: &str, bytes: &[u8], runs: usize, states: &Value) -> bool {
-    std::fs::write(host.real(file), bytes).expect("written");
+fn apply_edits(host: &Sandbox, file: &str, bytes: &[u8], runs: usize, states: &Value) -> bool {
+    std::fs::write(host.real_path(file), bytes).expect("written");
     states.as_object().expect("a mapping").iter().all(|(state, arguments)| {
         let succeeded = (0..runs).all(|_| host.run(state, arguments, false).result == Some(true));
         // Skip inputs with carriage returns. If a line ends in several, each edit removes only one.
@@ -44,7 +44,7 @@ fn fuzz_fstab() {
         },
         "mount.unmounted": {"name": "/tmp", "persist": true},
     });
-    fuzz!("fstab", |bytes: &[u8]| edit(&host, "/etc/fstab", bytes, 1, &states));
+    fuzz!("fstab", |bytes: &[u8]| apply_edits(&host, "/etc/fstab", bytes, 1, &states));
 }
 
 #[test]
@@ -58,13 +58,13 @@ fn fuzz_crontab() {
                     # SALT_CRON_IDENTIFIER:one\n\
                     # SALT_CRON_IDENTIFIER:two\n\
                     @daily other\n";
-    assert!(edit(&host, "/tab", orphaned.as_bytes(), 1, &states));
+    assert!(apply_edits(&host, "/tab", orphaned.as_bytes(), 1, &states));
 
     host.sh("grep -x '@daily other' tab");
     fuzz!("crontab", |bytes: &[u8]| {
         // If several jobs have the same identifier, each run changes only one of them.
         let runs = String::from_utf8_lossy(bytes).matches("SALT_CRON_IDENTIFIER").count().max(1);
-        edit(&host, "/tab", bytes, runs, &states)
+        apply_edits(&host, "/tab", bytes, runs, &states)
     });
 }
 
@@ -81,7 +81,7 @@ fn fuzz_ini() {
 
     // As in Salt, the first run removes the indentation of options. An indented line that is not an
     // option then becomes the continuation of a value, so the file needs a second run to converge.
-    fuzz!("ini", |bytes: &[u8]| edit(&host, "/f", bytes, 2, &states));
+    fuzz!("ini", |bytes: &[u8]| apply_edits(&host, "/f", bytes, 2, &states));
 }
 
 /// Fuzzes the states that edit system configuration files. The first line of an input is the file's
@@ -112,8 +112,10 @@ fn fuzz_settings() {
     });
 
     fuzz!("settings", |bytes: &[u8]| {
-        let Some((file, states, content)) = choose(&files, bytes) else { return false };
-        let succeeded = edit(&host, file, content, 1, states);
+        let Some((file, states, content)) = select_by_first_line(&files, bytes) else {
+            return false;
+        };
+        let succeeded = apply_edits(&host, file, content, 1, states);
         host.host.remove(file).expect("removed");
         succeeded
     });
@@ -122,7 +124,10 @@ fn fuzz_settings() {
 /// Uses the first line of the fuzz input `bytes` as a key into the mapping `entries`.
 ///
 /// Returns the key, its value, and the rest of the input. Returns `None` if there is no such key.
-fn choose<'a>(entries: &'a Value, bytes: &'a [u8]) -> Option<(&'a str, &'a Value, &'a [u8])> {
+fn select_by_first_line<'a>(
+    entries: &'a Value,
+    bytes: &'a [u8],
+) -> Option<(&'a str, &'a Value, &'a [u8])> {
     let mut entries = entries.as_object()?.iter();
     entries.find_map(|(name, entry)| {
         Some((name.as_str(), entry, bytes.strip_prefix(format!("{name}\n").as_bytes())?))
@@ -131,7 +136,7 @@ fn choose<'a>(entries: &'a Value, bytes: &'a [u8]) -> Option<(&'a str, &'a Value
 
 /// Creates a sandbox in which tools such as `psql` are stubs. Each call of a stub prints the next
 /// numbered file in `/answers`.
-fn answering_host() -> Sandbox {
+fn host_with_stub_tools() -> Sandbox {
     host(
         "Debian",
         r#"printf '#!/bin/sh\ncd %s; read n < turn; echo $((n + 1)) > turn; exec cat answers/$n' "$PWD" > answer; chmod +x answer
@@ -145,12 +150,12 @@ fn answering_host() -> Sandbox {
 ///
 /// Returns whether the state could parse them, meaning that it neither failed nor left its result
 /// pending.
-fn look(sandbox: &Sandbox, state: &str, arguments: &Value, outputs: &[u8]) -> bool {
-    let host = HostMut::new(context(), sandbox.real(""), Rc::new(NoTree));
+fn check_with_outputs(sandbox: &Sandbox, state: &str, arguments: &Value, outputs: &[u8]) -> bool {
+    let host = HostMut::new(context(), sandbox.real_path(""), Rc::new(NoTree));
     host.remove("/answers").and_then(|()| host.create_dirs("/answers")).expect("emptied");
-    std::fs::write(sandbox.real("/turn"), "0\n").expect("written");
+    std::fs::write(sandbox.real_path("/turn"), "0\n").expect("written");
     for (index, output) in String::from_utf8_lossy(outputs).split("\n--\n").enumerate() {
-        std::fs::write(sandbox.real(&format!("/answers/{index}")), output).expect("written");
+        std::fs::write(sandbox.real_path(&format!("/answers/{index}")), output).expect("written");
     }
 
     let report = find_state(state).expect("a state").run(
@@ -164,17 +169,18 @@ fn look(sandbox: &Sandbox, state: &str, arguments: &Value, outputs: &[u8]) -> bo
 /// Builds a fuzz target that feeds tool output to the given `states`, a mapping from state function
 /// to arguments. The first line of an input names the state function, and the rest is the output of
 /// the tools that its check calls.
-fn answers_to(states: Value) -> impl FnMut(&[u8]) -> bool {
-    let host = answering_host();
+fn tool_output_target(states: Value) -> impl FnMut(&[u8]) -> bool {
+    let host = host_with_stub_tools();
     move |bytes| {
-        choose(&states, bytes)
-            .is_some_and(|(state, arguments, outputs)| look(&host, state, arguments, outputs))
+        select_by_first_line(&states, bytes).is_some_and(|(state, arguments, outputs)| {
+            check_with_outputs(&host, state, arguments, outputs)
+        })
     }
 }
 
 #[test]
 fn fuzz_answers_of_databases_and_programs() {
-    let target = answers_to(json!({
+    let target = tool_output_target(json!({
         "postgres_user.present": {
             "name": "ada",
             "password": "a",
@@ -219,7 +225,7 @@ fn fuzz_answers_of_databases_and_programs() {
 
 #[test]
 fn fuzz_answers_of_docker() {
-    let target = answers_to(json!({
+    let target = tool_output_target(json!({
         "docker_container.running": {
             "name": "web",
             "image": "base",
@@ -236,7 +242,7 @@ fn fuzz_answers_of_docker() {
 /// arguments as JSON.
 #[test]
 fn fuzz_arguments() {
-    let host = answering_host();
+    let host = host_with_stub_tools();
     let states = json!({
         "docker_container.running": "404\n--\n404",
         "docker_network.present": "404",
@@ -244,10 +250,12 @@ fn fuzz_arguments() {
         "mysql_grants.absent": "",
     });
     fuzz!("arguments", |bytes: &[u8]| {
-        let Some((state, answers, arguments)) = choose(&states, bytes) else { return false };
+        let Some((state, answers, arguments)) = select_by_first_line(&states, bytes) else {
+            return false;
+        };
         let Ok(arguments @ Value::Object(_)) = serde_json::from_slice(arguments) else {
             return false;
         };
-        look(&host, state, &arguments, answers.as_str().expect("a text").as_bytes())
+        check_with_outputs(&host, state, &arguments, answers.as_str().expect("a text").as_bytes())
     });
 }

@@ -1,10 +1,10 @@
 //! Implements `extend`, by which one state declaration changes another. The `_in` requisites and
 //! `use` are translated into such extensions.
 
-use super::high::{Body, Declaration, High, all};
-use super::requisite::{REVERSIBLE, Reference, is_forward};
-use crate::data::{Value, ValueKind, get, items, list_of, map_of, pairs, text};
-use crate::error::{Error, Place};
+use super::high::{Declaration, High, StateBody, collect_errors};
+use super::requisite::{REVERSIBLE_REQUISITES, StateReference, is_forward_requisite};
+use crate::data::{Value, ValueKind, get, items, list_of, map_of, pairs, python_str};
+use crate::error::{Error, SourceLocation};
 use indexmap::IndexMap;
 
 /// Extensions of state declarations, keyed by the ID or name of the state that each one extends.
@@ -27,12 +27,12 @@ impl High {
         let Some(module) = extension.bodies.keys().next() else { return Ok(()) };
         let candidates = match self.declarations.get_index_of(target) {
             Some(index) if !same_module => vec![index],
-            Some(_) | None => self.find(module, target),
+            Some(_) | None => self.find_declarations(module, target),
         };
 
         let [index] = candidates[..] else {
             let count = candidates.len();
-            return Err(extension.place.refuse(format!(
+            return Err(extension.location.error(format!(
                 "'{module}: {target}' has to mean one state of this run, and means {count}; \
                  is an include missing?"
             )));
@@ -44,11 +44,11 @@ impl High {
 
         // Merge the items of each module, adding the module if the declaration lacks it.
         for (module, body) in &extension.bodies {
-            let empty_body = || Body { place: body.place.clone(), items: Vec::new() };
+            let empty_body = || StateBody { location: body.location.clone(), items: Vec::new() };
             let extended =
                 self.declarations[index].bodies.entry(module.clone()).or_insert_with(empty_body);
             for item in &body.items {
-                extended.extend(item);
+                extended.merge_item(item);
             }
         }
 
@@ -62,30 +62,37 @@ impl High {
         let states = self.declarations.iter().flat_map(|(id, declaration)| {
             declaration.bodies.keys().map(move |module| (id, module))
         });
-        all(states.map(|(id, module)| self.imply(id, module, &mut extensions)))?;
+        collect_errors(
+            states.map(|(id, module)| self.add_implied_extensions(id, module, &mut extensions)),
+        )?;
         Ok(extensions)
     }
 
     /// Adds to `extensions` the equivalents of the `_in` requisites, `use` and `use_in` of the
     /// state that `id` declares for `module`.
-    fn imply(&self, id: &str, module: &str, extensions: &mut Extensions) -> Result<(), Error> {
+    fn add_implied_extensions(
+        &self,
+        id: &str,
+        module: &str,
+        extensions: &mut Extensions,
+    ) -> Result<(), Error> {
         let body = &self.declarations[id].bodies[module];
         let mut add_extension = |target: &str, module: &str, items: Vec<Value>| {
             let extension = extensions.entry(target.into()).or_default();
-            extension.place = body.place.clone();
+            extension.location = body.location.clone();
             let extended = extension.bodies.entry(module.into()).or_default();
-            extended.place = body.place.clone();
+            extended.location = body.location.clone();
             for item in &items {
-                extended.extend(item);
+                extended.merge_item(item);
             }
         };
 
         for (name, list) in body.arguments() {
             if let Some(requisite) =
-                name.strip_suffix("_in").filter(|name| REVERSIBLE.contains(name))
+                name.strip_suffix("_in").filter(|name| REVERSIBLE_REQUISITES.contains(name))
             {
                 // `a: require_in: [b]` is the same as extending `b` with `require: [a]`.
-                let others = self.references(&list, &body.place)?;
+                let others = self.resolve_references(&list, &body.location)?;
                 if self.excludes_sls(&self.declarations[id].sls) {
                     continue;
                 }
@@ -97,15 +104,21 @@ impl High {
             } else if name == "use" || name == "use_in" {
                 // `use` copies the other state's arguments to this state, and `use_in` copies them
                 // in the opposite direction.
-                for other in self.references(&list, &body.place)? {
-                    let found = self.find(&other.module, &other.target);
+                for other in self.resolve_references(&list, &body.location)? {
+                    let found = self.find_declarations(&other.module, &other.target);
                     for (other_id, declaration) in
                         found.into_iter().filter_map(|index| self.declarations.get_index(index))
                     {
                         let other_body = &declaration.bodies[&other.module];
                         match name.as_str() {
-                            "use" => add_extension(id, module, other_body.lend(body)),
-                            _ => add_extension(other_id, &other.module, body.lend(other_body)),
+                            "use" => {
+                                add_extension(id, module, other_body.arguments_inherited_by(body))
+                            }
+                            _ => add_extension(
+                                other_id,
+                                &other.module,
+                                body.arguments_inherited_by(other_body),
+                            ),
                         }
                     }
                 }
@@ -118,7 +131,7 @@ impl High {
     /// Returns the indices of the declarations that have a state of `module` and the ID `target`.
     /// If there is none, returns those whose state of `module` has an argument with the value
     /// `target`.
-    fn find(&self, module: &str, target: &str) -> Vec<usize> {
+    fn find_declarations(&self, module: &str, target: &str) -> Vec<usize> {
         if let Some((index, _, declaration)) = self.declarations.get_full(target)
             && declaration.bodies.contains_key(module)
         {
@@ -126,7 +139,7 @@ impl High {
         }
 
         let mentions_target =
-            |body: &Body| body.arguments().any(|(_, value)| value.as_str() == Some(target));
+            |body: &StateBody| body.arguments().any(|(_, value)| value.as_str() == Some(target));
         (0..self.declarations.len())
             .filter(|index| {
                 self.declarations[*index].bodies.get(module).is_some_and(mentions_target)
@@ -139,31 +152,42 @@ impl High {
     ///
     /// An `sls:` item expands to all states of that SLS. A bare ID or name resolves to the first
     /// state that has it.
-    fn references(&self, list: &Value, location: &Place) -> Result<Vec<Reference>, Error> {
+    fn resolve_references(
+        &self,
+        list: &Value,
+        location: &SourceLocation,
+    ) -> Result<Vec<StateReference>, Error> {
         // The value may be a single map `{module: target}` instead of a list.
         if list.kind() != ValueKind::Seq {
             return Ok(pairs(list)
                 .iter()
-                .map(|(module, target)| Reference { module: text(module), target: text(target) })
+                .map(|(module, target)| StateReference {
+                    module: python_str(module),
+                    target: python_str(target),
+                })
                 .collect());
         }
 
         // Collects a reference to every declared state that satisfies a predicate.
-        let select = |predicate: &dyn Fn(&str, &Declaration, &Body) -> bool| -> Vec<Reference> {
-            let states = self.declarations.iter().flat_map(|(id, declaration)| {
-                let bodies = declaration
-                    .bodies
-                    .iter()
-                    .filter(move |(_, body)| predicate(id, declaration, body));
-                bodies.map(|(module, _)| Reference { module: module.clone(), target: id.clone() })
-            });
-            states.collect()
-        };
+        let select =
+            |predicate: &dyn Fn(&str, &Declaration, &StateBody) -> bool| -> Vec<StateReference> {
+                let states = self.declarations.iter().flat_map(|(id, declaration)| {
+                    let bodies = declaration
+                        .bodies
+                        .iter()
+                        .filter(move |(_, body)| predicate(id, declaration, body));
+                    bodies.map(|(module, _)| StateReference {
+                        module: module.clone(),
+                        target: id.clone(),
+                    })
+                });
+                states.collect()
+            };
 
         let mut references = Vec::new();
         let mut accumulated = Vec::new();
         for item in items(list) {
-            let Some(reference) = Reference::parse(&item, location)? else { continue };
+            let Some(reference) = StateReference::parse(&item, location)? else { continue };
             match reference.module.as_str() {
                 "sls" => {
                     accumulated = select(&|_, declaration, _| declaration.sls == reference.target)
@@ -187,13 +211,13 @@ impl High {
     }
 }
 
-impl Body {
+impl StateBody {
     /// Merges one item of an extension into this state.
     ///
     /// A function replaces the state's function. An argument replaces the argument of the same
     /// name, except that requisite lists are concatenated, and `name` also replaces `names`. A new
     /// argument is appended.
-    fn extend(&mut self, item: &Value) {
+    fn merge_item(&mut self, item: &Value) {
         // An item that is a string, not a map, names the function.
         let Some((name, value)) = pairs(item).into_iter().next() else {
             if item.as_str().is_some() {
@@ -203,11 +227,11 @@ impl Body {
             return;
         };
 
-        let name = text(&name);
+        let name = python_str(&name);
         let mut merged = false;
         for existing in &mut self.items {
             *existing = match get(existing, name.as_str()) {
-                Some(old) if is_forward(&name) => {
+                Some(old) if is_forward_requisite(&name) => {
                     map_of([(name.as_str(), list_of([items(&old), items(&value)].concat()))])
                 }
                 Some(_) => map_of(pairs(existing).into_iter().chain(pairs(item))),
@@ -224,9 +248,9 @@ impl Body {
 
     /// Returns the arguments that `user` inherits from this state through `use`. These are the
     /// arguments that `user` does not set itself, except for names and requisites.
-    fn lend(&self, user: &Self) -> Vec<Value> {
+    fn arguments_inherited_by(&self, user: &Self) -> Vec<Value> {
         let is_never_inherited = |name: &str| {
-            REVERSIBLE
+            REVERSIBLE_REQUISITES
                 .iter()
                 .chain(&["name", "names", "use"])
                 .any(|reserved| *reserved == name.trim_end_matches("_in"))

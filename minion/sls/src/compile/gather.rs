@@ -1,10 +1,10 @@
 //! Renders SLS files and their includes, and collects their state declarations into one [`High`].
 
-use super::high::{Body, Declaration, High};
-use crate::data::{Value, ValueKind, get, items, list_of, map_of, pairs, text};
+use super::high::{Declaration, High, StateBody};
+use crate::data::{Value, ValueKind, get, items, list_of, map_of, pairs, python_str};
 use crate::error::Error;
 use crate::jinja::{Document, Renderer, missing_sls};
-use crate::top::Wanted;
+use crate::top::SlsSelection;
 use crate::tree::resolve_include;
 use std::collections::{BTreeSet, HashSet};
 
@@ -17,8 +17,8 @@ impl High {
     ///
     /// Fails with all errors found if a file is missing or does not render, or if a declaration is
     /// malformed or repeats an ID.
-    pub fn gather(renderer: &Renderer, selections: &[Wanted]) -> Result<Self, Vec<Error>> {
-        let mut reader = Reader::new(renderer);
+    pub fn gather(renderer: &Renderer, selections: &[SlsSelection]) -> Result<Self, Vec<Error>> {
+        let mut reader = HighCollector::new(renderer);
         for selection in selections {
             reader.include(selection, &[]);
         }
@@ -30,13 +30,13 @@ impl High {
     ///
     /// Fails with all errors found if an include is missing or does not render, or if a declaration
     /// is malformed or repeats an ID.
-    pub fn of(
+    pub fn from_document(
         renderer: &Renderer,
         environment: &str,
         document: &Document,
     ) -> Result<Self, Vec<Error>> {
-        let mut reader = Reader::new(renderer);
-        let result = reader.document(
+        let mut reader = HighCollector::new(renderer);
+        let result = reader.add_document(
             document,
             &Declaration { environment: environment.into(), ..Declaration::default() },
         );
@@ -46,11 +46,11 @@ impl High {
 
     /// Returns the environment and name of every SLS that [`High::gather`] would visit, including
     /// files without states. Also returns the errors that `gather` would report.
-    pub fn reached(
+    pub fn reachable_sls(
         renderer: &Renderer,
-        selections: &[Wanted],
+        selections: &[SlsSelection],
     ) -> (BTreeSet<(String, String)>, Vec<Error>) {
-        let mut reader = Reader::new(renderer);
+        let mut reader = HighCollector::new(renderer);
         for selection in selections {
             reader.include(selection, &[]);
         }
@@ -59,7 +59,7 @@ impl High {
 }
 
 /// A collector of declarations and errors, which visits SLS files and follows their includes.
-struct Reader<'a> {
+struct HighCollector<'a> {
     renderer: &'a Renderer,
     high: High,
     /// The SLS files visited so far, by environment and name.
@@ -69,7 +69,7 @@ struct Reader<'a> {
     errors: Vec<Error>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> HighCollector<'a> {
     fn new(renderer: &'a Renderer) -> Self {
         Self {
             renderer,
@@ -89,8 +89,11 @@ impl<'a> Reader<'a> {
             .values()
             .flat_map(|declaration| declaration.bodies.keys())
             .collect();
-        self.high.reacting =
-            modules.into_iter().filter(|module| self.renderer.reacts(module)).cloned().collect();
+        self.high.watch_modules = modules
+            .into_iter()
+            .filter(|module| self.renderer.reacts_to_watch(module))
+            .cloned()
+            .collect();
         if self.errors.is_empty() { Ok(self.high) } else { Err(self.errors) }
     }
 
@@ -98,8 +101,8 @@ impl<'a> Reader<'a> {
     /// Errors are recorded in `self.errors`.
     ///
     /// `included_from` lists the SLS files whose includes led here, the nearest first.
-    fn include(&mut self, selection: &Wanted, included_from: &[String]) {
-        let Wanted { environment, place: location, .. } = selection;
+    fn include(&mut self, selection: &SlsSelection, included_from: &[String]) {
+        let SlsSelection { environment, location: location, .. } = selection;
         let names = match self.renderer.expand(environment, &selection.sls, location) {
             Ok(names) => names,
             Err(error) => {
@@ -113,21 +116,22 @@ impl<'a> Reader<'a> {
                 continue;
             }
 
-            let result =
-                self.renderer.sls(environment, &sls, &Value::UNDEFINED).and_then(|document| {
+            let result = self.renderer.render_sls(environment, &sls, &Value::UNDEFINED).and_then(
+                |document| {
                     let document =
                         document.ok_or_else(|| missing_sls(environment, &sls, location))?;
                     let environment = environment.clone();
                     let included_from = included_from.into();
-                    self.document(
+                    self.add_document(
                         &document,
                         &Declaration { sls, environment, included_from, ..Declaration::default() },
                     )
-                });
+                },
+            );
 
             if let Err(mut error) = result {
                 // Name the include or target that led to the error.
-                if error.place != *location {
+                if error.location != *location {
                     error.via.push(location.clone());
                 }
                 self.errors.push(error);
@@ -139,32 +143,31 @@ impl<'a> Reader<'a> {
     ///
     /// `origin` is a declaration without bodies. It supplies the SLS name, the environment and the
     /// chain of includes.
-    fn document(&mut self, document: &Document, origin: &Declaration) -> Result<(), Error> {
+    fn add_document(&mut self, document: &Document, origin: &Declaration) -> Result<(), Error> {
         let first_index = self.high.declarations.len();
         for (id, body) in document.entries()? {
-            let result = self.entry(document, origin, &id, &body);
+            let result = self.add_entry(document, origin, &id, &body);
             self.errors.extend(result.err());
         }
 
         let own_declarations = first_index..self.high.declarations.len();
 
         // Follow the includes. Each is either a name or a map `{environment: name}`.
-        let location = document.place(&["include"]);
+        let location = document.locate(&["include"]);
         let included_from = [std::slice::from_ref(&origin.sls), &origin.included_from].concat();
         for item in document.list("include")? {
             let (environment, name) =
                 pairs(&item).pop().unwrap_or((origin.environment.as_str().into(), item));
-            let sls = resolve_include(&document.path, &text(&name)).ok_or_else(|| {
-                location.refuse(format!(
-                    "the relative include '{name}' goes beyond the top of the tree"
-                ))
+            let sls = resolve_include(&document.path, &python_str(&name)).ok_or_else(|| {
+                location
+                    .error(format!("the relative include '{name}' goes beyond the top of the tree"))
             })?;
 
-            let selection = Wanted {
-                environment: text(&environment),
+            let selection = SlsSelection {
+                environment: python_str(&environment),
                 sls,
-                place: location.clone(),
-                ..Wanted::default()
+                location: location.clone(),
+                ..SlsSelection::default()
             };
             self.include(&selection, &included_from);
         }
@@ -185,40 +188,42 @@ impl<'a> Reader<'a> {
     /// `extend`.
     ///
     /// Skips `include`, which the caller handles, and keys that begin with `__`.
-    fn entry(
+    fn add_entry(
         &mut self,
         document: &Document,
         origin: &Declaration,
         id: &Value,
         body: &Value,
     ) -> Result<(), Error> {
-        let location = document.place(&[&text(id)]);
+        let location = document.locate(&[&python_str(id)]);
         match id.as_str() {
             None => {
-                return Err(location.refuse(format!("the ID {id} is not text: put it in quotes")));
+                return Err(location.error(format!("the ID {id} is not text: put it in quotes")));
             }
             Some("include") => {}
             Some(id) if id.starts_with("__") => {}
             Some("exclude") => self.high.exclusions.extend(document.list("exclude")?),
             Some("extend") if body.kind() != ValueKind::Map => {
-                return Err(location.refuse("'extend' has to be a map of IDs"));
+                return Err(location.error("'extend' has to be a map of IDs"));
             }
             Some("extend") => {
                 for (id, body) in pairs(body) {
                     self.high.extensions.push((
-                        text(&id),
-                        declare(document, origin, &["extend", &text(&id)], &body)?,
+                        python_str(&id),
+                        parse_declaration(document, origin, &["extend", &python_str(&id)], &body)?,
                     ));
                 }
             }
             Some(id) => {
                 if let Some(other) = self.high.declarations.get(id) {
-                    return Err(location.refuse(format!(
+                    return Err(location.error(format!(
                         "the ID '{id}' is also declared at {}; IDs have to be unique",
-                        other.place
+                        other.location
                     )));
                 }
-                self.high.declarations.insert(id.into(), declare(document, origin, &[id], body)?);
+                self.high
+                    .declarations
+                    .insert(id.into(), parse_declaration(document, origin, &[id], body)?);
             }
         }
 
@@ -230,14 +235,14 @@ impl<'a> Reader<'a> {
 ///
 /// `keys` is the path to `body` in the document, which locates errors. `origin` supplies the SLS
 /// name, the environment and the chain of includes.
-fn declare(
+fn parse_declaration(
     document: &Document,
     origin: &Declaration,
     keys: &[&str],
     body: &Value,
 ) -> Result<Declaration, Error> {
     let id = keys.join(": ");
-    let mut declaration = Declaration { place: document.place(keys), ..origin.clone() };
+    let mut declaration = Declaration { location: document.locate(keys), ..origin.clone() };
 
     // The string `module.function` is short for that function without arguments.
     let mut entries = match body.as_str() {
@@ -245,27 +250,27 @@ fn declare(
         None if body.kind() == ValueKind::Map => pairs(body),
         Some(_) | None => {
             return Err(declaration
-                .place
-                .refuse(format!("'{id}' is neither module.function nor a map of them")));
+                .location
+                .error(format!("'{id}' is neither module.function nor a map of them")));
         }
     };
 
     // `__env__` overrides the environment. No key that begins with `__` is a state.
     if let Some(environment) = get(body, "__env__") {
-        declaration.environment = text(&environment);
+        declaration.environment = python_str(&environment);
     }
 
-    entries.retain(|(key, _)| !text(key).starts_with("__"));
+    entries.retain(|(key, _)| !python_str(key).starts_with("__"));
 
     // Salt assigns `order` to states written as `module:` before those written as
     // `module.function:`.
-    entries.sort_by_key(|(key, _)| text(key).contains('.'));
+    entries.sort_by_key(|(key, _)| python_str(key).contains('.'));
 
     for (key, arguments) in entries {
-        let key = text(&key);
-        let location = document.place(&[keys, &[&key]].concat());
+        let key = python_str(&key);
+        let location = document.locate(&[keys, &[&key]].concat());
         if arguments.kind() != ValueKind::Seq {
-            return Err(location.refuse(format!(
+            return Err(location.error(format!(
                 "the arguments of {key} in '{id}' have to be a list; write [] for none"
             )));
         }
@@ -275,13 +280,13 @@ fn declare(
             .split_once('.')
             .map_or((&*key, None), |(module, function)| (module, Some(function)));
         if declaration.bodies.contains_key(module) {
-            return Err(location.refuse(format!(
+            return Err(location.error(format!(
                 "'{id}' has two states of the module {module}; give each its own ID"
             )));
         }
 
         let items = items(&arguments).into_iter().chain(function.map(Value::from)).collect();
-        declaration.bodies.insert(module.into(), Body { place: location, items });
+        declaration.bodies.insert(module.into(), StateBody { location, items });
     }
 
     Ok(declaration)

@@ -1,9 +1,9 @@
 //! State declarations in the form in which SLS files contain them. Salt calls this the high data.
 
 use super::low::{Low, State};
-use super::requisite::is_forward;
-use crate::data::{Value, ValueKind, fits, get, items, list_of, map_of, pairs, text};
-use crate::error::{Error, Place};
+use super::requisite::is_forward_requisite;
+use crate::data::{Value, ValueKind, fnmatch, get, items, list_of, map_of, pairs, python_str};
+use crate::error::{Error, SourceLocation};
 use indexmap::IndexMap;
 
 /// The high data of one state run: all state declarations, before they are compiled into ordered
@@ -17,7 +17,7 @@ pub struct High {
     /// The items of all `exclude` lists.
     pub(super) exclusions: Vec<Value>,
     /// The declared state modules that, according to the host, may react to `watch`.
-    pub(super) reacting: Vec<String>,
+    pub(super) watch_modules: Vec<String>,
 }
 
 /// The declaration of one state ID, which holds at most one state for each module.
@@ -27,15 +27,15 @@ pub(super) struct Declaration {
     pub environment: String,
     /// The SLS files whose includes led to this declaration, the nearest first.
     pub included_from: Vec<String>,
-    pub place: Place,
+    pub location: SourceLocation,
     /// The states of this ID, by state module.
-    pub bodies: IndexMap<String, Body>,
+    pub bodies: IndexMap<String, StateBody>,
 }
 
 /// The function and the arguments that a state ID declares for one state module.
 #[derive(Clone, Default)]
-pub(super) struct Body {
-    pub place: Place,
+pub(super) struct StateBody {
+    pub location: SourceLocation,
     /// The items of the state's list: a string for the function, and a map for each argument.
     pub items: Vec<Value>,
 }
@@ -66,7 +66,7 @@ impl High {
         });
 
         states.map(|state| State {
-            reacts: state.reacts || self.reacting.contains(&state.module),
+            reacts_to_watch: state.reacts_to_watch || self.watch_modules.contains(&state.module),
             ..state
         })
     }
@@ -91,16 +91,17 @@ impl High {
     /// the structure of each state.
     fn resolve(&mut self) -> Result<(), Vec<Error>> {
         let extensions = std::mem::take(&mut self.extensions);
-        all(extensions.iter().map(|(id, extension)| self.extend(id, extension, false)))?;
+        collect_errors(extensions.iter().map(|(id, extension)| self.extend(id, extension, false)))?;
 
         // Check the structure only now, because an extension may have supplied the function.
-        all(self
-            .declarations
-            .iter()
-            .flat_map(|(id, declaration)| declaration.bodies.values().map(|body| body.check(id))))?;
+        collect_errors(
+            self.declarations.iter().flat_map(|(id, declaration)| {
+                declaration.bodies.values().map(|body| body.check(id))
+            }),
+        )?;
 
         let implied = self.implied_extensions()?;
-        all(implied.iter().map(|(id, extension)| self.extend(id, extension, true)))?;
+        collect_errors(implied.iter().map(|(id, extension)| self.extend(id, extension, true)))?;
 
         // Remove the excluded declarations.
         let mut declarations = std::mem::take(&mut self.declarations);
@@ -116,7 +117,7 @@ impl High {
     pub(super) fn excludes_sls(&self, sls: &str) -> bool {
         let mut patterns =
             self.exclusions.iter().map(|item| get(item, "sls").unwrap_or_else(|| item.clone()));
-        patterns.any(|pattern| pattern.as_str().is_some_and(|pattern| fits(pattern, sls)))
+        patterns.any(|pattern| pattern.as_str().is_some_and(|pattern| fnmatch(pattern, sls)))
     }
 }
 
@@ -135,10 +136,10 @@ impl Declaration {
     }
 }
 
-impl Body {
+impl StateBody {
     /// Returns the names and values of the state's arguments, in the order of declaration.
     pub(super) fn arguments(&self) -> impl Iterator<Item = (String, Value)> {
-        self.items.iter().flat_map(pairs).map(|(name, value)| (text(&name), value))
+        self.items.iter().flat_map(pairs).map(|(name, value)| (python_str(&name), value))
     }
 
     /// Returns the value of the argument `name`. If the argument is repeated, the last value wins.
@@ -152,22 +153,25 @@ impl Body {
         let functions: Vec<&str> = self.items.iter().filter_map(Value::as_str).collect();
         match functions[..] {
             [] => {
-                return Err(self.place.refuse(format!("no function is declared in state '{id}'")));
+                return Err(self
+                    .location
+                    .error(format!("no function is declared in state '{id}'")));
             }
             [_] => {}
             _ => {
-                return Err(self.place.refuse(format!(
+                return Err(self.location.error(format!(
                     "state '{id}' declares the functions {functions:?}; \
                      does an argument lack its colon?"
                 )));
             }
         }
 
-        let mut lists = self.arguments().filter(|(name, _)| name == "names" || is_forward(name));
+        let mut lists =
+            self.arguments().filter(|(name, _)| name == "names" || is_forward_requisite(name));
         match lists.find(|(_, value)| value.kind() != ValueKind::Seq) {
             Some((name, _)) => Err(self
-                .place
-                .refuse(format!("'{name}' in state '{id}' needs to be formed as a list"))),
+                .location
+                .error(format!("'{name}' in state '{id}' needs to be formed as a list"))),
             None => Ok(()),
         }
     }
@@ -175,7 +179,9 @@ impl Body {
 
 /// Runs all `steps`, even after one has failed, and returns their errors without consecutive
 /// duplicates.
-pub(super) fn all(steps: impl Iterator<Item = Result<(), Error>>) -> Result<(), Vec<Error>> {
+pub(super) fn collect_errors(
+    steps: impl Iterator<Item = Result<(), Error>>,
+) -> Result<(), Vec<Error>> {
     let mut errors: Vec<Error> = steps.filter_map(Result::err).collect();
     errors.dedup();
     if errors.is_empty() { Ok(()) } else { Err(errors) }

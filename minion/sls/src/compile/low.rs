@@ -1,16 +1,16 @@
 //! Compiled states, and the ordered list of them that Salt calls the low state.
 
-use super::high::{Body, Declaration};
+use super::high::{Declaration, StateBody};
 use super::order::Step;
-use crate::data::{Value, items, list_of, map_of, pairs, text};
-use crate::error::Place;
+use crate::data::{Value, items, list_of, map_of, pairs, python_str};
+use crate::error::SourceLocation;
 use indexmap::IndexMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The state modules that react to `watch`. For a state of any other module, `watch` acts as
 /// `require`.
-const WATCHING: [&str; 12] = [
+const WATCH_MODULES: [&str; 12] = [
     "at",
     "cmd",
     "docker_container",
@@ -39,7 +39,7 @@ pub struct State {
     /// The name of the SLS that declares the state.
     pub sls: String,
     /// The file and line at which the state is declared.
-    pub place: Place,
+    pub location: SourceLocation,
     /// The complete low chunk under Salt's keys: arguments, requisites, `__id__`, `__env__` and so
     /// on.
     pub chunk: IndexMap<String, Value>,
@@ -47,7 +47,7 @@ pub struct State {
     /// declaration has no `names`.
     pub(super) name_order: u32,
     /// Whether the state's module reacts to `watch`.
-    pub(super) reacts: bool,
+    pub(super) reacts_to_watch: bool,
 }
 
 /// The low state: the compiled states of one run, and the order in which they run.
@@ -91,7 +91,7 @@ impl State {
         id: &str,
         declaration: &Declaration,
         module: &str,
-        body: &Body,
+        body: &StateBody,
     ) -> Vec<Self> {
         // Build the part of the low chunk that all the states share.
         let head =
@@ -124,23 +124,23 @@ impl State {
                 items(&own_arguments)
                     .iter()
                     .flat_map(pairs)
-                    .map(|(key, value)| (text(&key), value)),
+                    .map(|(key, value)| (python_str(&key), value)),
             );
             chunk.insert("fun".into(), function.into());
 
-            let name = text(&chunk["name"]);
+            let name = python_str(&chunk["name"]);
             let sls = declaration.sls.clone();
-            let location = body.place.clone();
+            let location = body.location.clone();
             Self {
                 id: id.into(),
                 name,
                 module: module.into(),
                 function: function.into(),
                 sls,
-                place: location,
+                location,
                 chunk,
                 name_order,
-                reacts: WATCHING.contains(&module),
+                reacts_to_watch: WATCH_MODULES.contains(&module),
             }
         };
 
@@ -155,9 +155,9 @@ impl State {
 
     /// Turns `watch` and `watch_any` into `require` and `require_any` if the state's module does
     /// not react to `watch`.
-    pub(super) fn settle_watch(&mut self) {
+    pub(super) fn downgrade_watch(&mut self) {
         for (watch, require) in [("watch", "require"), ("watch_any", "require_any")] {
-            if !self.reacts
+            if !self.reacts_to_watch
                 && let Some(watched) = self.chunk.shift_remove(watch)
             {
                 self.chunk.insert(
@@ -172,7 +172,7 @@ impl State {
 impl Low {
     /// Returns the states in the order in which they run.
     pub fn states(&self) -> impl Iterator<Item = &State> {
-        self.steps.iter().filter(|step| !step.trial).map(|step| &*self.states[step.state])
+        self.steps.iter().filter(|step| !step.is_dry_run).map(|step| &*self.states[step.state])
     }
 
     /// Returns the low chunks in the format of `state.show_lowstate`. The target of a `prereq`
@@ -188,7 +188,7 @@ impl Low {
         let mut kept = BTreeSet::new();
         for step in self.steps.iter().rev() {
             if self.states[step.state].id == id || kept.contains(&step.key()) {
-                kept.extend(step.awaited().chain([step.key()]));
+                kept.extend(step.awaited_steps().chain([step.key()]));
             }
         }
 

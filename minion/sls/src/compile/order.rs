@@ -6,10 +6,10 @@
 //! `a: prereq: [b]` produces three steps: a dry run of `b`, which changes nothing, then `a`, then
 //! the real run of `b`.
 
-use super::high::all;
+use super::high::collect_errors;
 use super::low::{Low, State};
-use super::requisite::{REQUISITES, Reference, Requisite};
-use crate::data::{Value, fits, is_pattern, text};
+use super::requisite::{REQUISITES, Requisite, StateReference};
+use crate::data::{Value, fnmatch, is_glob, python_str};
 use crate::error::Error;
 use indexmap::IndexMap;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,10 +17,10 @@ use std::sync::Arc;
 
 /// The offset that `order: last` and negative orders add to the default order, to put a state after
 /// all numbered states.
-const LAST: f64 = 1_000_000.0;
+const LAST_ORDER_OFFSET: f64 = 1_000_000.0;
 
 /// The identity of a step: the index of its state, and whether the step is that state's dry run.
-type Key = (usize, bool);
+type StepKey = (usize, bool);
 
 /// One step of a state run: either the real run of a state, or its dry run for a `prereq`.
 #[derive(Debug, Clone)]
@@ -29,20 +29,20 @@ pub(crate) struct Step {
     pub state: usize,
     /// Whether this step only checks if the state would make changes. States that name this state
     /// in `prereq` need that result.
-    pub trial: bool,
+    pub is_dry_run: bool,
     /// The indices of the states that this step waits for, each with the kind of requisite.
-    pub needs: BTreeSet<(Requisite, usize)>,
+    pub dependencies: BTreeSet<(Requisite, usize)>,
 }
 
 impl Step {
-    pub(super) fn key(&self) -> Key {
-        (self.state, self.trial)
+    pub(super) fn key(&self) -> StepKey {
+        (self.state, self.is_dry_run)
     }
 
     /// Returns the steps that this step waits for. A `prereq` waits for its target's dry run, and
     /// every other requisite for the real run.
-    pub(super) fn awaited(&self) -> impl Iterator<Item = Key> {
-        self.needs.iter().map(|(requisite, state)| (*state, *requisite == Requisite::Prereq))
+    pub(super) fn awaited_steps(&self) -> impl Iterator<Item = StepKey> {
+        self.dependencies.iter().map(|(requisite, state)| (*state, *requisite == Requisite::Prereq))
     }
 }
 
@@ -53,14 +53,14 @@ impl Low {
     /// Fails if a requisite is malformed or refers to no state, or if the requisites form a cycle.
     pub(super) fn order(states: impl Iterator<Item = State>) -> Result<Self, Vec<Error>> {
         let distinct: IndexMap<String, State> = states.map(|state| (state.tag(), state)).collect();
-        let mut graph = Graph::new(distinct.into_values().collect());
-        all((0..graph.states.len()).map(|state| graph.resolve(state)))?;
+        let mut graph = RequisiteGraph::new(distinct.into_values().collect());
+        collect_errors((0..graph.states.len()).map(|state| graph.add_requisites(state)))?;
 
         let steps = graph.sort().map_err(|error| vec![error])?;
 
         // Collect (listener, source) pairs. `listen_in` is `listen` declared by the source.
         let mut listeners = Vec::new();
-        all(steps.iter().map(|step| {
+        collect_errors(steps.iter().map(|step| {
             for source in graph.targets(step.state, "listen")? {
                 listeners.push((step.state, source));
             }
@@ -76,30 +76,30 @@ impl Low {
 
 /// The dependency graph of the steps of one state run.
 #[derive(Default)]
-struct Graph {
+struct RequisiteGraph {
     states: Vec<State>,
     /// The indices of the states that a requisite can refer to, by its module (or `id` or `sls`)
     /// and its target.
     index: BTreeMap<(String, String), Vec<usize>>,
     /// The steps that have not been sorted yet.
-    steps: BTreeMap<Key, Step>,
+    steps: BTreeMap<StepKey, Step>,
     /// For each step, the steps that wait for it, in the order of their declarations.
-    dependents: BTreeMap<Key, Vec<(Requisite, Key)>>,
+    dependents: BTreeMap<StepKey, Vec<(Requisite, StepKey)>>,
     /// The `order` of states that set none. It is higher than every declared number.
-    cap: f64,
+    default_order: f64,
 }
 
-impl Graph {
+impl RequisiteGraph {
     /// Creates a graph with one step for each state and no dependencies yet.
     fn new(states: Vec<State>) -> Self {
-        let mut graph = Self { cap: 1.0, ..Self::default() };
+        let mut graph = Self { default_order: 1.0, ..Self::default() };
         for (position, state) in states.iter().enumerate() {
             // A requisite can refer to a state by its ID or name, by its SLS, or by an SLS that
             // includes that one.
             let files = state
                 .list("__sls_included_from__")
                 .into_iter()
-                .map(|sls| text(&sls))
+                .map(|sls| python_str(&sls))
                 .chain([state.sls.clone()]);
             let names = ["id", &state.module]
                 .into_iter()
@@ -110,13 +110,13 @@ impl Graph {
 
             graph.steps.insert(
                 (position, false),
-                Step { state: position, trial: false, needs: BTreeSet::new() },
+                Step { state: position, is_dry_run: false, dependencies: BTreeSet::new() },
             );
 
             // Keep the default order above every declared order.
             let order = state.chunk.get("order").and_then(Value::as_i64).unwrap_or(0) as f64;
-            if order >= graph.cap {
-                graph.cap = order + 100.0;
+            if order >= graph.default_order {
+                graph.default_order = order + 100.0;
             }
         }
 
@@ -132,23 +132,25 @@ impl Graph {
         let state = &self.states[state];
         let mut targets = Vec::new();
         for item in state.list(name) {
-            let Some(Reference { module, target }) = Reference::parse(&item, &state.place)? else {
+            let Some(StateReference { module, target }) =
+                StateReference::parse(&item, &state.location)?
+            else {
                 continue;
             };
 
-            let found: Vec<&usize> = if is_pattern(&target) {
+            let found: Vec<&usize> = if is_glob(&target) {
                 self.index
                     .iter()
-                    .filter(|(key, _)| key.0 == module && fits(&target, &key.1))
+                    .filter(|(key, _)| key.0 == module && fnmatch(&target, &key.1))
                     .flat_map(|(_, found)| found)
                     .collect()
             } else {
                 self.index.get(&(module.clone(), target.clone())).into_iter().flatten().collect()
             };
 
-            if found.is_empty() && !(module == "sls" && is_pattern(&target)) {
+            if found.is_empty() && !(module == "sls" && is_glob(&target)) {
                 let id = &state.id;
-                return Err(state.place.refuse(format!(
+                return Err(state.location.error(format!(
                     "Referenced state does not exist for requisite [{name}: ({module}: \
                      {target})] in state [{id}]"
                 )));
@@ -161,19 +163,19 @@ impl Graph {
     }
 
     /// Adds the dependencies for all requisites of the state at index `state`.
-    fn resolve(&mut self, state: usize) -> Result<(), Error> {
-        self.states[state].settle_watch();
+    fn add_requisites(&mut self, state: usize) -> Result<(), Error> {
+        self.states[state].downgrade_watch();
         for (name, requisite) in REQUISITES {
             for target in self.targets(state, name)? {
                 // With `prereq`, this state waits for the target's dry run, and the target's real
                 // run waits for this state.
                 if requisite == Requisite::Prereq {
                     self.states[state].chunk.insert("__prerequiring__".into(), true.into());
-                    self.add_trial(target);
-                    self.link((target, false), Requisite::Require, state);
+                    self.add_dry_run(target);
+                    self.add_dependency((target, false), Requisite::Require, state);
                 }
-                self.link((state, true), requisite, target);
-                self.link((state, false), requisite, target);
+                self.add_dependency((state, true), requisite, target);
+                self.add_dependency((state, false), requisite, target);
             }
         }
         Ok(())
@@ -181,22 +183,27 @@ impl Graph {
 
     /// Adds a dry-run step for the state at index `state`, unless it has one. The dry run gets the
     /// same dependencies as the real run.
-    fn add_trial(&mut self, state: usize) {
+    fn add_dry_run(&mut self, state: usize) {
         if self.steps.contains_key(&(state, true)) {
             return;
         }
 
         self.states[state].chunk.insert("__prereq__".into(), true.into());
-        self.steps.insert((state, true), Step { state, trial: true, needs: BTreeSet::new() });
-        for (requisite, target) in self.steps[&(state, false)].needs.clone() {
-            self.link((state, true), requisite, target);
+        self.steps
+            .insert((state, true), Step { state, is_dry_run: true, dependencies: BTreeSet::new() });
+        for (requisite, target) in self.steps[&(state, false)].dependencies.clone() {
+            self.add_dependency((state, true), requisite, target);
         }
     }
 
     /// Makes `step` wait for the state at index `target`. Does nothing if the step does not exist
     /// or already has this dependency.
-    fn link(&mut self, step: Key, requisite: Requisite, target: usize) {
-        if self.steps.get_mut(&step).is_some_and(|step| step.needs.insert((requisite, target))) {
+    fn add_dependency(&mut self, step: StepKey, requisite: Requisite, target: usize) {
+        if self
+            .steps
+            .get_mut(&step)
+            .is_some_and(|step| step.dependencies.insert((requisite, target)))
+        {
             self.dependents
                 .entry((target, requisite == Requisite::Prereq))
                 .or_default()
@@ -207,8 +214,8 @@ impl Graph {
     /// Sorts the steps topologically with Kahn's algorithm, always taking the ready step with the
     /// lowest rank. Fails if the requisites form a cycle.
     fn sort(&mut self) -> Result<Vec<Step>, Error> {
-        let mut pending_counts: BTreeMap<Key, usize> =
-            self.steps.iter().map(|(key, step)| (*key, step.needs.len())).collect();
+        let mut pending_counts: BTreeMap<StepKey, usize> =
+            self.steps.iter().map(|(key, step)| (*key, step.dependencies.len())).collect();
 
         let unblocked = pending_counts.iter().filter(|(_, count)| **count == 0);
         let mut ready: BTreeSet<_> = unblocked.map(|(key, _)| (self.rank(*key), *key)).collect();
@@ -224,7 +231,7 @@ impl Graph {
             }
         }
 
-        self.circle().map_or(Ok(sorted), Err)
+        self.cycle_error().map_or(Ok(sorted), Err)
     }
 
     /// Computes the final `order` of a step's state, stores it in the low chunk, and returns the
@@ -232,13 +239,13 @@ impl Graph {
     ///
     /// Steps are sorted by the earliest order among the state and its dependents, then by the
     /// state's own order, then by its module, name and function, and last by its result key.
-    fn rank(&mut self, key: Key) -> ([i64; 2], String, String) {
+    fn rank(&mut self, key: StepKey) -> ([i64; 2], String, String) {
         // The position in `names` is added as a fraction, and is reset so that it counts once.
         let declared = self.declared_order(key.0);
         let name_order = std::mem::take(&mut self.states[key.0].name_order);
         let mut order = declared + f64::from(name_order) / 10_000.0;
         if order < 0.0 {
-            order += self.cap + LAST;
+            order += self.default_order + LAST_ORDER_OFFSET;
         }
 
         // Move up to the earliest dependent. As in Salt, a dependent is ignored if its requisite
@@ -269,8 +276,8 @@ impl Graph {
         let order = self.states[state].chunk.get("order").cloned().unwrap_or_default();
         match order.as_str() {
             Some("first") => 0.0,
-            Some("last") => self.cap + LAST,
-            Some(_) | None => f64::try_from(order).unwrap_or(self.cap),
+            Some("last") => self.default_order + LAST_ORDER_OFFSET,
+            Some(_) | None => f64::try_from(order).unwrap_or(self.default_order),
         }
     }
 
@@ -279,12 +286,14 @@ impl Graph {
     ///
     /// Each remaining step waits for another remaining step, so following the dependencies must
     /// reach a cycle.
-    fn circle(&self) -> Option<Error> {
+    fn cycle_error(&self) -> Option<Error> {
         let mut path = Vec::new();
         let mut key = *self.steps.keys().next()?;
         while !path.contains(&key) {
             path.push(key);
-            key = self.steps[&key].awaited().find(|awaited| self.steps.contains_key(awaited))?;
+            key = self.steps[&key]
+                .awaited_steps()
+                .find(|awaited| self.steps.contains_key(awaited))?;
         }
 
         let cycle = path
@@ -293,11 +302,11 @@ impl Graph {
             .chain([&key])
             .map(|(state, _)| &self.states[*state]);
         let names: Vec<String> =
-            cycle.map(|state| format!("'{}' ({})", state.id, state.place)).collect();
+            cycle.map(|state| format!("'{}' ({})", state.id, state.location)).collect();
         Some(
             self.states[key.0]
-                .place
-                .refuse(format!("Recursive requisites were found: {}", names.join(" waits for "))),
+                .location
+                .error(format!("Recursive requisites were found: {}", names.join(" waits for "))),
         )
     }
 }

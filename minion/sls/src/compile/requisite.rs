@@ -1,7 +1,7 @@
 //! The kinds of requisites, and the references by which a requisite names other states.
 
-use crate::data::{Value, pairs, text};
-use crate::error::{Error, Place};
+use crate::data::{Value, pairs, python_str};
+use crate::error::{Error, SourceLocation};
 
 /// The kind of requisite by which one state depends on another.
 ///
@@ -37,11 +37,12 @@ pub(super) const REQUISITES: [(&str, Requisite); 10] = [
 
 /// The requisites that have an `_in` form, such as `require_in`, by which the other state declares
 /// the dependency.
-pub(super) const REVERSIBLE: [&str; 5] = ["require", "watch", "onfail", "onchanges", "prereq"];
+pub(super) const REVERSIBLE_REQUISITES: [&str; 5] =
+    ["require", "watch", "onfail", "onchanges", "prereq"];
 
 /// Returns whether the argument `name` is a requisite that lists the dependencies of its own state,
 /// such as `require` but not `require_in`.
-pub(super) fn is_forward(name: &str) -> bool {
+pub(super) fn is_forward_requisite(name: &str) -> bool {
     ["listen", "prerequired", "onfail_stop"].contains(&name)
         || REQUISITES.iter().any(|(requisite, _)| *requisite == name)
 }
@@ -49,41 +50,41 @@ pub(super) fn is_forward(name: &str) -> bool {
 /// Returns whether the argument `name` is a requisite of any kind, including `use` and the `_in`
 /// forms.
 pub fn is_requisite(name: &str) -> bool {
-    is_forward(name)
+    is_forward_requisite(name)
         || ["use", "use_in", "listen_in"].contains(&name)
-        || name.strip_suffix("_in").is_some_and(|name| REVERSIBLE.contains(&name))
+        || name.strip_suffix("_in").is_some_and(|name| REVERSIBLE_REQUISITES.contains(&name))
 }
 
 /// One item in a requisite's list, such as `pkg: nginx`, which refers to other states.
 #[derive(Debug, Clone)]
-pub(super) struct Reference {
+pub(super) struct StateReference {
     /// The name of a state module, `sls` for a whole SLS, or `id` for a state of any module.
     pub module: String,
     /// The ID, state name or SLS name to look for, or a glob of these.
     pub target: String,
 }
 
-impl Reference {
+impl StateReference {
     /// Parses a requisite item of the form `ID` or `module: ID`. Returns `None` for an item with a
     /// null target, which Salt skips.
     ///
     /// Fails if the item has another form, or names `module.function` instead of a module.
-    pub(super) fn parse(item: &Value, location: &Place) -> Result<Option<Self>, Error> {
+    pub(super) fn parse(item: &Value, location: &SourceLocation) -> Result<Option<Self>, Error> {
         let (module, target) = match &pairs(item)[..] {
             [] if item.as_str().is_some() => ("id".into(), item.clone()),
             [(module, target)] if target.is_none() || target.as_str().is_some() => {
-                (text(module), target.clone())
+                (python_str(module), target.clone())
             }
             _ => {
-                return Err(location.refuse(format!(
+                return Err(location.error(format!(
                     "the requisite {} is neither 'ID' nor 'module: ID'",
-                    text(item)
+                    python_str(item)
                 )));
             }
         };
 
         if let Some((module_only, _)) = module.split_once('.') {
-            return Err(location.refuse(format!(
+            return Err(location.error(format!(
                 "a requisite names a module, not '{module}': write '{module_only}'"
             )));
         }

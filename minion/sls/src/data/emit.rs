@@ -5,9 +5,9 @@
 //! decisions that PyYAML makes before it calls libyaml: types, quoting, key order, flow style and
 //! anchors.
 
-use super::python::{Json, json, number, sorted_pairs};
-use super::values::{Map, error, identity, pairs};
-use super::yaml::resolve;
+use super::python::{JsonStyle, format_number, json_dumps, sorted_pairs};
+use super::values::{Map, identity, pairs, template_error};
+use super::yaml::resolve_scalar;
 use libyaml_safer::{Emitter, Encoding, Event, MappingStyle, ScalarStyle, SequenceStyle};
 use minijinja::Error;
 use minijinja::value::{Value, ValueKind};
@@ -19,17 +19,17 @@ use std::collections::HashMap;
 /// libyaml escapes such characters, but its Rust port does not. The placeholder's escaped form has
 /// the same width as the correct escape, so lines break at the same places. It is replaced after
 /// the document has been written.
-const STAND_IN: (&str, &str) = ("\u{fffe}\u{1}", r"\uFFFE\x01");
+const WIDE_CHAR_PLACEHOLDER: (&str, &str) = ("\u{fffe}\u{1}", r"\uFFFE\x01");
 
 /// The names of the serializers that [`serialize`] supports.
 pub const SERIALIZERS: [&str; 2] = ["yaml", "json"];
 
 /// The options for writing YAML. The defaults are those of PyYAML.
 #[derive(Clone, Copy)]
-pub struct Style {
+pub struct YamlStyle {
     /// Whether lists and maps are written in flow style, with brackets. `None` uses flow style only
     /// for those that contain nothing but scalars.
-    pub brackets: Option<bool>,
+    pub flow_style: Option<bool>,
     /// Whether map keys are sorted. Maps from pillar or SLS data can be exempted, as the next field
     /// describes.
     pub sort_keys: bool,
@@ -46,10 +46,10 @@ pub struct Style {
     pub explicit_start: bool,
 }
 
-impl Default for Style {
+impl Default for YamlStyle {
     fn default() -> Self {
         Self {
-            brackets: None,
+            flow_style: None,
             sort_keys: true,
             keeps_order: true,
             indent: 2,
@@ -60,7 +60,7 @@ impl Default for Style {
     }
 }
 
-impl Style {
+impl YamlStyle {
     /// Creates a style from keyword arguments of PyYAML's `dump`.
     ///
     /// Fails if an option is not supported. The error names that option.
@@ -69,7 +69,7 @@ impl Style {
         for (name, value) in options {
             let number = value.as_i64().and_then(|number| i32::try_from(number).ok());
             match name.as_str() {
-                "default_flow_style" => style.brackets = value.as_bool(),
+                "default_flow_style" => style.flow_style = value.as_bool(),
                 "sort_keys" => style.sort_keys = value == true,
                 "allow_unicode" => style.unicode = value == true,
                 "explicit_start" => style.explicit_start = value == true,
@@ -102,10 +102,13 @@ pub fn serialize(
             // Unlike the `yaml` filter, the serializer escapes non-ASCII characters by default and
             // sorts ordered maps too.
             let unicode = options.get("allow_unicode").is_some_and(|allowed| allowed == true);
-            dump(value, Style { unicode, keeps_order: false, ..Style::from_options(options)? })
+            dump(
+                value,
+                YamlStyle { unicode, keeps_order: false, ..YamlStyle::from_options(options)? },
+            )
         }
         "json" => {
-            let mut style = Json::default();
+            let mut style = JsonStyle::default();
             for (name, value) in options {
                 match name.as_str() {
                     "sort_keys" => style.sort_keys = value == true,
@@ -123,7 +126,7 @@ pub fn serialize(
                 }
             }
 
-            json(value, style)
+            json_dumps(value, style)
         }
         other => {
             return Err(crate::Error::other(format!(
@@ -142,13 +145,13 @@ pub fn serialize(
 ///
 /// Fails if `value` contains something that YAML cannot represent, such as an undefined value or a
 /// function.
-pub fn dump(value: &Value, style: Style) -> Result<String, Error> {
+pub fn dump(value: &Value, style: YamlStyle) -> Result<String, Error> {
     let mut out = Vec::new();
-    let mut writer = Writer {
+    let mut writer = YamlWriter {
         emitter: Emitter::new(),
         style,
         repeated: HashMap::new(),
-        anchors: 0,
+        anchor_count: 0,
         replaced: Vec::new(),
     };
 
@@ -163,37 +166,38 @@ pub fn dump(value: &Value, style: Style) -> Result<String, Error> {
     writer.emitter.set_width(style.width);
     writer.emit(Event::stream_start(Encoding::Utf8))?;
     writer.emit(Event::document_start(None, &[], !style.explicit_start))?;
-    writer.node(value)?;
+    writer.write_node(value)?;
     writer.emit(Event::document_end(true))?;
     writer.emit(Event::stream_end())?;
 
     // Replace each placeholder with the escape that libyaml writes for the original character.
     let replaced = std::mem::take(&mut writer.replaced);
     drop(writer);
-    let mut text = String::from_utf8(out).map_err(|cause| error(cause.to_string()))?;
+    let mut text = String::from_utf8(out).map_err(|cause| template_error(cause.to_string()))?;
     for character in replaced {
-        text = text.replacen(STAND_IN.1, &format!("\\U{:08X}", u32::from(character)), 1);
+        text =
+            text.replacen(WIDE_CHAR_PLACEHOLDER.1, &format!("\\U{:08X}", u32::from(character)), 1);
     }
     Ok(text)
 }
 
 /// A writer that turns values into events for libyaml's emitter.
-struct Writer<'a> {
+struct YamlWriter<'a> {
     emitter: Emitter<'a>,
-    style: Style,
+    style: YamlStyle,
     /// The anchors of the lists and maps that occur more than once, by object identity. An anchor
     /// is empty until its first occurrence has been written. During the search for repeats, `None`
     /// marks an object that was seen only once.
     repeated: HashMap<usize, Option<String>>,
     /// The number of anchors written so far.
-    anchors: usize,
+    anchor_count: usize,
     /// The characters that were replaced by a placeholder, in the order of the output.
     replaced: Vec<char>,
 }
 
-impl Writer<'_> {
+impl YamlWriter<'_> {
     fn emit(&mut self, event: Event) -> Result<(), Error> {
-        self.emitter.emit(event).map_err(|cause| error(format!("yaml: {cause}")))
+        self.emitter.emit(event).map_err(|cause| template_error(format!("yaml: {cause}")))
     }
 
     /// Records the lists and maps that occur more than once in `value`. PyYAML gives each of them
@@ -219,7 +223,7 @@ impl Writer<'_> {
 
     /// Writes `value` and everything nested in it as a YAML node. Fails for values that YAML cannot
     /// represent.
-    fn node(&mut self, value: &Value) -> Result<(), Error> {
+    fn write_node(&mut self, value: &Value) -> Result<(), Error> {
         // A repeated list or map gets an anchor the first time, and is written as an alias after
         // that.
         let mut anchor = None;
@@ -231,8 +235,8 @@ impl Writer<'_> {
             {
                 return self.emit(Event::alias(&assigned_anchor));
             }
-            self.anchors += 1;
-            anchor = Some(format!("id{:03}", self.anchors));
+            self.anchor_count += 1;
+            anchor = Some(format!("id{:03}", self.anchor_count));
             assigned_anchor.clone_from(&anchor);
         }
 
@@ -248,33 +252,34 @@ impl Writer<'_> {
                 } else {
                     pairs(value)
                 };
-                let is_flow = self.brackets(entries.iter().flat_map(|(key, value)| [key, value]));
+                let is_flow =
+                    self.uses_flow_style(entries.iter().flat_map(|(key, value)| [key, value]));
                 let style = if is_flow { MappingStyle::Flow } else { MappingStyle::Block };
                 self.emit(Event::mapping_start(anchor, None, true, style))?;
                 for (key, value) in &entries {
-                    self.node(key)?;
-                    self.node(value)?;
+                    self.write_node(key)?;
+                    self.write_node(value)?;
                 }
 
                 self.emit(Event::mapping_end())
             }
             ValueKind::Seq | ValueKind::Iterable => {
                 let items: Vec<Value> = value.try_iter()?.collect();
-                let style = if self.brackets(items.iter()) {
+                let style = if self.uses_flow_style(items.iter()) {
                     SequenceStyle::Flow
                 } else {
                     SequenceStyle::Block
                 };
                 self.emit(Event::sequence_start(anchor, None, true, style))?;
                 for item in &items {
-                    self.node(item)?;
+                    self.write_node(item)?;
                 }
                 self.emit(Event::sequence_end())
             }
             ValueKind::String => {
                 // A string may go without quotes only if it would be read back as the same string.
                 let text = value.as_str().unwrap_or_default();
-                let plain = resolve(text).as_str() == Some(text)
+                let plain = resolve_scalar(text).as_str() == Some(text)
                     && !["=", "<<"].contains(&text)
                     && !is_date(text);
 
@@ -283,7 +288,7 @@ impl Writer<'_> {
                 let is_wide = |c: char| c > '\u{ffff}';
                 self.replaced.extend(text.chars().filter(|c| is_wide(*c)));
 
-                let text = text.replace(is_wide, STAND_IN.0);
+                let text = text.replace(is_wide, WIDE_CHAR_PLACEHOLDER.0);
                 self.emit(Event::scalar(
                     None,
                     Some("tag:yaml.org,2002:str"),
@@ -293,31 +298,31 @@ impl Writer<'_> {
                     ScalarStyle::Any,
                 ))
             }
-            ValueKind::None => self.plain("null"),
-            ValueKind::Bool => self.plain(if value.is_true() { "true" } else { "false" }),
+            ValueKind::None => self.write_plain("null"),
+            ValueKind::Bool => self.write_plain(if value.is_true() { "true" } else { "false" }),
             ValueKind::Number => {
                 // YAML 1.1 recognizes a float by its dot, so one is needed even before an exponent.
-                let text = match number(value) {
+                let text = match format_number(value) {
                     text if text.contains("inf") || text.contains("nan") => {
                         text.replace("inf", ".inf").replace("nan", ".nan")
                     }
                     text if !text.contains('.') => text.replace('e', ".0e"),
                     text => text,
                 };
-                self.plain(&text)
+                self.write_plain(&text)
             }
-            kind => Err(error(format!("{kind} has no YAML"))),
+            kind => Err(template_error(format!("{kind} has no YAML"))),
         }
     }
 
     /// Writes `text` as a scalar without quotes or a tag.
-    fn plain(&mut self, text: &str) -> Result<(), Error> {
+    fn write_plain(&mut self, text: &str) -> Result<(), Error> {
         self.emit(Event::scalar(None, None, text, true, false, ScalarStyle::Any))
     }
 
     /// Returns whether a list or map with these `children` is written in flow style.
-    fn brackets<'b>(&self, mut children: impl Iterator<Item = &'b Value>) -> bool {
-        self.style.brackets.unwrap_or_else(|| {
+    fn uses_flow_style<'b>(&self, mut children: impl Iterator<Item = &'b Value>) -> bool {
+        self.style.flow_style.unwrap_or_else(|| {
             children.all(|value| {
                 !matches!(value.kind(), ValueKind::Map | ValueKind::Seq | ValueKind::Iterable)
             })

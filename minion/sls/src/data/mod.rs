@@ -15,13 +15,13 @@ pub(crate) mod python;
 pub(crate) mod values;
 pub(crate) mod yaml;
 
-pub use emit::{SERIALIZERS, Style, dump, serialize};
-pub use merge::find;
-pub(crate) use merge::{Strategy, merge, update};
+pub use emit::{SERIALIZERS, YamlStyle, dump, serialize};
+pub use merge::lookup_path;
+pub(crate) use merge::{MergeStrategy, merge, merge_in_place};
 pub use minijinja::value::{Value, ValueKind};
 pub use pack::{pack, unpack, unpack_to_json};
-pub use python::text;
-pub(crate) use values::{List, Map, changeable, error, get, iterate, tuple};
+pub use python::python_str;
+pub(crate) use values::{List, Map, get, iterate, template_error, to_mutable, tuple};
 pub use values::{deep_copy, pairs};
 pub use yaml::{YamlError, load};
 
@@ -63,17 +63,17 @@ pub fn to_json(value: &Value) -> Json {
         ValueKind::None | ValueKind::Undefined => Json::Null,
         ValueKind::Bool => value.is_true().into(),
         ValueKind::Number if value.is_integer() => {
-            value.as_i64().map_or_else(|| text(value).into(), Json::from)
+            value.as_i64().map_or_else(|| python_str(value).into(), Json::from)
         }
         ValueKind::Number => {
             let finite = f64::try_from(value.clone()).ok().filter(|float| float.is_finite());
-            finite.map_or_else(|| text(value).into(), Json::from)
+            finite.map_or_else(|| python_str(value).into(), Json::from)
         }
         ValueKind::Seq | ValueKind::Iterable => items(value).iter().map(to_json).collect(),
         ValueKind::Map => {
-            pairs(value).iter().map(|(key, value)| (text(key), to_json(value))).collect()
+            pairs(value).iter().map(|(key, value)| (python_str(key), to_json(value))).collect()
         }
-        _ => value.as_str().map_or_else(|| text(value).into(), Json::from),
+        _ => value.as_str().map_or_else(|| python_str(value).into(), Json::from),
     }
 }
 
@@ -116,11 +116,11 @@ pub(crate) fn join_overlapping(mut ranges: Vec<Range<usize>>) -> Vec<Range<usize
 }
 
 /// Returns whether `text` contains a glob wildcard.
-pub(crate) fn is_pattern(text: &str) -> bool {
+pub(crate) fn is_glob(text: &str) -> bool {
     text.contains(['*', '?', '['])
 }
 
 /// Returns whether `name` matches the glob `pattern`, by the rules of Python's `fnmatch`.
-pub(crate) fn fits(pattern: &str, name: &str) -> bool {
-    if is_pattern(pattern) { Glob::new(pattern).matches(name) } else { pattern == name }
+pub(crate) fn fnmatch(pattern: &str, name: &str) -> bool {
+    if is_glob(pattern) { Glob::new(pattern).matches(name) } else { pattern == name }
 }

@@ -5,12 +5,12 @@
 //! written as `{"bytes": base64}`. That cannot be mistaken for a map, because `bytes` without
 //! quotes is not JSON text.
 
-use super::{List, Map, Value, ValueKind, from_json, items, pairs, text, to_json};
+use super::{List, Map, Value, ValueKind, from_json, items, pairs, python_str, to_json};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use saltern_wire::Value as Json;
 
 /// The only key of a JSON object that encodes bytes.
-const BYTES: &str = "bytes";
+const BYTES_KEY: &str = "bytes";
 
 /// Encodes `value` as JSON that preserves bytes and the types of map keys. [`unpack`] reverses it.
 pub fn pack(value: &Value) -> Json {
@@ -19,9 +19,10 @@ pub fn pack(value: &Value) -> Json {
             pairs(value).iter().map(|(key, value)| (pack_key(key), pack(value))).collect()
         }
         ValueKind::Seq | ValueKind::Iterable => items(value).iter().map(pack).collect(),
-        ValueKind::Bytes => {
-            Json::from_iter([(BYTES, BASE64_STANDARD.encode(value.as_bytes().unwrap_or_default()))])
-        }
+        ValueKind::Bytes => Json::from_iter([(
+            BYTES_KEY,
+            BASE64_STANDARD.encode(value.as_bytes().unwrap_or_default()),
+        )]),
         _ => to_json(value),
     }
 }
@@ -31,7 +32,7 @@ pub fn pack(value: &Value) -> Json {
 /// The maps in the result are not marked as ordered, so the `yaml` filter sorts their keys. A
 /// pillar reaches a stock Salt minion in the same way.
 pub fn unpack(json: &Json) -> Value {
-    if let Some(Ok(bytes)) = json[BYTES].as_str().map(|text| BASE64_STANDARD.decode(text)) {
+    if let Some(Ok(bytes)) = json[BYTES_KEY].as_str().map(|text| BASE64_STANDARD.decode(text)) {
         return Value::from_bytes(bytes);
     }
 
@@ -48,14 +49,14 @@ pub fn unpack(json: &Json) -> Value {
 /// Converts packed JSON to plain JSON. The result equals `to_json(&unpack(&json))`, but the values
 /// are not copied twice.
 pub fn unpack_to_json(json: Json) -> Json {
-    if json[BYTES].is_string() {
+    if json[BYTES_KEY].is_string() {
         return to_json(&unpack(&json));
     }
 
     match json {
         Json::Object(map) => map
             .into_iter()
-            .map(|(key, value)| (text(&unpack_key(&key)), unpack_to_json(value)))
+            .map(|(key, value)| (python_str(&unpack_key(&key)), unpack_to_json(value)))
             .collect(),
         Json::Array(items) => Json::Array(items.into_iter().map(unpack_to_json).collect()),
         scalar => scalar,

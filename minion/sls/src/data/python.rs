@@ -1,13 +1,13 @@
 //! Formats values as Python prints them, and as its `json` module writes them.
 
-use super::values::{List, Map, error, pairs, sort};
+use super::values::{List, Map, pairs, sort, template_error};
 use minijinja::Error;
 use minijinja::value::{Value, ValueKind};
 use saltern_wire::value::quoted;
 
 /// Formats `value` as Python's `str()` does.
-pub fn text(value: &Value) -> String {
-    plain_text(value).map_or_else(|| show(value, false), str::to_owned)
+pub fn python_str(value: &Value) -> String {
+    plain_text(value).map_or_else(|| format_repr(value, false), str::to_owned)
 }
 
 /// Returns the text of `value` if it is a string. Unlike `Value::as_str`, returns `None` for bytes.
@@ -17,7 +17,7 @@ fn plain_text(value: &Value) -> Option<&str> {
 
 /// Formats `value` as Python's `repr()` does.
 pub fn repr(value: &Value) -> String {
-    show(value, false)
+    format_repr(value, false)
 }
 
 /// Returns the text that `{{ value }}` prints in a template.
@@ -29,21 +29,26 @@ pub fn printed(value: &Value) -> String {
     match plain_text(value) {
         Some(text) => text.to_owned(),
         None if value.is_undefined() => String::new(),
-        None => show(value, true),
+        None => format_repr(value, true),
     }
 }
 
 /// Formats `value` as Python's `repr()` does. If `for_yaml` is set, a map's string values that
 /// contain a line break or a tab are written as JSON strings, which YAML can read back.
-fn show(value: &Value, for_yaml: bool) -> String {
+fn format_repr(value: &Value, for_yaml: bool) -> String {
     let formatted_items = || {
-        value.try_iter().into_iter().flatten().map(|item| show(&item, for_yaml)).collect::<Vec<_>>()
+        value
+            .try_iter()
+            .into_iter()
+            .flatten()
+            .map(|item| format_repr(&item, for_yaml))
+            .collect::<Vec<_>>()
     };
     match value.kind() {
         ValueKind::Undefined => "Undefined".into(),
         ValueKind::None => "None".into(),
         ValueKind::Bool => if value.is_true() { "True" } else { "False" }.into(),
-        ValueKind::Number => number(value),
+        ValueKind::Number => format_number(value),
         ValueKind::String => quoted(value.as_str().unwrap_or_default()),
         ValueKind::Bytes => {
             format!("b{}", quoted(&String::from_utf8_lossy(value.as_bytes().unwrap_or_default())))
@@ -55,8 +60,10 @@ fn show(value: &Value, for_yaml: bool) -> String {
                 format!(
                     "{}: {}",
                     repr(&key),
-                    needs_json_quotes
-                        .map_or_else(|| show(&value, for_yaml), |text| json_text(text, false))
+                    needs_json_quotes.map_or_else(
+                        || format_repr(&value, for_yaml),
+                        |text| json_string(text, false)
+                    )
                 )
             };
             format!(
@@ -81,7 +88,7 @@ fn show(value: &Value, for_yaml: bool) -> String {
 
 /// Formats a number as Python does. Integral floats end in `.0`, and very large or small floats get
 /// an exponent of at least two digits.
-pub(crate) fn number(value: &Value) -> String {
+pub(crate) fn format_number(value: &Value) -> String {
     if value.is_integer() {
         return value.to_string();
     }
@@ -112,7 +119,7 @@ pub(crate) fn number(value: &Value) -> String {
 
 /// The options for writing JSON, as in Python's `json.dumps`.
 #[derive(Clone, Copy, Default)]
-pub struct Json {
+pub struct JsonStyle {
     /// Whether map keys are sorted, at every depth.
     pub sort_keys: bool,
     /// Whether non-ASCII characters are escaped.
@@ -126,7 +133,7 @@ pub struct Json {
 ///
 /// Fails if `value` contains an undefined value, a function or bytes, or if keys that cannot be
 /// compared have to be sorted.
-pub fn json(value: &Value, style: Json) -> Result<String, Error> {
+pub fn json_dumps(value: &Value, style: JsonStyle) -> Result<String, Error> {
     let mut out = String::new();
     write_json(&mut out, value, style, 1)?;
     Ok(out)
@@ -134,28 +141,33 @@ pub fn json(value: &Value, style: Json) -> Result<String, Error> {
 
 /// Appends `value` to `out` as JSON. `depth` is the indentation level of the value's items, which
 /// is 1 at the top.
-fn write_json(out: &mut String, value: &Value, style: Json, depth: usize) -> Result<(), Error> {
+fn write_json(
+    out: &mut String,
+    value: &Value,
+    style: JsonStyle,
+    depth: usize,
+) -> Result<(), Error> {
     match value.kind() {
         ValueKind::None => out.push_str("null"),
         ValueKind::Bool => out.push_str(if value.is_true() { "true" } else { "false" }),
         ValueKind::Number => {
-            out.push_str(&number(value).replace("inf", "Infinity").replace("nan", "NaN"))
+            out.push_str(&format_number(value).replace("inf", "Infinity").replace("nan", "NaN"))
         }
         ValueKind::String => {
-            out.push_str(&json_text(value.as_str().unwrap_or_default(), style.ascii))
+            out.push_str(&json_string(value.as_str().unwrap_or_default(), style.ascii))
         }
         ValueKind::Map => {
             let entries = if style.sort_keys { sorted_pairs(value)? } else { pairs(value) };
             write_items(out, ['{', '}'], entries, style, depth, |out, (key, value)| {
                 // JSON keys are strings, so Python converts the other scalars.
                 let key = match key.kind() {
-                    ValueKind::String => text(&key),
+                    ValueKind::String => python_str(&key),
                     ValueKind::None => "null".into(),
-                    ValueKind::Bool | ValueKind::Number => json(&key, style)?,
-                    kind => return Err(error(format!("keys must be text, not {kind}"))),
+                    ValueKind::Bool | ValueKind::Number => json_dumps(&key, style)?,
+                    kind => return Err(template_error(format!("keys must be text, not {kind}"))),
                 };
 
-                out.push_str(&json_text(&key, style.ascii));
+                out.push_str(&json_string(&key, style.ascii));
                 out.push_str(": ");
                 write_json(out, &value, style, depth + 1)
             })?;
@@ -166,7 +178,9 @@ fn write_json(out: &mut String, value: &Value, style: Json, depth: usize) -> Res
                 write_json(out, &item, style, depth + 1)
             })?;
         }
-        kind => return Err(error(format!("Object of type {kind} is not JSON serializable"))),
+        kind => {
+            return Err(template_error(format!("Object of type {kind} is not JSON serializable")));
+        }
     }
 
     Ok(())
@@ -178,7 +192,7 @@ fn write_items<T>(
     out: &mut String,
     [open, close]: [char; 2],
     items: Vec<T>,
-    style: Json,
+    style: JsonStyle,
     depth: usize,
     write_item: impl Fn(&mut String, T) -> Result<(), Error>,
 ) -> Result<(), Error> {
@@ -212,7 +226,7 @@ pub(crate) fn sorted_pairs(map: &Value) -> Result<Vec<(Value, Value)>, Error> {
 }
 
 /// Returns `text` as a quoted JSON string. If `ascii` is set, non-ASCII characters are escaped.
-pub(crate) fn json_text(text: &str, ascii: bool) -> String {
+pub(crate) fn json_string(text: &str, ascii: bool) -> String {
     let mut out = String::from('"');
     for c in text.chars() {
         match c {

@@ -14,7 +14,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 /// Creates the template error for a mistake at which Python would raise an exception.
-pub(crate) fn error(message: impl Into<String>) -> Error {
+pub(crate) fn template_error(message: impl Into<String>) -> Error {
     crate::Error::new(crate::ErrorKind::Other, message).into_jinja()
 }
 
@@ -64,13 +64,13 @@ impl Map {
     }
 
     /// Calls `operation` on the entries while holding the write lock.
-    fn change<T>(&self, operation: impl FnOnce(&mut IndexMap<Value, Value>) -> T) -> T {
+    fn with_entries<T>(&self, operation: impl FnOnce(&mut IndexMap<Value, Value>) -> T) -> T {
         operation(&mut self.entries.write())
     }
 
     /// Sets `key` to `value`. The caller must ensure that `value` does not contain this map.
     pub fn insert(&self, key: Value, value: Value) {
-        self.change(|own| own.insert(key, value));
+        self.with_entries(|own| own.insert(key, value));
     }
 }
 
@@ -92,7 +92,7 @@ impl List {
     }
 
     /// Calls `operation` on the items while holding the write lock.
-    fn change<T>(&self, operation: impl FnOnce(&mut Vec<Value>) -> T) -> T {
+    fn with_items<T>(&self, operation: impl FnOnce(&mut Vec<Value>) -> T) -> T {
         operation(&mut self.items.write())
     }
 }
@@ -120,7 +120,7 @@ pub(crate) fn entries_of(sources: &[Value]) -> Result<IndexMap<Value, Value>, Er
             entries.push((pair.get_item_by_index(0)?, pair.get_item_by_index(1)?));
         }
     }
-    Ok(entries.into_iter().map(|(key, value)| (key, changeable(&value))).collect())
+    Ok(entries.into_iter().map(|(key, value)| (key, to_mutable(&value))).collect())
 }
 
 /// Returns the address of a mutable list or map, like Python's `id()`. Returns `None` for any other
@@ -141,7 +141,7 @@ pub(crate) fn check_acyclic(container: &Value, value: &Value) -> Result<(), Erro
     );
 
     match value.kind() {
-        _ if same => Err(error("a list or map cannot contain itself")),
+        _ if same => Err(template_error("a list or map cannot contain itself")),
         ValueKind::Map => {
             pairs(value).iter().try_for_each(|(_, inner)| check_acyclic(container, inner))
         }
@@ -169,7 +169,7 @@ pub fn pairs(map: &Value) -> Vec<(Value, Value)> {
 
 /// Returns `value` with minijinja's immutable lists and maps replaced by mutable ones, recursively.
 /// Lists and maps that are already mutable are shared, not copied.
-pub fn changeable(value: &Value) -> Value {
+pub fn to_mutable(value: &Value) -> Value {
     let Some(object) = value.as_object() else { return value.clone() };
     if object.is::<Map>() || object.is::<List>() || value.is_tuple() || value.is_kwargs() {
         return value.clone();
@@ -184,12 +184,12 @@ pub fn changeable(value: &Value) -> Value {
             value.clone()
         }
         ObjectRepr::Map => Map::value(
-            pairs(value).into_iter().map(|(key, value)| (key, changeable(&value))).collect(),
+            pairs(value).into_iter().map(|(key, value)| (key, to_mutable(&value))).collect(),
             false,
         ),
         // The sum of two lists is an iterable in minijinja, but a list in Python.
         ObjectRepr::Seq | ObjectRepr::Iterable => List::value(
-            value.try_iter().into_iter().flatten().map(|item| changeable(&item)).collect(),
+            value.try_iter().into_iter().flatten().map(|item| to_mutable(&item)).collect(),
         ),
         _ => value.clone(),
     }
@@ -236,16 +236,16 @@ impl Object for Map {
     fn get_value_by_str(self: &Arc<Self>, key: &str) -> Option<Value> {
         self.get(&key.into()).or_else(|| {
             let name = *MAP_METHODS.iter().find(|name| **name == key)?;
-            Some(Value::from_object(Method { map: self.clone(), name: name.into() }))
+            Some(Value::from_object(BoundMapMethod { map: self.clone(), name: name.into() }))
         })
     }
 
     fn enumerate(self: &Arc<Self>) -> Enumerator {
-        Enumerator::Values(self.change(|own| own.keys().cloned().collect()))
+        Enumerator::Values(self.with_entries(|own| own.keys().cloned().collect()))
     }
 
     fn enumerator_len(self: &Arc<Self>) -> Option<usize> {
-        Some(self.change(|own| own.len()))
+        Some(self.with_entries(|own| own.len()))
     }
 
     /// Implements the methods of Python's `dict`.
@@ -262,7 +262,7 @@ impl Object for Map {
                 let (key, default): (Value, Option<Value>) = from_args(args)?;
                 Ok(self
                     .get(&key)
-                    .or_else(|| default.map(|value| changeable(&value)))
+                    .or_else(|| default.map(|value| to_mutable(&value)))
                     .unwrap_or(none))
             }
             "items" => Ok(List::view(
@@ -275,29 +275,29 @@ impl Object for Map {
             "update" => {
                 let new_entries = entries_of(args)?;
                 new_entries.values().try_for_each(|value| check_acyclic(&this, value))?;
-                self.change(|entries| entries.extend(new_entries));
+                self.with_entries(|entries| entries.extend(new_entries));
                 Ok(none)
             }
             "pop" => {
                 let (key, mut default): (Value, Rest<Value>) = from_args(args)?;
-                self.change(|entries| entries.shift_remove(&key))
+                self.with_entries(|entries| entries.shift_remove(&key))
                     .or(default.pop())
-                    .ok_or_else(|| error(format!("KeyError: {key:?}")))
+                    .ok_or_else(|| template_error(format!("KeyError: {key:?}")))
             }
             "popitem" => {
                 let (key, value) = self
-                    .change(IndexMap::pop)
-                    .ok_or_else(|| error("popitem(): dictionary is empty"))?;
+                    .with_entries(IndexMap::pop)
+                    .ok_or_else(|| template_error("popitem(): dictionary is empty"))?;
                 Ok(tuple([key, value]))
             }
             "setdefault" => {
                 let (key, default): (Value, Option<Value>) = from_args(args)?;
-                let default = default.map_or(none, |value| changeable(&value));
+                let default = default.map_or(none, |value| to_mutable(&value));
                 check_acyclic(&this, &default)?;
-                Ok(self.change(|entries| entries.entry(key).or_insert(default).clone()))
+                Ok(self.with_entries(|entries| entries.entry(key).or_insert(default).clone()))
             }
             "clear" => {
-                self.change(IndexMap::clear);
+                self.with_entries(IndexMap::clear);
                 Ok(none)
             }
             _ => Err(ErrorKind::UnknownMethod.into()),
@@ -311,12 +311,12 @@ const MAP_METHODS: [&str; 10] =
 
 /// A method bound to a map, such as `map.items` without the call.
 #[derive(Debug)]
-struct Method {
+struct BoundMapMethod {
     map: Arc<Map>,
     name: String,
 }
 
-impl Object for Method {
+impl Object for BoundMapMethod {
     fn repr(self: &Arc<Self>) -> ObjectRepr {
         ObjectRepr::Plain
     }
@@ -328,7 +328,7 @@ impl Object for Method {
 
 /// Converts a Python list index to a position from 0 to `length`. A negative index counts from the
 /// end, and an index beyond either end is clamped.
-fn place(index: i64, length: usize) -> usize {
+fn clamp_index(index: i64, length: usize) -> usize {
     let length = length as i64;
     (if index < 0 { index + length } else { index }).clamp(0, length) as usize
 }
@@ -366,43 +366,46 @@ impl Object for List {
             "append" => {
                 let (item,): (Value,) = from_args(args)?;
                 check_acyclic(&this, &item)?;
-                let item = changeable(&item);
-                self.change(|current| current.push(item));
+                let item = to_mutable(&item);
+                self.with_items(|current| current.push(item));
                 Ok(none)
             }
             "extend" => {
                 let (more,): (Value,) = from_args(args)?;
-                let more: Vec<Value> = iterate(&more)?.iter().map(changeable).collect();
+                let more: Vec<Value> = iterate(&more)?.iter().map(to_mutable).collect();
                 more.iter().try_for_each(|item| check_acyclic(&this, item))?;
-                self.change(|current| current.extend(more));
+                self.with_items(|current| current.extend(more));
                 Ok(none)
             }
             "insert" => {
                 let (index, item): (i64, Value) = from_args(args)?;
                 check_acyclic(&this, &item)?;
-                let item = changeable(&item);
-                self.change(|current| current.insert(place(index, current.len()), item));
+                let item = to_mutable(&item);
+                self.with_items(|current| current.insert(clamp_index(index, current.len()), item));
                 Ok(none)
             }
             "pop" => {
                 let (index,): (Option<i64>,) = from_args(args)?;
-                let popped = self.change(|current| {
-                    let position = place(index.unwrap_or(-1), current.len());
+                let popped = self.with_items(|current| {
+                    let position = clamp_index(index.unwrap_or(-1), current.len());
                     (position < current.len()).then(|| current.remove(position))
                 });
-                popped.ok_or_else(|| error("pop from an empty list, or beyond its end"))
+                popped.ok_or_else(|| template_error("pop from an empty list, or beyond its end"))
             }
             "remove" => {
                 let (item,): (Value,) = from_args(args)?;
                 let position = self.items().iter().position(|current| *current == item);
-                let position = position.ok_or_else(|| error("list.remove(x): x not in list"))?;
-                self.change(|current| current.remove(position));
+                let position =
+                    position.ok_or_else(|| template_error("list.remove(x): x not in list"))?;
+                self.with_items(|current| current.remove(position));
                 Ok(none)
             }
             "index" => {
                 let (item,): (Value,) = from_args(args)?;
                 let position = self.items().iter().position(|current| *current == item);
-                position.map(Value::from).ok_or_else(|| error(format!("{item:?} is not in list")))
+                position
+                    .map(Value::from)
+                    .ok_or_else(|| template_error(format!("{item:?} is not in list")))
             }
             "count" => {
                 let (item,): (Value,) = from_args(args)?;
@@ -414,16 +417,16 @@ impl Object for List {
                 options.assert_all_used()?;
                 let mut items = self.items();
                 sort(&mut items, |item| item.clone(), reverse)?;
-                self.change(|current| *current = items);
+                self.with_items(|current| *current = items);
                 Ok(none)
             }
             "reverse" => {
-                self.change(|current| current.reverse());
+                self.with_items(|current| current.reverse());
                 Ok(none)
             }
             "copy" => Ok(Self::value(self.items())),
             "clear" => {
-                self.change(Vec::clear);
+                self.with_items(Vec::clear);
                 Ok(none)
             }
             _ => Err(ErrorKind::UnknownMethod.into()),
@@ -439,7 +442,7 @@ pub(crate) fn iterate(value: &Value) -> Result<Vec<Value>, Error> {
             Ok(value.as_str().unwrap_or_default().chars().map(Value::from).collect())
         }
         ValueKind::None | ValueKind::Undefined | ValueKind::Number | ValueKind::Bool => {
-            Err(error(format!("'{}' object is not iterable", value.kind())))
+            Err(template_error(format!("'{}' object is not iterable", value.kind())))
         }
         _ => Ok(value.try_iter()?.collect()),
     }
@@ -485,7 +488,7 @@ fn compare(a: &Value, b: &Value) -> Result<Ordering, Error> {
                 None => Ok(a.len().cmp(&b.len())),
             }
         }
-        _ => Err(error(format!(
+        _ => Err(template_error(format!(
             "'<' not supported between instances of '{}' and '{}'",
             a.kind(),
             b.kind()

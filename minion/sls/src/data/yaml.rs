@@ -14,7 +14,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 
 /// The prefix of YAML's standard tags, which `!!` abbreviates.
-const TAG: &str = "tag:yaml.org,2002:";
+const STANDARD_TAG_PREFIX: &str = "tag:yaml.org,2002:";
 
 /// The maximum nesting depth of lists and maps. The code that walks data is recursive, so deeper
 /// data could overflow the stack.
@@ -24,7 +24,7 @@ const DEPTH_MAX: usize = 100;
 ///
 /// The limit protects masters, where a grain that a pillar template prints is YAML written by a
 /// minion.
-const WEIGHT_MAX: usize = 32 << 20;
+const EXPANDED_BYTES_MAX: usize = 32 << 20;
 
 /// The estimated size in bytes of one YAML node, not counting its text.
 const NODE_BYTES: usize = 64;
@@ -57,25 +57,25 @@ pub fn load(text: &str, ordered: bool) -> Result<Value, YamlError> {
 /// Parses a YAML document like [`load`], and also returns the line numbers of the keys of its first
 /// two levels.
 pub(crate) fn load_with_lines(text: &str, ordered: bool) -> Result<(Value, KeyLines), YamlError> {
-    read(text, ordered, false, 2)
+    parse_document(text, ordered, false, 2)
 }
 
 /// Returns the line numbers of the keys at every level of a YAML document. The result is empty if
 /// the text does not parse.
 pub(crate) fn all_lines(text: &str) -> KeyLines {
-    read(text, false, false, DEPTH_MAX).map(|(_, lines)| lines).unwrap_or_default()
+    parse_document(text, false, false, DEPTH_MAX).map(|(_, lines)| lines).unwrap_or_default()
 }
 
 /// Parses YAML as Salt's `yaml` serializer does. Unlike in SLS files, a leading zero means octal.
 pub(crate) fn deserialize(text: &str) -> Result<Value, YamlError> {
-    read(text, false, true, 0).map(|(data, _)| data)
+    parse_document(text, false, true, 0).map(|(data, _)| data)
 }
 
 /// Parses one YAML document, and returns its data and the line numbers of the keys in its first
 /// `levels` levels.
 ///
 /// `ordered` marks the maps as ordered, and `octal` makes a leading zero mean octal.
-fn read(
+fn parse_document(
     text: &str,
     ordered: bool,
     octal: bool,
@@ -85,48 +85,48 @@ fn read(
         return Err(YamlError { line: 1, message: "a tab cannot indent".into() });
     }
 
-    let mut loader = Loader {
+    let mut loader = YamlLoader {
         parser: Parser::new_from_str(text),
         anchors: HashMap::new(),
-        unfinished_at: if text.ends_with('\n') { usize::MAX } else { text.chars().count() },
+        unterminated_end: if text.ends_with('\n') { usize::MAX } else { text.chars().count() },
         ordered,
         octal,
         path: Vec::new(),
         lines: KeyLines::new(),
         levels,
-        weight: 0,
+        expanded_bytes: 0,
     };
 
     // Read the stream, which may hold at most one document.
     let mut document = None;
     loop {
-        match loader.event()? {
+        match loader.next_event()? {
             (Event::StreamStart | Event::DocumentStart(..) | Event::DocumentEnd, _) => {}
             (Event::StreamEnd, _) => {
                 return Ok((document.unwrap_or(Value::from(())), loader.lines));
             }
             (_, span) if document.is_some() => {
-                return Err(at(span, "expected a single document"));
+                return Err(error_at(span, "expected a single document"));
             }
-            event => document = Some(loader.node(event)?),
+            event => document = Some(loader.read_node(event)?),
         }
     }
 }
 
 /// Creates an error at the first line of `span`.
-fn at(span: Span, message: impl std::fmt::Display) -> YamlError {
+fn error_at(span: Span, message: impl std::fmt::Display) -> YamlError {
     YamlError { line: span.start.line(), message: message.to_string() }
 }
 
 /// A builder that turns the events of the YAML parser into data.
-struct Loader<'a> {
+struct YamlLoader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     /// The value of each anchor and its expanded size in bytes, by the parser's anchor id.
     anchors: HashMap<usize, (Value, usize)>,
     /// The length of the text in characters if it lacks a final line break, and `usize::MAX`
     /// otherwise. The parser adds a line break to a block scalar that reaches this position, which
     /// has to be removed again.
-    unfinished_at: usize,
+    unterminated_end: usize,
     /// Whether maps are marked as ordered, so that the `yaml` filter does not sort them.
     ordered: bool,
     /// Whether a leading zero means octal.
@@ -137,12 +137,12 @@ struct Loader<'a> {
     /// The number of levels of keys whose line numbers are recorded.
     levels: usize,
     /// The approximate size in bytes of the data read so far, counting each alias as a copy.
-    weight: usize,
+    expanded_bytes: usize,
 }
 
-impl<'a> Loader<'a> {
+impl<'a> YamlLoader<'a> {
     /// Returns the parser's next event that is not a comment.
-    fn event(&mut self) -> Result<(Event<'a>, Span), YamlError> {
+    fn next_event(&mut self) -> Result<(Event<'a>, Span), YamlError> {
         loop {
             let event = self
                 .parser
@@ -160,7 +160,7 @@ impl<'a> Loader<'a> {
 
     /// Reads the node that begins with `event`, as the child under the map key or list index `key`.
     /// Records the line of `span` for that key, and fails if the data nests too deeply.
-    fn below(
+    fn read_child(
         &mut self,
         key: Value,
         span: Span,
@@ -168,40 +168,45 @@ impl<'a> Loader<'a> {
     ) -> Result<Value, YamlError> {
         self.path.push(key);
         if self.path.len() > DEPTH_MAX {
-            return Err(at(span, format_args!("lists and maps nest deeper than {DEPTH_MAX}")));
+            return Err(error_at(
+                span,
+                format_args!("lists and maps nest deeper than {DEPTH_MAX}"),
+            ));
         }
         if self.path.len() <= self.levels {
-            self.lines.insert(self.path.iter().map(super::text).collect(), span.start.line());
+            self.lines.insert(self.path.iter().map(super::python_str).collect(), span.start.line());
         }
 
-        let value = self.node(event);
+        let value = self.read_node(event);
         self.path.pop();
         value
     }
 
     /// Reads the scalar, list, map or alias that begins with `event`.
-    fn node(&mut self, (event, span): (Event<'a>, Span)) -> Result<Value, YamlError> {
+    fn read_node(&mut self, (event, span): (Event<'a>, Span)) -> Result<Value, YamlError> {
         // Track the expanded size, so that nested aliases cannot exhaust the memory.
-        let size_before = self.weight;
-        self.weight +=
+        let size_before = self.expanded_bytes;
+        self.expanded_bytes +=
             NODE_BYTES + if let Event::Scalar(text, ..) = &event { text.len() } else { 0 };
 
         let (value, anchor) = match event {
             Event::Alias(anchor) => {
-                let (value, anchored_size) =
-                    self.anchors.get(&anchor).ok_or_else(|| at(span, "found undefined alias"))?;
-                self.weight += anchored_size;
+                let (value, anchored_size) = self
+                    .anchors
+                    .get(&anchor)
+                    .ok_or_else(|| error_at(span, "found undefined alias"))?;
+                self.expanded_bytes += anchored_size;
 
-                if self.weight > WEIGHT_MAX {
-                    return Err(at(
+                if self.expanded_bytes > EXPANDED_BYTES_MAX {
+                    return Err(error_at(
                         span,
-                        format_args!("aliases expand to more than {WEIGHT_MAX} bytes"),
+                        format_args!("aliases expand to more than {EXPANDED_BYTES_MAX} bytes"),
                     ));
                 }
                 return Ok(value.clone());
             }
             Event::Scalar(text, ScalarStyle::Plain, ..) if text.contains('\u{85}') => {
-                return Err(at(
+                return Err(error_at(
                     span,
                     "U+0085 breaks the line in YAML 1.1: write it as \\N in double quotes",
                 ));
@@ -210,43 +215,47 @@ impl<'a> Loader<'a> {
             Event::Scalar(text, ScalarStyle::Plain, anchor, None)
                 if self.octal && text.starts_with('0') =>
             {
-                (integer(&format!("+{text}")).unwrap_or_else(|| resolve(&text)), anchor)
+                (
+                    parse_integer(&format!("+{text}")).unwrap_or_else(|| resolve_scalar(&text)),
+                    anchor,
+                )
             }
             Event::Scalar(text, style, anchor, tag) => {
                 // Remove the line break that the parser adds to a block scalar at the end of an
                 // unterminated text.
                 let block = matches!(style, ScalarStyle::Literal | ScalarStyle::Folded);
                 let text = match text.strip_suffix('\n') {
-                    Some(shorter) if block && span.end.index() >= self.unfinished_at => shorter,
+                    Some(shorter) if block && span.end.index() >= self.unterminated_end => shorter,
                     _ => &*text,
                 };
-                let value = scalar(text, style == ScalarStyle::Plain, name_of(tag).as_deref());
-                (value.map_err(|message| at(span, message))?, anchor)
+                let value =
+                    build_scalar(text, style == ScalarStyle::Plain, tag_name(tag).as_deref());
+                (value.map_err(|message| error_at(span, message))?, anchor)
             }
             Event::SequenceStart(_, anchor, tag) => {
                 let mut items = Vec::new();
                 loop {
-                    match self.event()? {
+                    match self.next_event()? {
                         (Event::SequenceEnd, _) => break,
-                        event => items.push(self.below(items.len().into(), event.1, event)?),
+                        event => items.push(self.read_child(items.len().into(), event.1, event)?),
                     }
                 }
 
-                let list = sequence(items, name_of(tag).as_deref())
-                    .map_err(|message| at(span, message))?;
+                let list = build_sequence(items, tag_name(tag).as_deref())
+                    .map_err(|message| error_at(span, message))?;
                 (list, anchor)
             }
             // There is no value type for sets, and a map would print differently from Python's set.
             Event::MappingStart(_, _, Some(tag)) if tag.suffix() == "set" => {
-                return Err(at(span, "sets are not built in"));
+                return Err(error_at(span, "sets are not built in"));
             }
-            Event::MappingStart(_, anchor, _) => (self.mapping(span)?, anchor),
-            event => return Err(at(span, format_args!("unexpected {event:?}"))),
+            Event::MappingStart(_, anchor, _) => (self.read_mapping(span)?, anchor),
+            event => return Err(error_at(span, format_args!("unexpected {event:?}"))),
         };
 
         // Remember an anchored node for later aliases. The id 0 means that the node has no anchor.
         if anchor > 0 {
-            self.anchors.insert(anchor, (value.clone(), self.weight - size_before));
+            self.anchors.insert(anchor, (value.clone(), self.expanded_bytes - size_before));
         }
 
         Ok(value)
@@ -254,11 +263,11 @@ impl<'a> Loader<'a> {
 
     /// Reads the entries of the map that starts at `span`, and applies its merge keys (`<<`). Fails
     /// if a key is repeated or is not a scalar.
-    fn mapping(&mut self, span: Span) -> Result<Value, YamlError> {
+    fn read_mapping(&mut self, span: Span) -> Result<Value, YamlError> {
         let mut own_entries = IndexMap::new();
         let mut merged = Vec::new();
         loop {
-            let (event, key_span) = self.event()?;
+            let (event, key_span) = self.next_event()?;
             let (key, is_merge_key) = match event {
                 Event::MappingEnd => break,
                 // YAML 1.1 gives `<<` and `=` tags of their own. Salt reads `=` as a string, but
@@ -270,24 +279,24 @@ impl<'a> Loader<'a> {
                 }
                 // Reject a map as a key before reading it, because keys within keys would escape
                 // the depth limit.
-                Event::MappingStart(..) => return Err(at(key_span, "found unacceptable key")),
-                event => (self.node((event, key_span))?, false),
+                Event::MappingStart(..) => {
+                    return Err(error_at(key_span, "found unacceptable key"));
+                }
+                event => (self.read_node((event, key_span))?, false),
             };
 
             if matches!(key.kind(), ValueKind::Map | ValueKind::Seq) && !key.is_tuple() {
-                return Err(at(key_span, "found unacceptable key"));
+                return Err(error_at(key_span, "found unacceptable key"));
             }
 
-            let event = self.event()?;
-            let value = self.below(key.clone(), key_span, event)?;
+            let event = self.next_event()?;
+            let value = self.read_child(key.clone(), key_span, event)?;
             if is_merge_key {
-                merged.extend(
-                    merge_list(value).ok_or_else(|| {
-                        at(key_span, "expected a map, or a list of maps, to merge")
-                    })?,
-                );
+                merged.extend(merge_list(value).ok_or_else(|| {
+                    error_at(key_span, "expected a map, or a list of maps, to merge")
+                })?);
             } else if own_entries.insert(key.clone(), value).is_some() {
-                return Err(at(key_span, format_args!("found conflicting ID '{key}'")));
+                return Err(error_at(key_span, format_args!("found conflicting ID '{key}'")));
             }
         }
 
@@ -302,7 +311,7 @@ impl<'a> Loader<'a> {
             merged.iter().flat_map(pairs).filter(|(key, _)| !own_entries.contains_key(key))
         {
             if entries.insert(key.clone(), value).is_some() {
-                return Err(at(span, format_args!("found conflicting ID '{key}'")));
+                return Err(error_at(span, format_args!("found conflicting ID '{key}'")));
             }
         }
 
@@ -312,7 +321,7 @@ impl<'a> Loader<'a> {
 }
 
 /// Returns the full name of a YAML tag, if there is a tag.
-fn name_of(tag: Option<Cow<Tag>>) -> Option<String> {
+fn tag_name(tag: Option<Cow<Tag>>) -> Option<String> {
     tag.map(|tag| format!("{}{}", tag.handle(), tag.suffix()))
 }
 
@@ -331,8 +340,8 @@ fn merge_list(value: Value) -> Option<Vec<Value>> {
 
 /// Builds the value of a YAML sequence. With the tag `!!omap` or `!!pairs`, each item becomes a
 /// key-value tuple. Fails for tags other than these and `!!seq`.
-fn sequence(items: Vec<Value>, tag: Option<&str>) -> Result<Value, String> {
-    match tag.map(|tag| tag.strip_prefix(TAG).unwrap_or(tag)) {
+fn build_sequence(items: Vec<Value>, tag: Option<&str>) -> Result<Value, String> {
+    match tag.map(|tag| tag.strip_prefix(STANDARD_TAG_PREFIX).unwrap_or(tag)) {
         None | Some("seq") => Ok(List::value(items)),
         Some("omap" | "pairs") => {
             let pair = |item: &Value| {
@@ -353,48 +362,50 @@ fn sequence(items: Vec<Value>, tag: Option<&str>) -> Result<Value, String> {
 /// scalar is inferred, and any other scalar is a string.
 ///
 /// Fails if the tag is unknown or the text is not valid for it.
-fn scalar(text: &str, plain: bool, tag: Option<&str>) -> Result<Value, String> {
+fn build_scalar(text: &str, plain: bool, tag: Option<&str>) -> Result<Value, String> {
     let unknown = |tag: &str| Err(format!("could not determine a constructor for the tag '{tag}'"));
     let Some(tag) = tag.filter(|tag| *tag != "!") else {
         return match text {
             "=" | "<<" if plain => unknown(text),
             "" if tag.is_some() => Ok(Value::from("")), // a lone `!`
-            _ if plain => Ok(resolve(text)),
+            _ if plain => Ok(resolve_scalar(text)),
             _ => Ok(Value::from(text)),
         };
     };
 
     let mismatch = || format!("'{text}' does not fit the tag '{tag}'");
-    match tag.strip_prefix(TAG) {
+    match tag.strip_prefix(STANDARD_TAG_PREFIX) {
         Some("str" | "timestamp" | "python/unicode") => Ok(Value::from(text)),
-        Some("int") => integer(text).ok_or_else(mismatch),
+        Some("int") => parse_integer(text).ok_or_else(mismatch),
         Some("float") => {
-            float(text).or_else(|| text.parse().ok()).map(Value::from).ok_or_else(mismatch)
+            parse_float(text).or_else(|| text.parse().ok()).map(Value::from).ok_or_else(mismatch)
         }
-        Some("bool") => boolean(text).map(Value::from).ok_or_else(mismatch),
+        Some("bool") => parse_boolean(text).map(Value::from).ok_or_else(mismatch),
         Some("null") => Ok(Value::from(())),
-        Some("binary") => decode(text).map(Value::from_bytes).ok_or_else(mismatch),
+        Some("binary") => decode_base64(text).map(Value::from_bytes).ok_or_else(mismatch),
         _ => unknown(tag),
     }
 }
 
 /// Converts an unquoted scalar to null, a boolean, a number or a string. The rules are those of
 /// YAML 1.1 (<https://yaml.org/type/>), as far as Salt follows them.
-pub(crate) fn resolve(text: &str) -> Value {
+pub(crate) fn resolve_scalar(text: &str) -> Value {
     if matches!(text, "" | "~" | "null" | "Null" | "NULL") {
         return Value::from(());
     }
-    if let Some(value) = boolean(text) {
+    if let Some(value) = parse_boolean(text) {
         return Value::from(value);
     }
     if !text.starts_with(|c: char| c.is_ascii_digit() || "+-.".contains(c)) {
         return Value::from(text);
     }
-    integer(text).or_else(|| float(text).map(Value::from)).unwrap_or_else(|| Value::from(text))
+    parse_integer(text)
+        .or_else(|| parse_float(text).map(Value::from))
+        .unwrap_or_else(|| Value::from(text))
 }
 
 /// Parses a YAML 1.1 boolean. As in PyYAML, `y` and `n` are not booleans.
-fn boolean(text: &str) -> Option<bool> {
+fn parse_boolean(text: &str) -> Option<bool> {
     match text {
         "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => Some(true),
         "no" | "No" | "NO" | "false" | "False" | "FALSE" | "off" | "Off" | "OFF" => Some(false),
@@ -403,7 +414,7 @@ fn boolean(text: &str) -> Option<bool> {
 }
 
 /// Splits a leading sign from `text`, and returns 1 or -1 with the remaining text.
-fn sign(text: &str) -> (i128, &str) {
+fn split_sign(text: &str) -> (i128, &str) {
     match text.as_bytes().first() {
         Some(b'-') => (-1, &text[1..]),
         Some(b'+') => (1, &text[1..]),
@@ -413,8 +424,8 @@ fn sign(text: &str) -> (i128, &str) {
 
 /// Parses a YAML 1.1 integer in decimal, hexadecimal, binary, octal or base 60. Returns `None` if
 /// `text` is not an integer.
-fn integer(text: &str) -> Option<Value> {
-    let (sign, digits) = sign(text);
+fn parse_integer(text: &str) -> Option<Value> {
+    let (sign, digits) = split_sign(text);
     let signed = digits.len() < text.len();
 
     let number = |digits: &str, radix: u32| {
@@ -435,7 +446,7 @@ fn integer(text: &str) -> Option<Value> {
             if rest.is_empty() { 0 } else { number(rest, if signed { 8 } else { 10 })? }
         }
         [b'0'] => 0,
-        [b'1'..=b'9', ..] if digits.contains(':') => sixties(digits)?,
+        [b'1'..=b'9', ..] if digits.contains(':') => parse_base60(digits)?,
         [b'1'..=b'9', ..] => number(digits, 10)?,
         _ => return None,
     };
@@ -446,7 +457,7 @@ fn integer(text: &str) -> Option<Value> {
 
 /// Parses a YAML 1.1 integer in base 60, such as `1:30` for 90. Every part after the first must be
 /// below 60.
-fn sixties(text: &str) -> Option<i128> {
+fn parse_base60(text: &str) -> Option<i128> {
     let (first, rest) = text.split_once(':')?;
     let first: i128 = first.replace('_', "").parse().ok()?;
     rest.split(':').try_fold(first, |total, part| {
@@ -458,8 +469,8 @@ fn sixties(text: &str) -> Option<i128> {
 
 /// Parses a YAML 1.1 float, which must contain a dot and have a sign in its exponent. Returns
 /// `None` if `text` is not such a float.
-fn float(text: &str) -> Option<f64> {
-    let (sign, number) = sign(text);
+fn parse_float(text: &str) -> Option<f64> {
+    let (sign, number) = split_sign(text);
     let sign = sign as f64;
     match number {
         ".inf" | ".Inf" | ".INF" => return Some(sign * f64::INFINITY),
@@ -484,7 +495,7 @@ fn float(text: &str) -> Option<f64> {
         if exponent.is_some() {
             return None;
         }
-        return sixties(integer_part).map(|total| sign * (total as f64 + fraction_value));
+        return parse_base60(integer_part).map(|total| sign * (total as f64 + fraction_value));
     }
 
     // A number that starts with the dot must have a digit after the dot, and no sign.
@@ -503,6 +514,6 @@ fn float(text: &str) -> Option<f64> {
 
 /// Decodes Base64, ignoring whitespace and line breaks. Returns `None` if `text` is not valid
 /// Base64.
-pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
+pub(crate) fn decode_base64(text: &str) -> Option<Vec<u8>> {
     BASE64_STANDARD.decode(text.split_whitespace().collect::<String>()).ok()
 }

@@ -1,17 +1,17 @@
 //! The arguments of a filter, function or method. As in Python, each may be passed by position or
 //! by keyword.
 
-use crate::data::{Value, error, pairs, text};
+use crate::data::{Value, pairs, python_str, template_error};
 use minijinja::Error;
 use std::cell::RefCell;
 
 /// The position to pass for a keyword-only argument. No positional argument has this index.
-pub(super) const NAMED: usize = usize::MAX;
+pub(super) const KEYWORD_ONLY: usize = usize::MAX;
 
 /// The positional and keyword arguments of one call from a template.
 pub(super) struct Arguments {
-    pub by_place: Vec<Value>,
-    pub by_name: Vec<(String, Value)>,
+    pub positional: Vec<Value>,
+    pub keywords: Vec<(String, Value)>,
     /// The names of the keyword arguments that have not been read yet.
     unread: RefCell<Vec<String>>,
 }
@@ -20,18 +20,18 @@ impl Arguments {
     pub(super) fn new(positional: Vec<Value>, keywords: Vec<(String, Value)>) -> Self {
         Self {
             unread: RefCell::new(keywords.iter().map(|(name, _)| name.clone()).collect()),
-            by_place: positional,
-            by_name: keywords,
+            positional,
+            keywords,
         }
     }
 
     /// Converts minijinja's argument list, whose last value may be a map of keyword arguments.
-    pub(super) fn of(values: &[Value]) -> Self {
+    pub(super) fn from_values(values: &[Value]) -> Self {
         let mut positional = values.to_vec();
         let keywords = positional.pop_if(|last| last.is_kwargs()).unwrap_or_default();
         Self::new(
             positional,
-            pairs(&keywords).into_iter().map(|(name, value)| (text(&name), value)).collect(),
+            pairs(&keywords).into_iter().map(|(name, value)| (python_str(&name), value)).collect(),
         )
     }
 
@@ -40,32 +40,33 @@ impl Arguments {
     pub(super) fn get(&self, position: usize, name: &str) -> Option<Value> {
         self.unread.borrow_mut().retain(|unread| unread != name);
         let named =
-            || self.by_name.iter().find(|(keyword, _)| keyword == name).map(|(_, value)| value);
-        self.by_place.get(position).or_else(named).cloned()
+            || self.keywords.iter().find(|(keyword, _)| keyword == name).map(|(_, value)| value);
+        self.positional.get(position).or_else(named).cloned()
     }
 
     /// Returns the argument only if it is truthy. Most of Salt's functions treat an empty argument
     /// as absent.
-    pub(super) fn given(&self, position: usize, name: &str) -> Option<Value> {
+    pub(super) fn truthy(&self, position: usize, name: &str) -> Option<Value> {
         self.get(position, name).filter(Value::is_true)
     }
 
     /// Returns the argument, and fails if it is missing or undefined.
-    pub(super) fn needed(&self, position: usize, name: &str) -> Result<Value, Error> {
+    pub(super) fn required(&self, position: usize, name: &str) -> Result<Value, Error> {
         let value = self.get(position, name).filter(|value| !value.is_undefined());
-        value.ok_or_else(|| error(format!("the argument '{name}' is missing or undefined")))
+        value
+            .ok_or_else(|| template_error(format!("the argument '{name}' is missing or undefined")))
     }
 
     /// Returns the argument as a string, and fails if it is missing or undefined.
     pub(super) fn text(&self, position: usize, name: &str) -> Result<String, Error> {
-        self.needed(position, name).map(|value| text(&value))
+        self.required(position, name).map(|value| python_str(&value))
     }
 
     /// Returns the argument as a string, or `default` if it is missing or none.
     pub(super) fn text_or(&self, position: usize, name: &str, default: &str) -> String {
         self.get(position, name)
             .filter(|value| !value.is_none())
-            .map_or_else(|| default.into(), |value| text(&value))
+            .map_or_else(|| default.into(), |value| python_str(&value))
     }
 
     /// Returns whether the argument is truthy, or `default` if it is missing.
@@ -87,10 +88,9 @@ impl Arguments {
 
     /// Fails if a keyword argument has not been read. Ignoring an unsupported argument would give a
     /// different result than Salt's.
-    pub(super) fn end(&self) -> Result<(), Error> {
-        self.unread
-            .borrow()
-            .first()
-            .map_or(Ok(()), |name| Err(error(format!("the argument '{name}' is not supported"))))
+    pub(super) fn reject_unused(&self) -> Result<(), Error> {
+        self.unread.borrow().first().map_or(Ok(()), |name| {
+            Err(template_error(format!("the argument '{name}' is not supported")))
+        })
     }
 }

@@ -1,10 +1,10 @@
 //! A rendered SLS file, with a mapping from its data back to the source lines that the author
 //! wrote.
 
-use super::environment::file_of;
+use super::environment::template_path;
 use crate::data::yaml::{self, KeyLines};
 use crate::data::{Value, ValueKind, from_json, get, items, map_of, pairs};
-use crate::error::{Error, Place};
+use crate::error::{Error, SourceLocation};
 use minijinja::{OutputSpan, OutputSpanKind};
 use std::ops::Range;
 
@@ -14,25 +14,25 @@ pub struct Document {
     pub path: String,
     /// The data that the file rendered to. An empty file gives an empty map.
     pub data: Value,
-    rendered: Rendered,
+    rendered: RenderedText,
     /// The line numbers, in the rendered text, of the keys of the first two levels.
     keys: KeyLines,
 }
 
 /// The text that a template produced, with the origin of each part of it.
-pub(super) struct Rendered {
+pub(super) struct RenderedText {
     path: String,
     pub text: String,
     /// The parts of the text in order, each with the template and the line that produced it.
     spans: Vec<OutputSpan>,
     /// For each line of the text, the offset of its first byte after the indentation.
-    lines: Vec<usize>,
+    line_offsets: Vec<usize>,
 }
 
 impl Document {
     /// Creates a document from data that was passed as an argument and has no source file.
-    pub fn of(data: Value) -> Self {
-        Rendered::new("", String::new(), Vec::new()).with(data, KeyLines::new())
+    pub fn from_data(data: Value) -> Self {
+        RenderedText::new("", String::new(), Vec::new()).into_document(data, KeyLines::new())
     }
 
     /// Creates a document from data that a renderer of the host produced from `source`.
@@ -47,47 +47,47 @@ impl Document {
         let keys = pairs(&data)
             .into_iter()
             .filter_map(|(id, _)| Some((vec![id.to_string()], line_of(id.as_str()?)? + 1)));
-        Rendered::new(path, String::new(), Vec::new()).with(data, keys.collect())
+        RenderedText::new(path, String::new(), Vec::new()).into_document(data, keys.collect())
     }
 
     /// Returns the source location of a key of the first or second level, given as a path of
     /// `keys`. Text that a macro printed is located at the macro's call.
-    pub fn place(&self, keys: &[&str]) -> Place {
-        self.place_among(&self.keys, keys)
+    pub fn locate(&self, keys: &[&str]) -> SourceLocation {
+        self.locate_in(&self.keys, keys)
     }
 
     /// Returns the source location of a key at any depth. This parses the rendered text again.
-    pub(crate) fn deep_place(&self, keys: &[&str]) -> Place {
-        self.place_among(&yaml::all_lines(&self.rendered.text), keys)
+    pub(crate) fn locate_deep(&self, keys: &[&str]) -> SourceLocation {
+        self.locate_in(&yaml::all_lines(&self.rendered.text), keys)
     }
 
     /// Returns the source location of the longest prefix of `keys` that `lines` contains, or else
     /// of the first rendered line.
-    fn place_among(&self, lines: &KeyLines, keys: &[&str]) -> Place {
+    fn locate_in(&self, lines: &KeyLines, keys: &[&str]) -> SourceLocation {
         let line = |keys: &[&str]| {
             lines.get(&keys.iter().map(|key| (*key).to_owned()).collect::<Vec<_>>())
         };
         let rendered_line = (1..=keys.len()).rev().find_map(|depth| line(&keys[..depth]));
-        self.rendered.place(rendered_line.copied().unwrap_or(1))
+        self.rendered.locate_line(rendered_line.copied().unwrap_or(1))
     }
 
     /// Returns the rendered text, and the byte ranges in it that template expressions printed, in
     /// order.
-    pub(super) fn printed(&self) -> (&str, impl Iterator<Item = Range<usize>>) {
+    pub(super) fn printed_ranges(&self) -> (&str, impl Iterator<Item = Range<usize>>) {
         let printed = self.rendered.spans.iter().filter(|span| span.kind() != OutputSpanKind::Raw);
         (&self.rendered.text, printed.map(|span| span.output_range()))
     }
 
     /// Returns the source location of the line that contains the byte at `offset` of the rendered
     /// text.
-    pub(super) fn place_of_byte(&self, offset: usize) -> Place {
-        self.rendered.place(1 + self.rendered.text[..offset].matches('\n').count())
+    pub(super) fn locate_byte(&self, offset: usize) -> SourceLocation {
+        self.rendered.locate_line(1 + self.rendered.text[..offset].matches('\n').count())
     }
 
     /// Returns the document's top-level entries. Fails if the document is neither a map nor empty.
     pub(crate) fn entries(&self) -> Result<Vec<(Value, Value)>, Error> {
         if self.data.kind() != ValueKind::Map && self.data.is_true() {
-            return Err(self.place(&[]).refuse("the SLS does not render to a dictionary"));
+            return Err(self.locate(&[]).error("the SLS does not render to a dictionary"));
         }
         Ok(pairs(&self.data))
     }
@@ -99,28 +99,29 @@ impl Document {
             None => Ok(Vec::new()),
             Some(list) if list.kind() == ValueKind::Seq => Ok(items(&list)),
             Some(_) => Err(self
-                .place(&[key])
-                .refuse(format!("'{key}' takes a list, with a dash before each item"))),
+                .locate(&[key])
+                .error(format!("'{key}' takes a list, with a dash before each item"))),
         }
     }
 }
 
-impl Rendered {
+impl RenderedText {
     pub(super) fn new(path: &str, text: String, spans: Vec<OutputSpan>) -> Self {
         let starts = text.split_inclusive('\n').scan(0, |end, line| {
             *end += line.len();
             Some(*end - line.trim_start_matches(' ').len())
         });
-        Self { path: path.into(), lines: starts.collect(), text, spans }
+        Self { path: path.into(), line_offsets: starts.collect(), text, spans }
     }
 
     /// Parses the text as YAML. An error is reported at the source line that produced the invalid
     /// text.
     pub(super) fn into_yaml(self) -> Result<Document, Error> {
         let loaded = yaml::load_with_lines(&self.text, true);
-        let (data, keys) = loaded
-            .map_err(|error| self.place(error.line).refuse(format!("YAML: {}", error.message)))?;
-        Ok(self.with(data, keys))
+        let (data, keys) = loaded.map_err(|error| {
+            self.locate_line(error.line).error(format!("YAML: {}", error.message))
+        })?;
+        Ok(self.into_document(data, keys))
     }
 
     /// Parses the text as JSON. Blank text gives an empty map.
@@ -128,27 +129,31 @@ impl Rendered {
         let json =
             serde_json::from_str(if self.text.trim().is_empty() { "{}" } else { &self.text });
         let json =
-            json.map_err(|error| self.place(error.line()).refuse(format!("JSON: {error}")))?;
+            json.map_err(|error| self.locate_line(error.line()).error(format!("JSON: {error}")))?;
 
         // JSON is also YAML, so the YAML parser can supply the line numbers of the keys.
         let keys =
             yaml::load_with_lines(&self.text, false).map(|(_, keys)| keys).unwrap_or_default();
-        Ok(self.with(from_json(&json, false), keys))
+        Ok(self.into_document(from_json(&json, false), keys))
     }
 
     /// Combines the text with its parsed `data` into a document. Null data becomes an empty map.
-    fn with(self, data: Value, keys: KeyLines) -> Document {
+    fn into_document(self, data: Value, keys: KeyLines) -> Document {
         let data = if data.is_none() { map_of::<&str>([]) } else { data };
         Document { path: self.path.clone(), data, rendered: self, keys }
     }
 
     /// Returns the source location that produced a line of the rendered text. `line` counts from 1.
-    fn place(&self, line: usize) -> Place {
-        let offset =
-            self.lines.get(line.saturating_sub(1)).or(self.lines.last()).copied().unwrap_or(0);
+    fn locate_line(&self, line: usize) -> SourceLocation {
+        let offset = self
+            .line_offsets
+            .get(line.saturating_sub(1))
+            .or(self.line_offsets.last())
+            .copied()
+            .unwrap_or(0);
         let before = self.spans.partition_point(|span| span.output_range().start <= offset);
         let Some(span) = self.spans[..before].last() else {
-            return Place { file: self.path.clone(), line };
+            return SourceLocation { file: self.path.clone(), line };
         };
 
         // Literal template text advances through the source line by line. The output of an
@@ -158,6 +163,9 @@ impl Rendered {
         } else {
             ""
         };
-        Place { file: file_of(span.name()), line: span.line() + verbatim.matches('\n').count() }
+        SourceLocation {
+            file: template_path(span.name()),
+            line: span.line() + verbatim.matches('\n').count(),
+        }
     }
 }

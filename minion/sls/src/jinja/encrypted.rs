@@ -3,10 +3,10 @@
 //! **Invariants.** A value that cannot be decrypted is an error, so ciphertext is never used as the
 //! value. Only messages that are written in the tree are decrypted.
 
-use super::document::Rendered;
+use super::document::RenderedText;
 use super::{Document, Renderer, provenance};
-use crate::data::{List, Map, Value, ValueKind, fits, items, load, pairs, text};
-use crate::error::{Error, Place};
+use crate::data::{List, Map, Value, ValueKind, fnmatch, items, load, pairs, python_str};
+use crate::error::{Error, SourceLocation};
 
 /// The first line of an ASCII-armoured PGP message.
 pub(crate) const PGP_BEGIN: &str = "-----BEGIN PGP MESSAGE-----";
@@ -15,7 +15,7 @@ pub(super) const PGP_END: &str = "-----END PGP MESSAGE-----";
 
 /// The keys, as globs, that a file's `sops` metadata may contain without making sops contact a
 /// server.
-const SOPS_LOCAL: [&str; 9] = [
+const SOPS_LOCAL_KEYS: [&str; 9] = [
     "age",
     "pgp",
     "lastmodified",
@@ -62,7 +62,7 @@ pub fn check_sops_keys(file: &str) -> Result<(), Error> {
     // binary key.
     let entries = pairs(&load(file, false).map_err(Error::other)?);
     let mut metadata = entries.iter().filter(|(key, _)| {
-        text(key).eq_ignore_ascii_case("sops") || key.kind() == ValueKind::Bytes
+        python_str(key).eq_ignore_ascii_case("sops") || key.kind() == ValueKind::Bytes
     });
     metadata.try_for_each(|(_, keys)| check_key_group(keys)).map_err(Error::other)
 }
@@ -71,10 +71,10 @@ pub fn check_sops_keys(file: &str) -> Result<(), Error> {
 /// could make sops contact a server.
 fn check_key_group(group: &Value) -> Result<(), String> {
     for (name, keys) in pairs(group).iter().filter(|(_, keys)| keys.is_true()) {
-        let name = text(name);
+        let name = python_str(name);
         if name == "key_groups" {
             items(keys).iter().try_for_each(check_key_group)?;
-        } else if !SOPS_LOCAL.iter().any(|pattern| fits(pattern, &name)) {
+        } else if !SOPS_LOCAL_KEYS.iter().any(|pattern| fnmatch(pattern, &name)) {
             return Err(format!(
                 "sops: the master would call a server for '{name}': use age or pgp, \
                  or set `pillar_host_access: true` on all masters"
@@ -88,19 +88,20 @@ impl Renderer {
     /// Decrypts and parses a sops file. The file is not rendered as a template, because its
     /// checksum covers the values exactly as they were written.
     pub(super) fn sops_document(&self, path: &str, source: &str) -> Result<Document, Error> {
-        let location = Place { file: path.into(), line: 1 };
+        let location = SourceLocation { file: path.into(), line: 1 };
         let decrypter = self.0.host.decrypter();
         let decrypter = decrypter
-            .ok_or_else(|| location.refuse("sops is decrypted only in the pillar of masters"))?;
-        let plain = decrypter.sops(source).map_err(|cause| location.refuse(cause))?;
-        Rendered::new(path, String::from_utf8_lossy(&plain).into_owned(), Vec::new()).into_yaml()
+            .ok_or_else(|| location.error("sops is decrypted only in the pillar of masters"))?;
+        let plain = decrypter.sops(source).map_err(|cause| location.error(cause))?;
+        RenderedText::new(path, String::from_utf8_lossy(&plain).into_owned(), Vec::new())
+            .into_yaml()
     }
 }
 
 /// Decrypts the PGP messages in the values of `document`, which the renderers in `pipe` produced.
 ///
 /// Fails if a message cannot be decrypted or does not come from a file of the tree.
-pub(super) fn gpg(
+pub(super) fn decrypt_gpg(
     mut document: Document,
     decrypter: &dyn Decrypt,
     pipe: &str,
@@ -109,36 +110,37 @@ pub(super) fn gpg(
     // that.
     let is_literal = matches!(pipe.trim(), "yaml" | "json");
     let decrypt_body = |body: &str| -> Result<Vec<u8>, String> {
-        let body = provenance::verified(body).or(is_literal.then_some(body)).ok_or(
+        let body = provenance::strip_valid_tag(body).or(is_literal.then_some(body)).ok_or(
             "gpg: this message does not come from a file of the pillar: write it here, \
              or import its file",
         )?;
         decrypter.gpg(&[PGP_BEGIN, &body.replace("\\n", "\n"), PGP_END].concat())
     };
 
-    document.data = decrypt(&document, &document.data, &[], &decrypt_body)?;
+    document.data = decrypt_value(&document, &document.data, &[], &decrypt_body)?;
     Ok(document)
 }
 
 /// A function that decrypts the body of a PGP message, which is the text between its BEGIN and END
 /// lines.
-type Open<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, String>;
+type DecryptBodyFn<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, String>;
 
 /// Returns `value` with all PGP messages in its strings decrypted, recursively. `path` lists the
 /// keys that lead to `value` in `document`, which locates errors.
-fn decrypt(
+fn decrypt_value(
     document: &Document,
     value: &Value,
     path: &[&str],
-    decrypt_body: Open<'_>,
+    decrypt_body: DecryptBodyFn<'_>,
 ) -> Result<Value, Error> {
-    let decrypt_child =
-        |key: &str, value: &Value| decrypt(document, value, &[path, &[key]].concat(), decrypt_body);
+    let decrypt_child = |key: &str, value: &Value| {
+        decrypt_value(document, value, &[path, &[key]].concat(), decrypt_body)
+    };
     Ok(match (value.kind(), value.as_str()) {
         (ValueKind::Map, _) => {
             let entries = pairs(value)
                 .into_iter()
-                .map(|(key, value)| Ok((key.clone(), decrypt_child(&text(&key), &value)?)));
+                .map(|(key, value)| Ok((key.clone(), decrypt_child(&python_str(&key), &value)?)));
             Map::value(entries.collect::<Result<_, Error>>()?, true)
         }
         (ValueKind::Seq, _) => {
@@ -148,16 +150,15 @@ fn decrypt(
                 .map(|(index, item)| decrypt_child(&index.to_string(), &item));
             List::value(items.collect::<Result<_, _>>()?)
         }
-        (_, Some(text)) if text.contains(PGP_BEGIN) => {
-            messages(text, decrypt_body).map_err(|cause| document.deep_place(path).refuse(cause))?
-        }
+        (_, Some(text)) if text.contains(PGP_BEGIN) => decrypt_messages(text, decrypt_body)
+            .map_err(|cause| document.locate_deep(path).error(cause))?,
         _ => value.clone(),
     })
 }
 
 /// Replaces each PGP message in `text` with its plaintext, and strips trailing line breaks. Returns
 /// a string, or bytes if the result is not UTF-8.
-fn messages(mut text: &str, decrypt_body: Open<'_>) -> Result<Value, String> {
+fn decrypt_messages(mut text: &str, decrypt_body: DecryptBodyFn<'_>) -> Result<Value, String> {
     let mut plain = Vec::new();
     while let Some((before, rest)) = text.split_once(PGP_BEGIN) {
         let (body, after) = rest.split_once(PGP_END).ok_or("gpg: a message has no end")?;

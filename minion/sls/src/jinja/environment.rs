@@ -1,12 +1,12 @@
 //! Configures minijinja as Salt configures Jinja: undefined variables are errors, and templates are
 //! loaded from the tree. Also converts minijinja's errors.
 
-use super::globals::{self, NAMES};
+use super::globals::{self, ROOT_CONTEXT_VARIABLE};
 use super::rewrite::{ISOLATED_MARK, rewrite};
 use super::{filters, secrets};
 use crate::data::python::{printed, repr};
-use crate::data::{Value, error, fits, get, pairs, text};
-use crate::error::{Error, ErrorKind, Place};
+use crate::data::{Value, fnmatch, get, pairs, python_str, template_error};
+use crate::error::{Error, ErrorKind, SourceLocation};
 use crate::tree::Tree;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, UndefinedBehavior};
@@ -18,12 +18,12 @@ const FUEL: u64 = 200_000_000;
 
 /// The Jinja options, as globs, that would change the output but are not supported. Options that
 /// Jinja itself does not have are ignored, as in Salt.
-const UNSUPPORTED: [&str; 5] =
+const UNSUPPORTED_OPTIONS: [&str; 5] =
     ["*_string", "*_prefix", "newline_sequence", "keep_trailing_newline", "autoescape"];
 
 /// The settings of a minijinja environment. Templates with equal settings share one environment.
 #[derive(PartialEq, Eq, Hash)]
-pub(super) struct Settings {
+pub(super) struct JinjaSettings {
     /// The Salt environment from which imported templates are loaded.
     environment: String,
     trim_blocks: bool,
@@ -31,7 +31,7 @@ pub(super) struct Settings {
     allow_undefined: bool,
 }
 
-impl Settings {
+impl JinjaSettings {
     /// Reads the settings from `jinja_options`, a map such as Salt's `jinja_env`. Fails if the map
     /// contains an unsupported option.
     pub(super) fn new(
@@ -40,10 +40,9 @@ impl Settings {
         allow_undefined: bool,
     ) -> Result<Self, String> {
         let supported = ["trim_blocks", "lstrip_blocks"];
-        if let Some((name, _)) = pairs(jinja_options)
-            .iter()
-            .find(|(name, _)| UNSUPPORTED.iter().any(|pattern| fits(pattern, &text(name))))
-        {
+        if let Some((name, _)) = pairs(jinja_options).iter().find(|(name, _)| {
+            UNSUPPORTED_OPTIONS.iter().any(|pattern| fnmatch(pattern, &python_str(name)))
+        }) {
             return Err(format!(
                 "Jinja's option '{name}' is not built in; there are {}",
                 supported.join(" and ")
@@ -79,9 +78,9 @@ impl Settings {
         // callback also runs for cached templates.
         let environment = self.environment.clone();
         jinja.set_path_join_callback(move |name, parent| {
-            let name = join(parent, name);
+            let name = resolve_import(parent, name);
             if let Ok(host) = super::current_host() {
-                host.imports(&environment, &file_of(&name));
+                host.record_import(&environment, &template_path(&name));
             }
             name.into()
         });
@@ -90,35 +89,40 @@ impl Settings {
         // without context, which needs a prelude.
         let environment = self.environment.clone();
         jinja.set_loader(move |name| {
-            let path = file_of(name);
-            let Some(source) =
-                tree.text(&environment, &path).map_err(|cause| error(cause.to_string()))?
+            let path = template_path(name);
+            let Some(source) = tree
+                .read_text(&environment, &path)
+                .map_err(|cause| template_error(cause.to_string()))?
             else {
                 return Ok(None);
             };
 
             let template = rewrite(&source)
-                .map_err(|(line, cause)| error(format!("{path}:{line}: {cause}")))?;
-            Ok(Some(if name == path { template } else { isolation(&path, &template) + &template }))
+                .map_err(|(line, cause)| template_error(format!("{path}:{line}: {cause}")))?;
+            Ok(Some(if name == path {
+                template
+            } else {
+                isolation_prelude(&path, &template) + &template
+            }))
         });
 
         minijinja_contrib::add_to_environment(&mut jinja);
-        filters::add(&mut jinja);
-        globals::add(&mut jinja);
-        secrets::add(&mut jinja);
+        filters::register_all(&mut jinja);
+        globals::register(&mut jinja);
+        secrets::register(&mut jinja);
         jinja
     }
 }
 
 /// Returns the file path for a template name, by removing the mark that an import without context
 /// adds to the name.
-pub(super) fn file_of(name: &str) -> String {
+pub(super) fn template_path(name: &str) -> String {
     name.trim_end_matches(ISOLATED_MARK).into()
 }
 
 /// Returns the variables `tplfile`, `tpldir` and `tpldot`, which give the template at `path` its
 /// own location.
-pub(super) fn own_place(path: &str) -> [(&'static str, String); 3] {
+pub(super) fn location_variables(path: &str) -> [(&'static str, String); 3] {
     let dir = path.rsplit_once('/').map(|(dir, _)| dir);
     let dots = dir.unwrap_or_default().replace('/', ".");
     [("tplfile", path.into()), ("tpldir", dir.unwrap_or(".").into()), ("tpldot", dots)]
@@ -129,7 +133,7 @@ pub(super) fn own_place(path: &str) -> [(&'static str, String); 3] {
 /// minijinja always lets an imported template see the importer's variables. These statements reset
 /// each variable that the template reads to the value that the outermost template was given, and
 /// then set the template's location variables.
-fn isolation(path: &str, template: &str) -> String {
+fn isolation_prelude(path: &str, template: &str) -> String {
     let parser = Environment::empty();
     let used_names = parser
         .template_from_str(template)
@@ -141,11 +145,11 @@ fn isolation(path: &str, template: &str) -> String {
     let reset = used_names
         .iter()
         .filter(|name| !is_reserved(name))
-        .map(|name| format!("{{% set {name} = {NAMES}.{name} %}}"));
+        .map(|name| format!("{{% set {name} = {ROOT_CONTEXT_VARIABLE}.{name} %}}"));
 
     reset
         .chain(
-            own_place(path)
+            location_variables(path)
                 .map(|(name, value)| format!("{{% set {name} = {} +%}}", repr(&value.into()))),
         )
         .collect()
@@ -153,7 +157,7 @@ fn isolation(path: &str, template: &str) -> String {
 
 /// Resolves the name of a template that the template `parent` imports. A name that starts with `./`
 /// or `../` is relative to the parent's directory, and any other name to the root of the tree.
-fn join(parent: &str, name: &str) -> String {
+fn resolve_import(parent: &str, name: &str) -> String {
     if !name.starts_with("./") && !name.starts_with("../") {
         return name.strip_prefix("salt://").unwrap_or(name).into();
     }
@@ -183,8 +187,9 @@ pub(super) fn from_jinja(error: &minijinja::Error) -> Error {
 
     // Hide the lookups and name marks that implement imports without context, because the
     // template's author did not write them.
-    if let Some((name, _)) =
-        detail.split_once(&format!("`{NAMES}.")).and_then(|(_, rest)| rest.split_once('`'))
+    if let Some((name, _)) = detail
+        .split_once(&format!("`{ROOT_CONTEXT_VARIABLE}."))
+        .and_then(|(_, rest)| rest.split_once('`'))
     {
         let message =
             format!("`{name}` is undefined; the variables of an importer need `with context`");
@@ -210,15 +215,15 @@ pub(super) fn from_jinja(error: &minijinja::Error) -> Error {
 
 /// Converts a minijinja error from rendering the template `path`. The result has the message and
 /// location of the innermost cause, and lists the imports that led there.
-pub(super) fn located(error: &minijinja::Error, path: &str) -> Error {
+pub(super) fn locate_error(error: &minijinja::Error, path: &str) -> Error {
     let chain = std::iter::successors(Some(error), |error| {
         std::error::Error::source(*error)?.downcast_ref()
     });
     let chain: Vec<&minijinja::Error> = chain.collect();
     let location = |error: &&minijinja::Error| {
-        Some(Place { file: file_of(error.name()?), line: error.line()? })
+        Some(SourceLocation { file: template_path(error.name()?), line: error.line()? })
     };
-    let mut locations: Vec<Place> = chain.iter().rev().filter_map(location).collect();
+    let mut locations: Vec<SourceLocation> = chain.iter().rev().filter_map(location).collect();
     locations.dedup();
 
     let mut cause = from_jinja(chain.last().unwrap_or(&error));
@@ -230,6 +235,6 @@ pub(super) fn located(error: &minijinja::Error, path: &str) -> Error {
     }
 
     let mut locations = locations.into_iter();
-    let location = locations.next().unwrap_or(Place { file: path.into(), line: 1 });
-    Error { place: location, via: locations.collect(), ..cause }
+    let location = locations.next().unwrap_or(SourceLocation { file: path.into(), line: 1 });
+    Error { location, via: locations.collect(), ..cause }
 }

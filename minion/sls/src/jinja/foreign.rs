@@ -4,7 +4,7 @@
 use super::arguments::Arguments;
 use super::{Document, Renderer, current_host, secrets};
 use crate::data::{Value, from_json, to_json};
-use crate::error::{Error, Feature, Place};
+use crate::error::{Error, Feature, SourceLocation};
 use minijinja::Environment;
 use minijinja::value::{Kwargs, Rest};
 use saltern_wire::function::Invocation;
@@ -48,7 +48,7 @@ pub const FOREIGN_FILTERS: [&str; 31] = [
 /// An SLS file to render, in the form in which it is passed to the host when its renderers are not
 /// built in.
 #[derive(Debug, Clone, Copy)]
-pub struct Foreign<'a> {
+pub struct SlsSource<'a> {
     /// The environment that contains the file.
     pub environment: &'a str,
     /// The dotted name of the SLS.
@@ -58,7 +58,7 @@ pub struct Foreign<'a> {
     /// The file's text. When it is passed to the host, its first line names the renderers.
     pub source: &'a str,
     /// A map of extra template variables, or undefined.
-    pub names: &'a Value,
+    pub variables: &'a Value,
 }
 
 impl Renderer {
@@ -69,20 +69,27 @@ impl Renderer {
     /// from this tree.
     ///
     /// Fails if the host has no such renderers, or if rendering fails.
-    pub(super) fn foreign(&self, pipe: &str, sls: Foreign<'_>) -> Result<Document, Error> {
+    pub(super) fn render_on_host(&self, pipe: &str, sls: SlsSource<'_>) -> Result<Document, Error> {
         // Begin the text with a `#!` line that names the renderers that the host has to run.
         let source = match pipe.split_once('|').filter(|(first, _)| first.trim() == "jinja") {
             Some((_, rest)) => {
                 format!(
                     "#!{rest}\n{}",
-                    self.as_sls(sls.environment, sls.sls, sls.path, sls.source, sls.names)?.text
+                    self.render_as_sls(
+                        sls.environment,
+                        sls.sls,
+                        sls.path,
+                        sls.source,
+                        sls.variables
+                    )?
+                    .text
                 )
             }
             None => format!("#!{pipe}\n{}", sls.source.strip_prefix('\n').unwrap_or(sls.source)),
         };
 
-        let location = Place { file: sls.path.into(), line: 1 };
-        let data = self.0.host.render(&self.0.minion, &Foreign { source: &source, ..sls });
+        let location = SourceLocation { file: sls.path.into(), line: 1 };
+        let data = self.0.host.render(&self.0.minion, &SlsSource { source: &source, ..sls });
         let Some(data) = data else {
             return Err(Error::not_built_in(Feature::Renderer, format!("the renderer '{pipe}'"))
                 .at(&location));
@@ -91,13 +98,13 @@ impl Renderer {
         Ok(Document::foreign(
             sls.path,
             sls.source,
-            from_json(&data.map_err(|cause| location.refuse(cause))?, true),
+            from_json(&data.map_err(|cause| location.error(cause))?, true),
         ))
     }
 
     /// Returns whether, according to the host, a state module may react to `watch`.
-    pub(crate) fn reacts(&self, module: &str) -> bool {
-        self.0.host.reacts(module)
+    pub(crate) fn reacts_to_watch(&self, module: &str) -> bool {
+        self.0.host.reacts_to_watch(module)
     }
 }
 
@@ -108,7 +115,7 @@ pub(super) fn add_filters(environment: &mut Environment<'_>) {
         environment.add_filter(name, move |mut values: Rest<Value>, named: Kwargs| {
             let host = current_host()?;
             let function = format!("__filter__.{name}");
-            if !host.has(&function) {
+            if !host.has_function(&function) {
                 return Err(Error::not_built_in(Feature::Other, format!("the filter '{name}'"))
                     .into_jinja());
             }
@@ -116,15 +123,15 @@ pub(super) fn add_filters(environment: &mut Environment<'_>) {
             // Call the host with the arguments as JSON, and track any secrets that went into the
             // result.
             values.push(named.into());
-            let given = Arguments::of(&values);
-            let arguments = given.by_place.iter().map(to_json).collect();
+            let given = Arguments::from_values(&values);
+            let arguments = given.positional.iter().map(to_json).collect();
             let keywords =
-                given.by_name.iter().map(|(name, value)| (name.clone(), to_json(value))).collect();
+                given.keywords.iter().map(|(name, value)| (name.clone(), to_json(value))).collect();
             let returned = host
                 .call(Invocation { function, arguments, keywords })
                 .map_err(Error::into_jinja)?;
             let result = from_json(&returned, false);
-            secrets::follow(None, &values, &result);
+            secrets::track_derived(None, &values, &result);
             Ok(result)
         });
     }

@@ -5,21 +5,22 @@
 //! result of `pillar.get`, later templates see the change.
 
 use super::Renderer;
-use super::arguments::{Arguments, NAMED};
-use super::filters::{self, digest, random_text, strftime};
+use super::arguments::{Arguments, KEYWORD_ONLY};
+use super::filters::{self, digest, random_string, strftime};
 use crate::data::{
-    self, Map, Strategy, Value, ValueKind, changeable, deep_copy, error, find, fits, get, items,
-    list_of, map_of, merge, pairs, text, to_json, update,
+    self, Map, MergeStrategy, Value, ValueKind, deep_copy, fnmatch, get, items, list_of,
+    lookup_path, map_of, merge, merge_in_place, pairs, python_str, template_error, to_json,
+    to_mutable,
 };
 use crate::error::{Error, ErrorKind};
-use crate::matcher::network;
+use crate::matcher::parse_network;
 use saltern_wire::function::Invocation;
 
 type Result<T = Value> = std::result::Result<T, minijinja::Error>;
 
 /// The context of a call to a built-in execution function: the renderer, the Salt environment and
 /// the function's name.
-pub(super) struct Scope<'a> {
+pub(super) struct CallScope<'a> {
     pub renderer: &'a Renderer,
     pub environment: &'a str,
     /// The full name by which the function was called, such as `pillar.get`.
@@ -27,28 +28,28 @@ pub(super) struct Scope<'a> {
 }
 
 /// The implementation of a built-in execution function.
-type Function = fn(&Scope<'_>, &Arguments) -> Result;
+type BuiltInFn = fn(&CallScope<'_>, &Arguments) -> Result;
 
 /// Returns the implementation of the execution function `name`, such as `pillar.get`, or `None` if
 /// it is not built in.
-pub(super) fn named(name: &str) -> Option<Function> {
+pub(super) fn find_built_in(name: &str) -> Option<BuiltInFn> {
     Some(match name.split_once('.')? {
         // Reading the pillar, the grains and the configuration.
         ("pillar", "get" | "fetch") => pillar_get,
         ("pillar", "keys") => pillar_keys,
         ("pillar", "obfuscate") => |scope, _| Ok(obfuscate(scope.data())),
-        ("pillar", "raw") => |scope, arguments| match arguments.given(0, "key") {
-            Some(key) => Ok(get(scope.data(), key).unwrap_or_else(empty)),
+        ("pillar", "raw") => |scope, arguments| match arguments.truthy(0, "key") {
+            Some(key) => Ok(get(scope.data(), key).unwrap_or_else(empty_map)),
             None => Ok(scope.data().clone()),
         },
         ("grains", "get") => {
-            |scope, arguments| Ok(or_default(scope.find(arguments, 2)?, arguments))
+            |scope, arguments| Ok(or_default(scope.lookup_key(arguments, 2)?, arguments))
         }
         ("grains", "has_value") => {
-            |scope, arguments| Ok(scope.find(arguments, NAMED)?.is_some().into())
+            |scope, arguments| Ok(scope.lookup_key(arguments, KEYWORD_ONLY)?.is_some().into())
         }
         ("grains", "equals") => |scope, arguments| {
-            Ok((scope.find(arguments, NAMED)?.as_ref().map(text)
+            Ok((scope.lookup_key(arguments, KEYWORD_ONLY)?.as_ref().map(python_str)
                 == Some(arguments.text(1, "value")?))
             .into())
         },
@@ -62,15 +63,19 @@ pub(super) fn named(name: &str) -> Option<Function> {
         // Merging, rendering and serializing data.
         ("defaults", "merge") => defaults_merge,
         ("defaults", "update") => defaults_update,
-        ("defaults", "deepcopy") => |_, arguments| Ok(deep_copy(&arguments.needed(0, "source")?)),
+        ("defaults", "deepcopy") => |_, arguments| Ok(deep_copy(&arguments.required(0, "source")?)),
         ("slsutil", "merge") => |_, arguments| {
-            merge_all(&[arguments.needed(0, "obj_a")?, arguments.needed(1, "obj_b")?], arguments, 2)
+            merge_all(
+                &[arguments.required(0, "obj_a")?, arguments.required(1, "obj_b")?],
+                arguments,
+                2,
+            )
         },
         ("slsutil", "merge_all") => {
-            |_, arguments| merge_all(&items(&arguments.needed(0, "lst")?), arguments, 1)
+            |_, arguments| merge_all(&items(&arguments.required(0, "lst")?), arguments, 1)
         }
         ("slsutil", "update") => slsutil_update,
-        ("slsutil", "renderer") => render,
+        ("slsutil", "renderer") => slsutil_renderer,
         ("slsutil", "serialize") => serialize,
         ("slsutil", "deserialize") => deserialize,
         ("slsutil", "boolstr") => |_, arguments| {
@@ -83,7 +88,7 @@ pub(super) fn named(name: &str) -> Option<Function> {
         ("cp", "list_master" | "list_master_dirs" | "list_states") => list_tree,
         ("cp", "get_file_str") => |scope, arguments| {
             Ok(scope
-                .read(arguments)?
+                .read_file(arguments)?
                 .map_or(false.into(), |bytes| String::from_utf8_lossy(&bytes).into_owned().into()))
         },
         ("cp", "hash_file") => hash_file,
@@ -95,7 +100,9 @@ pub(super) fn named(name: &str) -> Option<Function> {
         ("network", "calc_net") => calc_net,
         // Digests, randomness, the time and logging.
         ("hashutil", "digest" | "md5_digest" | "sha256_digest" | "sha512_digest") => hash_text,
-        ("random", "get_str") => |scope, arguments| random_text(&*scope.renderer.0.host, arguments),
+        ("random", "get_str") => {
+            |scope, arguments| random_string(&*scope.renderer.0.host, arguments)
+        }
         ("status", "time") => |scope, arguments| {
             strftime(
                 &scope.renderer.0.host.now(),
@@ -104,18 +111,18 @@ pub(super) fn named(name: &str) -> Option<Function> {
         },
         ("log", "debug" | "info" | "warning" | "error" | "critical" | "exception") => {
             |scope, arguments| {
-                scope.renderer.0.host.log(scope.verb(), &arguments.text(0, "message")?);
+                scope.renderer.0.host.log(scope.short_name(), &arguments.text(0, "message")?);
                 Ok(true.into())
             }
         }
-        ("test", "echo") => |_, arguments| arguments.needed(0, "text"),
+        ("test", "echo") => |_, arguments| arguments.required(0, "text"),
         _ => return None,
     })
 }
 
-impl Scope<'_> {
+impl CallScope<'_> {
     /// Returns the function's name without its module, such as `get` for `pillar.get`.
-    fn verb(&self) -> &str {
+    fn short_name(&self) -> &str {
         self.function.rsplit('.').next().unwrap_or_default()
     }
 
@@ -133,17 +140,21 @@ impl Scope<'_> {
     /// position of the call's `delimiter` argument.
     ///
     /// Returns `None` if the key does not exist, and fails if the argument is missing.
-    fn find(&self, arguments: &Arguments, delimiter_position: usize) -> Result<Option<Value>> {
-        Ok(find(
+    fn lookup_key(
+        &self,
+        arguments: &Arguments,
+        delimiter_position: usize,
+    ) -> Result<Option<Value>> {
+        Ok(lookup_path(
             self.data(),
-            &arguments.needed(0, "key")?,
+            &arguments.required(0, "key")?,
             &arguments.delimiter(delimiter_position),
         ))
     }
 
     /// Returns the maps that the `config.*` functions search, highest precedence first: options,
     /// grains and pillar. An argument such as `omit_grains` leaves a map out.
-    fn layers<'a>(&'a self, arguments: &'a Arguments) -> impl Iterator<Item = &'a Value> {
+    fn config_layers<'a>(&'a self, arguments: &'a Arguments) -> impl Iterator<Item = &'a Value> {
         let minion = &self.renderer.0.minion;
         let layers = [
             ("omit_opts", &minion.options),
@@ -152,13 +163,13 @@ impl Scope<'_> {
         ];
         layers
             .into_iter()
-            .filter(|(omit, _)| !arguments.flag(NAMED, omit, false))
+            .filter(|(omit, _)| !arguments.flag(KEYWORD_ONLY, omit, false))
             .map(|(_, layer)| layer)
     }
 
     /// Reads the file that the argument `path` names. A `salt://` URL is read from the tree, and
     /// any other path from the host. Returns `None` if the tree has no such file.
-    fn read(&self, arguments: &Arguments) -> Result<Option<Vec<u8>>> {
+    fn read_file(&self, arguments: &Arguments) -> Result<Option<Vec<u8>>> {
         let url = arguments.text(0, "path")?;
         let environment = arguments.text_or(1, "saltenv", self.environment);
 
@@ -174,38 +185,38 @@ impl Scope<'_> {
         };
 
         let (path, environment) = path.split_once("?saltenv=").unwrap_or((path, &environment));
-        self.renderer.tree().read(environment, path).map_err(failed)
+        self.renderer.tree().read(environment, path).map_err(to_template_error)
     }
 }
 
 /// Converts any error into a template error.
-fn failed(cause: impl ToString) -> minijinja::Error {
-    error(cause.to_string())
+fn to_template_error(cause: impl ToString) -> minijinja::Error {
+    template_error(cause.to_string())
 }
 
-fn empty() -> Value {
+fn empty_map() -> Value {
     map_of::<&str>([])
 }
 
 /// Returns `found`, or else the call's `default` argument, or else an empty string as in Salt.
 fn or_default(found: Option<Value>, arguments: &Arguments) -> Value {
     found
-        .or_else(|| arguments.get(1, "default").as_ref().map(changeable))
+        .or_else(|| arguments.get(1, "default").as_ref().map(to_mutable))
         .unwrap_or_else(|| "".into())
 }
 
 /// Returns `value` as a mutable map, and fails if it is not a map.
-fn dictionary(value: Value) -> Result {
+fn require_map(value: Value) -> Result {
     match value.kind() {
-        ValueKind::Map => Ok(changeable(&value)),
-        kind => Err(error(format!("only dictionaries can be merged, not {kind}"))),
+        ValueKind::Map => Ok(to_mutable(&value)),
+        kind => Err(template_error(format!("only dictionaries can be merged, not {kind}"))),
     }
 }
 
 /// Implements `pillar.get`. With `merge=True`, the pillar's value is merged over a default of the
 /// same type.
-fn pillar_get(scope: &Scope<'_>, arguments: &Arguments) -> Result {
-    match (scope.find(arguments, 4)?, arguments.get(1, "default")) {
+fn pillar_get(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    match (scope.lookup_key(arguments, 4)?, arguments.get(1, "default")) {
         (Some(found), Some(default))
             if arguments.flag(2, "merge", false) && default.kind() == found.kind() =>
         {
@@ -225,12 +236,13 @@ fn pillar_get(scope: &Scope<'_>, arguments: &Arguments) -> Result {
 }
 
 /// Implements `pillar.keys`, which fails unless the key refers to a map.
-fn pillar_keys(scope: &Scope<'_>, arguments: &Arguments) -> Result {
-    match scope.find(arguments, 1)?.filter(|found| found.kind() == ValueKind::Map) {
+fn pillar_keys(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    match scope.lookup_key(arguments, 1)?.filter(|found| found.kind() == ValueKind::Map) {
         Some(map) => Ok(list_of(pairs(&map).into_iter().map(|(key, _)| key))),
-        None => {
-            Err(error(format!("the pillar has no dictionary at '{}'", arguments.text(0, "key")?)))
-        }
+        None => Err(template_error(format!(
+            "the pillar has no dictionary at '{}'",
+            arguments.text(0, "key")?
+        ))),
     }
 }
 
@@ -251,16 +263,17 @@ fn obfuscate(value: &Value) -> Value {
 
 /// Implements `item`, `items` and `data` for the pillar and the grains. Returns a map of the
 /// requested keys. Without arguments, `items` and `data` return all the data.
-fn item(scope: &Scope<'_>, arguments: &Arguments) -> Result {
-    if arguments.by_place.is_empty() && scope.verb() != "item" {
+fn item(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    if arguments.positional.is_empty() && scope.short_name() != "item" {
         return Ok(scope.data().clone());
     }
 
-    let default = arguments.get(NAMED, "default").unwrap_or_else(|| "".into());
+    let default = arguments.get(KEYWORD_ONLY, "default").unwrap_or_else(|| "".into());
     let value = |key| {
-        find(scope.data(), key, &arguments.delimiter(NAMED)).unwrap_or_else(|| default.clone())
+        lookup_path(scope.data(), key, &arguments.delimiter(KEYWORD_ONLY))
+            .unwrap_or_else(|| default.clone())
     };
-    Ok(map_of(arguments.by_place.iter().map(|key| (key.clone(), value(key)))))
+    Ok(map_of(arguments.positional.iter().map(|key| (key.clone(), value(key)))))
 }
 
 /// Implements `grains.filter_by` and `pillar.filter_by`, which select an entry of `lookup_dict` by
@@ -269,8 +282,8 @@ fn item(scope: &Scope<'_>, arguments: &Arguments) -> Result {
 /// The keys of `lookup_dict` are globs. If none matches, the entry named by `default` is used. The
 /// selected entry is merged over the entry named by `base`, and the map `merge` is merged over the
 /// result.
-fn filter_by(scope: &Scope<'_>, arguments: &Arguments) -> Result {
-    let lookup = dictionary(arguments.needed(0, "lookup_dict")?)?;
+fn filter_by(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let lookup = require_map(arguments.required(0, "lookup_dict")?)?;
     let key = arguments
         .get(1, "grain")
         .or(arguments.get(1, "pillar"))
@@ -282,11 +295,11 @@ fn filter_by(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     let matching_entry = |actual: Value| {
         entries
             .iter()
-            .find(|(key, _)| fits(&text(key), &text(&actual)))
+            .find(|(key, _)| fnmatch(&python_str(key), &python_str(&actual)))
             .map(|(_, value)| value.clone())
     };
 
-    let selected = find(scope.data(), &key, ":")
+    let selected = lookup_path(scope.data(), &key, ":")
         .iter()
         .flat_map(items)
         .filter_map(matching_entry)
@@ -298,77 +311,85 @@ fn filter_by(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     // Merge the selected entry over the `base` entry.
     let selected = match (
         selected.or_else(default),
-        arguments.given(4, "base").and_then(|base| get(&lookup, base)),
+        arguments.truthy(4, "base").and_then(|base| get(&lookup, base)),
     ) {
         (Some(selected), Some(base)) if base.kind() == ValueKind::Map => {
-            Some(merge(&base, &dictionary(selected)?, false))
+            Some(merge(&base, &require_map(selected)?, false))
         }
         (selected, base) => selected.or(base).filter(is_set),
     };
 
     // Merge the `merge` argument over the result.
-    match (selected, arguments.given(2, "merge").map(dictionary).transpose()?) {
-        (Some(selected), Some(over)) => Ok(update(&dictionary(selected)?, &over, false)),
+    match (selected, arguments.truthy(2, "merge").map(require_map).transpose()?) {
+        (Some(selected), Some(over)) => Ok(merge_in_place(&require_map(selected)?, &over, false)),
         (selected, over) => Ok(selected.or(over).into()),
     }
 }
 
 /// Implements `config.get`, which looks up a nested key in the options, the grains and the pillar.
 /// Returns the first value found, or merges all values if `merge` asks for that.
-fn config_get(scope: &Scope<'_>, arguments: &Arguments) -> Result {
-    let key = arguments.needed(0, "key")?;
+fn config_get(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let key = arguments.required(0, "key")?;
     let delimiter = arguments.delimiter(2);
-    let found: Vec<Value> =
-        scope.layers(arguments).filter_map(|layer| find(layer, &key, &delimiter)).collect();
+    let found: Vec<Value> = scope
+        .config_layers(arguments)
+        .filter_map(|layer| lookup_path(layer, &key, &delimiter))
+        .collect();
     if !found.is_empty()
-        && arguments.given(3, "merge").is_some_and(|strategy| text(&strategy) != "overwrite")
+        && arguments.truthy(3, "merge").is_some_and(|strategy| python_str(&strategy) != "overwrite")
     {
         // Merge into a new plain map, so that the `yaml` filter sorts the result.
-        return Ok(found.iter().rev().fold(empty(), |weak, strong| update(&weak, strong, false)));
+        return Ok(found
+            .iter()
+            .rev()
+            .fold(empty_map(), |weak, strong| merge_in_place(&weak, strong, false)));
     }
     Ok(or_default(found.into_iter().next(), arguments))
 }
 
 /// Implements `config.option`, which returns the first value of a top-level key in the options, the
 /// grains and the pillar.
-fn config_option(scope: &Scope<'_>, arguments: &Arguments) -> Result {
-    let key = arguments.needed(0, "value")?;
-    Ok(or_default(scope.layers(arguments).find_map(|layer| get(layer, key.clone())), arguments))
+fn config_option(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let key = arguments.required(0, "value")?;
+    Ok(or_default(
+        scope.config_layers(arguments).find_map(|layer| get(layer, key.clone())),
+        arguments,
+    ))
 }
 
 /// Returns the map that `defaults.merge` or `defaults.update` changes. This is the argument `dest`,
 /// or a copy of it if `in_place` is false.
 fn destination(arguments: &Arguments) -> Result {
-    match (arguments.needed(0, "dest")?, arguments.flag(3, "in_place", true)) {
-        (into, true) => dictionary(into),
-        (into, false) => or_empty(deep_copy(&into)),
+    match (arguments.required(0, "dest")?, arguments.flag(3, "in_place", true)) {
+        (into, true) => require_map(into),
+        (into, false) => map_or_empty(deep_copy(&into)),
     }
 }
 
 /// Returns `value` as a mutable map, treating none as an empty map. Fails for any other type.
-fn or_empty(value: Value) -> Result {
-    if value.is_none() { Ok(empty()) } else { dictionary(value) }
+fn map_or_empty(value: Value) -> Result {
+    if value.is_none() { Ok(empty_map()) } else { require_map(value) }
 }
 
 /// Implements `defaults.merge`, which merges the map `src` into the map `dest`.
-fn defaults_merge(_: &Scope<'_>, arguments: &Arguments) -> Result {
-    Ok(update(
+fn defaults_merge(_: &CallScope<'_>, arguments: &Arguments) -> Result {
+    Ok(merge_in_place(
         &destination(arguments)?,
-        &or_empty(arguments.needed(1, "src")?)?,
+        &map_or_empty(arguments.required(1, "src")?)?,
         arguments.flag(2, "merge_lists", false),
     ))
 }
 
 /// Implements `defaults.update`, which fills in each value of the map `dest` from the map
 /// `defaults`.
-fn defaults_update(_: &Scope<'_>, arguments: &Arguments) -> Result {
+fn defaults_update(_: &CallScope<'_>, arguments: &Arguments) -> Result {
     let nodes = destination(arguments)?;
-    let defaults = or_empty(arguments.needed(1, "defaults")?)?;
+    let defaults = map_or_empty(arguments.required(1, "defaults")?)?;
     if let Some(map) = nodes.downcast_object_ref::<Map>() {
         for (name, node) in map.entries() {
             map.insert(
                 name,
-                merge(&defaults, &or_empty(node)?, arguments.flag(2, "merge_lists", true)),
+                merge(&defaults, &map_or_empty(node)?, arguments.flag(2, "merge_lists", true)),
             );
         }
     }
@@ -376,15 +397,15 @@ fn defaults_update(_: &Scope<'_>, arguments: &Arguments) -> Result {
 }
 
 /// Implements `slsutil.update`, which merges the map `upd` into the map `dest` in place.
-fn slsutil_update(_: &Scope<'_>, arguments: &Arguments) -> Result {
-    let into = dictionary(arguments.needed(0, "dest")?)?;
+fn slsutil_update(_: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let into = require_map(arguments.required(0, "dest")?)?;
     let merge_lists = arguments.flag(3, "merge_lists", false);
     let strategy = if arguments.flag(2, "recursive_update", true) {
-        Strategy::Recurse { lists: merge_lists }
+        MergeStrategy::Recurse { lists: merge_lists }
     } else {
-        Strategy::Overwrite
+        MergeStrategy::Overwrite
     };
-    strategy.apply(&into, &dictionary(arguments.needed(1, "upd")?)?);
+    strategy.apply(&into, &require_map(arguments.required(1, "upd")?)?);
     Ok(into)
 }
 
@@ -392,38 +413,40 @@ fn slsutil_update(_: &Scope<'_>, arguments: &Arguments) -> Result {
 /// the first. `strategy_position` is the position of the call's `strategy` argument.
 fn merge_all(maps: &[Value], arguments: &Arguments, strategy_position: usize) -> Result {
     let merge_lists = arguments.flag(strategy_position + 2, "merge_lists", false);
-    let strategy = Strategy::named(
+    let strategy = MergeStrategy::from_name(
         Some(&arguments.text_or(strategy_position, "strategy", "smart")),
         merge_lists,
     )
-    .map_err(error)?;
-    let merged = dictionary(maps.first().map_or_else(empty, deep_copy))?;
+    .map_err(template_error)?;
+    let merged = require_map(maps.first().map_or_else(empty_map, deep_copy))?;
     for map in maps.iter().skip(1) {
-        strategy.apply(&merged, &dictionary(map.clone())?);
+        strategy.apply(&merged, &require_map(map.clone())?);
     }
     Ok(merged)
 }
 
 /// Implements `slsutil.renderer`, which renders a file or a string. The call's keyword arguments
 /// become template variables.
-fn render(scope: &Scope<'_>, arguments: &Arguments) -> Result {
+fn slsutil_renderer(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     let path = arguments.text_or(0, "path", "");
-    let source = match arguments.given(1, "string") {
-        Some(source) => text(&source),
+    let source = match arguments.truthy(1, "string") {
+        Some(source) => python_str(&source),
         None => String::from_utf8(
-            scope.read(arguments)?.ok_or_else(|| error(format!("{path} not found")))?,
+            scope
+                .read_file(arguments)?
+                .ok_or_else(|| template_error(format!("{path} not found")))?,
         )
-        .map_err(failed)?,
+        .map_err(to_template_error)?,
     };
 
     // A `#!` line in the source overrides `default_renderer`. Jinja alone gives text instead of
     // data.
     let pipe = arguments.text_or(2, "default_renderer", "jinja|yaml");
-    let variables = map_of(arguments.by_name.clone());
+    let variables = map_of(arguments.keywords.clone());
     let source = match pipe.as_str() {
         pipe if pipe == "jinja|yaml" || source.starts_with("#!") => source,
         "jinja" => {
-            let rendered = scope.renderer.text(scope.environment, &source, &variables);
+            let rendered = scope.renderer.render_text(scope.environment, &source, &variables);
             return rendered.map(Value::from).map_err(Error::into_jinja);
         }
         pipe => format!("#!{pipe}\n{source}"),
@@ -432,59 +455,64 @@ fn render(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     let path = path.trim_start_matches("salt://");
     Ok(scope
         .renderer
-        .document(scope.environment, "", path, &source, &variables)
+        .render_document(scope.environment, "", path, &source, &variables)
         .map_err(Error::into_jinja)?
         .data)
 }
 
 /// Implements `slsutil.serialize`. All further keyword arguments are options for the serializer.
-fn serialize(_: &Scope<'_>, arguments: &Arguments) -> Result {
+fn serialize(_: &CallScope<'_>, arguments: &Arguments) -> Result {
     let options =
-        arguments.by_name.iter().filter(|(name, _)| name != "serializer" && name != "obj");
+        arguments.keywords.iter().filter(|(name, _)| name != "serializer" && name != "obj");
     let options = options.map(|(name, value)| (name.clone(), to_json(value))).collect();
-    data::serialize(&arguments.text(0, "serializer")?, &arguments.needed(1, "obj")?, &options)
+    data::serialize(&arguments.text(0, "serializer")?, &arguments.required(1, "obj")?, &options)
         .map(Value::from)
         .map_err(Error::into_jinja)
 }
 
 /// Implements `slsutil.deserialize`. Fails if text that the minion controls would change the
 /// structure of the data.
-fn deserialize(_: &Scope<'_>, arguments: &Arguments) -> Result {
+fn deserialize(_: &CallScope<'_>, arguments: &Arguments) -> Result {
     match (arguments.text(0, "serializer")?.as_str(), arguments.text(1, "stream_or_string")?) {
         ("yaml", text) => {
-            super::outline::check_loaded(&text, &data::load(&text, false).map_err(failed)?)?;
-            data::yaml::deserialize(&text).map_err(failed)
+            super::outline::check_loaded(
+                &text,
+                &data::load(&text, false).map_err(to_template_error)?,
+            )?;
+            data::yaml::deserialize(&text).map_err(to_template_error)
         }
-        (other, text) => filters::read(other, &text),
+        (other, text) => filters::parse_content(other, &text),
     }
 }
 
 /// Implements `slsutil.file_exists`, `slsutil.dir_exists` and `slsutil.path_exists`, which look for
 /// a path in the tree.
-fn path_exists(scope: &Scope<'_>, arguments: &Arguments) -> Result {
+fn path_exists(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     let paths = scope
         .renderer
         .tree()
         .list(&arguments.text_or(1, "saltenv", scope.environment))
-        .map_err(failed)?;
+        .map_err(to_template_error)?;
     let path = arguments.text(0, "path")?;
-    let file = scope.verb() != "dir_exists" && paths.contains(&path);
-    Ok((file || (scope.verb() != "file_exists" && paths.contains(&format!("{path}/")))).into())
+    let file = scope.short_name() != "dir_exists" && paths.contains(&path);
+    Ok((file || (scope.short_name() != "file_exists" && paths.contains(&format!("{path}/"))))
+        .into())
 }
 
 /// Implements `cp.list_master`, `cp.list_master_dirs` and `cp.list_states`, which list the files,
 /// directories or SLS names of the tree.
-fn list_tree(scope: &Scope<'_>, arguments: &Arguments) -> Result {
+fn list_tree(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     let tree = scope.renderer.tree();
     let environment = arguments.text_or(0, "saltenv", scope.environment);
-    if scope.verb() == "list_states" {
-        return tree.sls_names(&environment).map(list_of).map_err(failed);
+    if scope.short_name() == "list_states" {
+        return tree.sls_names(&environment).map(list_of).map_err(to_template_error);
     }
 
-    let paths = tree.list(&environment).map_err(failed)?;
+    let paths = tree.list(&environment).map_err(to_template_error)?;
     let prefix = arguments.text_or(1, "prefix", "");
-    let paths =
-        paths.iter().filter(|path| path.ends_with('/') == (scope.verb() == "list_master_dirs"));
+    let paths = paths
+        .iter()
+        .filter(|path| path.ends_with('/') == (scope.short_name() == "list_master_dirs"));
     Ok(list_of(
         paths
             .map(|path| path.trim_end_matches('/'))
@@ -494,61 +522,72 @@ fn list_tree(scope: &Scope<'_>, arguments: &Arguments) -> Result {
 
 /// Implements `cp.hash_file`. Returns the file's SHA-256 digest, or an empty string if the file
 /// does not exist.
-fn hash_file(scope: &Scope<'_>, arguments: &Arguments) -> Result {
-    let Some(bytes) = scope.read(arguments)? else { return Ok("".into()) };
+fn hash_file(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let Some(bytes) = scope.read_file(arguments)? else { return Ok("".into()) };
     Ok(map_of([("hsum", digest("sha256", &bytes)?), ("hash_type", "sha256".into())]))
 }
 
 /// Implements `hashutil.digest` and its variants, such as `hashutil.sha256_digest`.
-fn hash_text(scope: &Scope<'_>, arguments: &Arguments) -> Result {
-    let algorithm =
-        arguments.text_or(1, "checksum", scope.verb().strip_suffix("_digest").unwrap_or("md5"));
+fn hash_text(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let algorithm = arguments.text_or(
+        1,
+        "checksum",
+        scope.short_name().strip_suffix("_digest").unwrap_or("md5"),
+    );
     digest(&algorithm, arguments.text(0, "instr")?.as_bytes())
 }
 
 /// Implements the functions such as `match.glob` and `match.grain`, which return whether a target
 /// matches the minion.
-fn matches(scope: &Scope<'_>, arguments: &Arguments) -> Result {
+fn matches(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     let mut matcher = scope.renderer.matcher();
 
     // The second positional argument is `delimiter` for grain and pillar matchers, and `minion_id`
     // for the others.
-    let has_path = scope.verb().starts_with("grain") || scope.verb().starts_with("pillar");
-    matcher.id = arguments.text_or(if has_path { NAMED } else { 1 }, "minion_id", &matcher.id);
-    let target: Vec<String> = items(&arguments.needed(0, "tgt")?).iter().map(text).collect();
+    let has_path =
+        scope.short_name().starts_with("grain") || scope.short_name().starts_with("pillar");
+    matcher.id =
+        arguments.text_or(if has_path { KEYWORD_ONLY } else { 1 }, "minion_id", &matcher.id);
+    let target: Vec<String> =
+        items(&arguments.required(0, "tgt")?).iter().map(python_str).collect();
     matcher
-        .matches(scope.verb(), &target.join(","), &arguments.delimiter(1))
+        .matches(scope.short_name(), &target.join(","), &arguments.delimiter(1))
         .map(Value::from)
-        .map_err(error)
+        .map_err(template_error)
 }
 
 /// Implements `match.filter_by`. Returns the value of the first target in `lookup` that matches the
 /// minion, or else the default entry.
-fn match_filter_by(scope: &Scope<'_>, arguments: &Arguments) -> Result {
-    let lookup = arguments.needed(0, "lookup")?;
+fn match_filter_by(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let lookup = arguments.required(0, "lookup")?;
     let mut matcher = scope.renderer.matcher();
     matcher.id = arguments.text_or(2, "minion_id", &matcher.id);
 
     for (target, value) in pairs(&lookup) {
         if matcher
-            .matches(&arguments.text_or(1, "tgt_type", "compound"), &text(&target), ":")
-            .map_err(error)?
+            .matches(&arguments.text_or(1, "tgt_type", "compound"), &python_str(&target), ":")
+            .map_err(template_error)?
         {
-            let Some(over) = arguments.given(3, "merge") else { return Ok(value) };
-            return Ok(update(&value, &dictionary(over)?, arguments.flag(4, "merge_lists", false)));
+            let Some(over) = arguments.truthy(3, "merge") else { return Ok(value) };
+            return Ok(merge_in_place(
+                &value,
+                &require_map(over)?,
+                arguments.flag(4, "merge_lists", false),
+            ));
         }
     }
     Ok(get(&lookup, arguments.text_or(5, "default", "default")).into())
 }
 
 /// Implements `network.ip_in_subnet`. An invalid address or network gives false.
-fn ip_in_subnet(_: &Scope<'_>, arguments: &Arguments) -> Result {
-    let both = network(&arguments.text(0, "ip_addr")?).zip(network(&arguments.text(1, "cidr")?));
+fn ip_in_subnet(_: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let both = parse_network(&arguments.text(0, "ip_addr")?)
+        .zip(parse_network(&arguments.text(1, "cidr")?));
     Ok(both.is_some_and(|(address, subnet)| subnet.contains(&address.addr())).into())
 }
 
 /// Implements `network.calc_net`, which returns the network of an address in CIDR notation.
-fn calc_net(_: &Scope<'_>, arguments: &Arguments) -> Result {
-    let mask = arguments.given(1, "netmask").map(|mask| format!("/{mask}")).unwrap_or_default();
-    Ok(filters::subnet(&(arguments.text(0, "ip_addr")? + &mask))?.trunc().to_string().into())
+fn calc_net(_: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let mask = arguments.truthy(1, "netmask").map(|mask| format!("/{mask}")).unwrap_or_default();
+    Ok(filters::parse_subnet(&(arguments.text(0, "ip_addr")? + &mask))?.trunc().to_string().into())
 }

@@ -5,7 +5,9 @@ use super::arguments::Arguments;
 use super::{filters, rewrite};
 use crate::data::python::repr;
 use crate::data::values::{check_acyclic, entries_of};
-use crate::data::{Map, Value, ValueKind, changeable, error, items, map_of, text, tuple};
+use crate::data::{
+    Map, Value, ValueKind, items, map_of, python_str, template_error, to_mutable, tuple,
+};
 use minijinja::formatting::{FormatStyle, format};
 use minijinja::value::{Kwargs, Object, ObjectRepr, Rest};
 use minijinja::{Environment, Error, State};
@@ -13,7 +15,7 @@ use std::sync::Arc;
 
 /// The name of a hidden template variable that holds the globals and all variables that the
 /// outermost template was given.
-pub(super) const NAMES: &str = "__names";
+pub(super) const ROOT_CONTEXT_VARIABLE: &str = "__names";
 
 /// The names and values of template variables. A later entry shadows an earlier one of the same
 /// name. There are too few of them for a hash map to pay off.
@@ -22,29 +24,29 @@ pub(super) type Variables = Vec<(Value, Value)>;
 /// The root context of a template, which resolves its variables and globals. The hidden variable
 /// `__names` refers to this object.
 #[derive(Debug)]
-pub(super) struct Names {
-    pub given: Variables,
+pub(super) struct RootContext {
+    pub variables: Variables,
     pub jinja: Arc<Environment<'static>>,
 }
 
-impl Object for Names {
+impl Object for RootContext {
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
         self.get_value_by_str(key.as_str()?)
     }
 
     fn get_value_by_str(self: &Arc<Self>, key: &str) -> Option<Value> {
-        if key == NAMES {
+        if key == ROOT_CONTEXT_VARIABLE {
             return Some(Value::from_dyn_object(Arc::clone(self)));
         }
 
         // Most lookups are for these helpers. Returning `None` leaves them to the environment,
         // which finds them faster.
-        if [rewrite::CHANGEABLE, rewrite::ITERABLE, rewrite::ISOLATED].contains(&key) {
+        if [rewrite::MUTABLE, rewrite::ITERABLE, rewrite::ISOLATED].contains(&key) {
             return None;
         }
 
         let variable = self
-            .given
+            .variables
             .iter()
             .rfind(|(name, _)| name.as_str() == Some(key))
             .map(|(_, value)| value.clone());
@@ -54,28 +56,30 @@ impl Object for Names {
 }
 
 /// Registers the global functions, including the helpers that rewritten templates call.
-pub(super) fn add(jinja: &mut Environment<'_>) {
-    jinja.add_function(rewrite::CHANGEABLE, |value: Value| changeable(&value));
+pub(super) fn register(jinja: &mut Environment<'_>) {
+    jinja.add_function(rewrite::MUTABLE, |value: Value| to_mutable(&value));
     jinja.add_function(rewrite::ISOLATED, |name: String| {
         format!("{name}{}", rewrite::ISOLATED_MARK)
     });
-    jinja.add_function(rewrite::LOAD, |kind: String, text: String| filters::read(&kind, &text));
-    jinja.add_function(rewrite::VARIADIC, |inner: Value| Value::from_object(Variadic(inner)));
+    jinja.add_function(rewrite::LOAD, |kind: String, text: String| {
+        filters::parse_content(&kind, &text)
+    });
+    jinja.add_function(rewrite::VARIADIC, |inner: Value| Value::from_object(VariadicMacro(inner)));
 
     // Wraps the iterable of each `for` loop. A loop over an untrusted string yields untrusted
     // characters, and a loop over none is an error as in Python.
     jinja.add_function(rewrite::ITERABLE, |value: Value| {
         if let Some(renderer) = super::current_renderer() {
-            renderer.0.untrusted.follow_characters(&value);
+            renderer.0.untrusted.track_characters(&value);
         }
-        if value.is_none() { Err(error("None is not iterable")) } else { Ok(value) }
+        if value.is_none() { Err(template_error("None is not iterable")) } else { Ok(value) }
     });
 
     jinja.add_function(rewrite::ACYCLIC, |namespace: Value, value: Value| {
         check_acyclic(&namespace, &value).map(|()| value)
     });
     jinja.add_filter(rewrite::PERCENT, percent);
-    jinja.add_function("raise", |message: String| Err::<Value, _>(error(message)));
+    jinja.add_function("raise", |message: String| Err::<Value, _>(template_error(message)));
     jinja.add_function("cycler", |items: Rest<Value>| minijinja_contrib::globals::cycler(items.0));
 
     for (name, ordered) in [("dict", false), ("odict", true)] {
@@ -91,7 +95,7 @@ pub(super) fn add(jinja: &mut Environment<'_>) {
 fn percent(left: Value, right: Value) -> Result<Value, Error> {
     let Some(pattern) = left.as_str() else {
         if !right.is_true() {
-            return Err(error("modulo by zero"));
+            return Err(template_error("modulo by zero"));
         }
 
         // In Python, the remainder has the sign of the divisor.
@@ -131,17 +135,18 @@ fn percent(left: Value, right: Value) -> Result<Value, Error> {
 /// A wrapper around a Jinja macro that uses `varargs` or `kwargs`. The macro has been rewritten to
 /// take these as its last two parameters, and the wrapper passes the surplus arguments in them.
 #[derive(Debug)]
-struct Variadic(Value);
+struct VariadicMacro(Value);
 
-impl Object for Variadic {
+impl Object for VariadicMacro {
     fn repr(self: &Arc<Self>) -> ObjectRepr {
         ObjectRepr::Plain
     }
 
     fn call(self: &Arc<Self>, state: &mut State<'_, '_>, values: &[Value]) -> Result<Value, Error> {
         let parameters: Vec<String> =
-            items(&self.0.get_attr("arguments")?).iter().map(text).collect();
-        let Arguments { by_place: mut positional, by_name: keywords, .. } = Arguments::of(values);
+            items(&self.0.get_attr("arguments")?).iter().map(python_str).collect();
+        let Arguments { positional: mut positional, keywords: keywords, .. } =
+            Arguments::from_values(values);
 
         // Split off the positional and keyword arguments for which the macro has no parameter.
         let varargs =

@@ -1,13 +1,13 @@
 //! The methods of Python's `str` that `minijinja_contrib` lacks or implements differently.
 
 use super::arguments::Arguments;
-use crate::data::{Value, ValueKind, error, iterate, list_of, text, tuple};
+use crate::data::{Value, ValueKind, iterate, list_of, python_str, template_error, tuple};
 use minijinja::{Error, ErrorKind, State};
 use minijinja_contrib::pycompat::unknown_method_callback;
 
 /// Calls the Python method `method` on `value` with the arguments `values`. Other methods than the
 /// string methods listed here are left to `minijinja_contrib`.
-pub(super) fn call(
+pub(super) fn call_python_method(
     state: &mut State<'_, '_>,
     value: &Value,
     method: &str,
@@ -17,15 +17,16 @@ pub(super) fn call(
         return unknown_method_callback(state, value, method, values);
     };
 
-    let arguments = Arguments::of(values);
+    let arguments = Arguments::from_values(values);
     let width = || arguments.number(0, "width", 0);
     let fill = || arguments.text_or(1, "fillchar", " ");
     let padding = |fill: &str| fill.repeat(width().saturating_sub(string.chars().count()));
 
     Ok(match method {
         "partition" | "rpartition" => {
-            let separator =
-                text(&arguments.given(0, "sep").ok_or_else(|| error("empty separator"))?);
+            let separator = python_str(
+                &arguments.truthy(0, "sep").ok_or_else(|| template_error("empty separator"))?,
+            );
             let halves = if method == "partition" {
                 string.split_once(&separator)
             } else {
@@ -60,7 +61,7 @@ pub(super) fn call(
         "index" | "rindex" => {
             let found =
                 unknown_method_callback(state, value, &method.replace("index", "find"), values)?;
-            found.as_usize().ok_or_else(|| error("substring not found"))?.into()
+            found.as_usize().ok_or_else(|| template_error("substring not found"))?.into()
         }
         "encode" => Value::from_bytes(string.into()),
         "decode" if value.kind() == ValueKind::Bytes => string.into(),
@@ -80,16 +81,18 @@ pub(super) fn call(
             string.chars().map(swap).collect::<String>().into()
         }
         "join" => {
-            let parts = iterate(&arguments.needed(0, "iterable")?)?;
+            let parts = iterate(&arguments.required(0, "iterable")?)?;
             let parts: Option<Vec<&str>> = parts.iter().map(Value::as_str).collect();
-            parts.ok_or_else(|| error("join takes text only"))?.join(string).into()
+            parts.ok_or_else(|| template_error("join takes text only"))?.join(string).into()
         }
 
         // minijinja would accept the next two cases, but Python and Jinja raise an error.
         "startswith" | "endswith"
             if values.iter().any(|value| value.kind() == ValueKind::Seq && !value.is_tuple()) =>
         {
-            return Err(error(format!("{method} takes text or a tuple of text, not a list")));
+            return Err(template_error(format!(
+                "{method} takes text or a tuple of text, not a list"
+            )));
         }
         "format" if values.iter().any(Value::is_undefined) => {
             return Err(ErrorKind::UndefinedError.into());
@@ -134,7 +137,7 @@ fn split<'a>(
 ) -> Result<Vec<&'a str>, Error> {
     let parts_max = arguments.number(1, "maxsplit", usize::MAX).saturating_add(1);
     let mut parts = match arguments.get(0, "sep").as_ref().and_then(Value::as_str) {
-        Some("") => return Err(error("empty separator")),
+        Some("") => return Err(template_error("empty separator")),
         Some(separator) if from_end => string.rsplitn(parts_max, separator).collect(),
         Some(separator) => string.splitn(parts_max, separator).collect(),
         None => {

@@ -31,19 +31,19 @@ mod untrusted;
 pub use document::Document;
 pub(crate) use encrypted::PGP_BEGIN;
 pub use encrypted::{Decrypt, check_sops_keys};
-pub use foreign::{FOREIGN_FILTERS, Foreign};
+pub use foreign::{FOREIGN_FILTERS, SlsSource};
 pub(crate) use outline::include_lines;
 pub use salt::MINE_FUNCTIONS;
 pub use syntax::check_syntax;
 
 use crate::data::{self, Value, deep_copy, from_json, get, map_of, pairs};
-use crate::error::{Error, ErrorKind, Place};
+use crate::error::{Error, ErrorKind, SourceLocation};
 use crate::matcher::Matcher;
 use crate::secrets::Secrets;
 use crate::tree::Tree;
 use arguments::Arguments;
-use document::Rendered;
-use environment::Settings;
+use document::RenderedText;
+use environment::JinjaSettings;
 use globals::Variables;
 use minijinja::Environment;
 use parking_lot::Mutex;
@@ -53,7 +53,7 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
-use untrusted::Untrusted;
+use untrusted::UntrustedStrings;
 
 /// The maximum depth to which renderings may nest through functions such as `slsutil.renderer`.
 /// minijinja's own recursion limit does not cover these.
@@ -73,7 +73,7 @@ fn current_renderer() -> Option<Renderer> {
 /// Returns the host of the innermost rendering on this thread. Fails outside a rendering.
 fn current_host() -> Result<Arc<dyn Host>, minijinja::Error> {
     let renderer =
-        current_renderer().ok_or_else(|| data::error("no template is being rendered"))?;
+        current_renderer().ok_or_else(|| data::template_error("no template is being rendered"))?;
     Ok(renderer.0.host.clone())
 }
 
@@ -81,7 +81,7 @@ fn current_host() -> Result<Arc<dyn Host>, minijinja::Error> {
 /// functions, the time and secrets.
 pub trait Host: Send + Sync {
     /// Returns whether the host has an execution function of this name.
-    fn has(&self, function: &str) -> bool;
+    fn has_function(&self, function: &str) -> bool;
     /// Runs an execution function and returns its value.
     ///
     /// Fails if the function fails or may not run here. A command that exits with a code other
@@ -95,11 +95,11 @@ pub trait Host: Send + Sync {
     fn log(&self, level: &str, message: &str);
     /// Renders an SLS that uses renderers that are not built in, and returns its data or an error
     /// message. Returns `None` if the host has no further renderers.
-    fn render(&self, _minion: &Minion, _sls: &Foreign<'_>) -> Option<Result<Json, String>> {
+    fn render(&self, _minion: &Minion, _sls: &SlsSource<'_>) -> Option<Result<Json, String>> {
         None
     }
     /// Returns whether a state module that is not built in may react to `watch`.
-    fn reacts(&self, _module: &str) -> bool {
+    fn reacts_to_watch(&self, _module: &str) -> bool {
         false
     }
     /// Returns the secrets that the minion has been given, or `None` if this host provides no
@@ -113,7 +113,7 @@ pub trait Host: Send + Sync {
     }
     /// Notifies the host that a template imports or includes a file. This is called even if the
     /// file is already cached and is therefore not read again.
-    fn imports(&self, _environment: &str, _path: &str) {}
+    fn record_import(&self, _environment: &str, _path: &str) {}
 }
 
 /// The data of the minion for which templates are rendered. All three fields are maps.
@@ -133,47 +133,47 @@ pub struct Minion {
 /// Use a renderer for only one state run, because later templates see the changes that earlier
 /// templates made to the pillar.
 #[derive(Clone)]
-pub struct Renderer(Arc<Inner>);
+pub struct Renderer(Arc<RendererInner>);
 
 /// The data that the clones of a [`Renderer`] share.
-struct Inner {
+struct RendererInner {
     tree: Arc<dyn Tree>,
     host: Arc<dyn Host>,
     minion: Minion,
     /// The value of the variable `pillar` in SLS files. As in Salt, it is a separate copy from the
     /// one that `pillar.get` reads.
     pillar_of_sls: Value,
-    compiled: Arc<Compiled>,
+    compiled: Arc<TemplateCache>,
     /// The values that the minion controls, such as its grains. They are tracked only while this
     /// renderer builds the minion's pillar.
-    untrusted: Arc<Untrusted>,
+    untrusted: Arc<UntrustedStrings>,
 }
 
 /// A cache of a tree's compiled templates. Each template is compiled on first use, and the
 /// renderers of many minions may share the cache.
-pub struct Compiled {
+pub struct TemplateCache {
     tree: Arc<dyn Tree>,
     /// Whether top-level files such as SLS are cached, in addition to imported templates. For a
     /// single minion, only imports are worth the memory.
-    keeps_all: bool,
+    caches_all: bool,
     /// One minijinja environment for each combination of settings. Each holds the templates that it
     /// has compiled.
-    environments: Mutex<HashMap<Settings, Arc<Environment<'static>>>>,
+    environments: Mutex<HashMap<JinjaSettings, Arc<Environment<'static>>>>,
     /// A second cache for files that use the `gpg` renderer. Its templates have their PGP messages
     /// tagged, as [`provenance`] explains.
-    tagged: OnceLock<Arc<Compiled>>,
+    tagged: OnceLock<Arc<TemplateCache>>,
 }
 
-impl Compiled {
+impl TemplateCache {
     /// Creates an empty cache for `tree`, whose files must never change.
     pub fn new(tree: Arc<dyn Tree>) -> Self {
-        Self { tree, keeps_all: true, environments: Mutex::default(), tagged: OnceLock::new() }
+        Self { tree, caches_all: true, environments: Mutex::default(), tagged: OnceLock::new() }
     }
 
     /// Returns whether the template `source` can be taken from the cache. This requires that
     /// top-level files are cached, and that `source` is identical to the tree's file at `path`.
-    fn keeps(&self, environment: &str, path: &str, source: &str) -> bool {
-        self.keeps_all
+    fn can_cache(&self, environment: &str, path: &str, source: &str) -> bool {
+        self.caches_all
             && self
                 .tree
                 .read(environment, path)
@@ -184,8 +184,8 @@ impl Compiled {
 impl Renderer {
     /// Creates a renderer with its own copy of the minion's data and its own template cache.
     pub fn new(tree: Arc<dyn Tree>, host: Arc<dyn Host>, minion: &Minion) -> Self {
-        Self::sharing(
-            Arc::new(Compiled { keeps_all: false, ..Compiled::new(tree.clone()) }),
+        Self::with_cache(
+            Arc::new(TemplateCache { caches_all: false, ..TemplateCache::new(tree.clone()) }),
             tree,
             host,
             minion,
@@ -194,8 +194,8 @@ impl Renderer {
 
     /// Creates a renderer with its own copy of the minion's data and a shared template cache. The
     /// cache must have been created for the same files as those of `tree`.
-    pub fn sharing(
-        compiled: Arc<Compiled>,
+    pub fn with_cache(
+        compiled: Arc<TemplateCache>,
         tree: Arc<dyn Tree>,
         host: Arc<dyn Host>,
         minion: &Minion,
@@ -203,7 +203,7 @@ impl Renderer {
         let [grains, pillar, pillar_of_sls, options] =
             [&minion.grains, &minion.pillar, &minion.pillar, &minion.options].map(deep_copy);
         let minion = Minion { grains, pillar, options };
-        Self(Arc::new(Inner {
+        Self(Arc::new(RendererInner {
             tree,
             host,
             minion,
@@ -238,7 +238,7 @@ impl Renderer {
     /// is a map of extra template variables, or undefined.
     ///
     /// Fails if the file cannot be read or does not render.
-    pub fn sls(
+    pub fn render_sls(
         &self,
         environment: &str,
         sls: &str,
@@ -246,10 +246,10 @@ impl Renderer {
     ) -> Result<Option<Document>, Error> {
         let found = self
             .tree()
-            .sls(environment, sls)
-            .map_err(|error| Place::default().refuse(error.to_string()))?;
+            .read_sls(environment, sls)
+            .map_err(|error| SourceLocation::default().error(error.to_string()))?;
         found
-            .map(|(path, source)| self.document(environment, sls, &path, &source, variables))
+            .map(|(path, source)| self.render_document(environment, sls, &path, &source, variables))
             .transpose()
     }
 
@@ -257,7 +257,7 @@ impl Renderer {
     /// `variables` is a map of extra template variables, or undefined.
     ///
     /// Fails if a renderer is not available, or if rendering, parsing or decryption fails.
-    pub fn document(
+    pub fn render_document(
         &self,
         environment: &str,
         sls: &str,
@@ -281,16 +281,18 @@ impl Renderer {
 
         // A final `gpg` step is built in only if the host can decrypt.
         let before_gpg = pipe.rsplit_once('|').filter(|(_, last)| last.trim() == "gpg");
-        let file = Foreign { environment, sls, path, source, names: variables };
+        let file = SlsSource { environment, sls, path, source, variables };
         let Some(((pipe, _), decrypter)) = before_gpg.zip(self.0.host.decrypter()) else {
-            return self.through(pipe, file);
+            return self.render_pipeline(pipe, file);
         };
 
         // Tag the PGP messages in the source before rendering, so that only messages from the tree
         // are decrypted afterwards.
-        encrypted::gpg(
-            self.tagging()
-                .through(pipe, Foreign { source: &provenance::tagged(source), ..file })?,
+        encrypted::decrypt_gpg(
+            self.with_tagged_tree().render_pipeline(
+                pipe,
+                SlsSource { source: &provenance::tag_messages(source), ..file },
+            )?,
             decrypter,
             pipe,
         )
@@ -298,19 +300,20 @@ impl Renderer {
 
     /// Renders `file` with the pipeline of renderers `pipe`, such as `jinja|yaml`. Pipelines that
     /// are not built in are passed to the host.
-    fn through(&self, pipe: &str, file: Foreign<'_>) -> Result<Document, Error> {
-        let Foreign { environment, sls, path, source, names: variables } = file;
-        let parse = |text: Rendered| {
+    fn render_pipeline(&self, pipe: &str, file: SlsSource<'_>) -> Result<Document, Error> {
+        let SlsSource { environment, sls, path, source, variables: variables } = file;
+        let parse = |text: RenderedText| {
             if pipe.contains("json") { text.into_json() } else { text.into_yaml() }
         };
         match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
             ["jinja", "yaml" | "json"] | ["yaml_jinja" | "json_jinja"] => {
-                let document = parse(self.as_sls(environment, sls, path, source, variables)?)?;
+                let document =
+                    parse(self.render_as_sls(environment, sls, path, source, variables)?)?;
                 document.check_untrusted(&self.0.untrusted)?;
                 Ok(document)
             }
-            ["yaml" | "json"] => parse(Rendered::new(path, source.into(), Vec::new())),
-            _ => self.foreign(pipe, file),
+            ["yaml" | "json"] => parse(RenderedText::new(path, source.into(), Vec::new())),
+            _ => self.render_on_host(pipe, file),
         }
     }
 
@@ -318,48 +321,48 @@ impl Renderer {
     /// map of extra variables, or undefined.
     ///
     /// Fails if the template has a syntax error or raises an error.
-    pub fn text(
+    pub fn render_text(
         &self,
         environment: &str,
         source: &str,
         variables: &Value,
     ) -> Result<String, Error> {
-        Ok(self.as_sls(environment, "", "", source, variables)?.text)
+        Ok(self.render_as_sls(environment, "", "", source, variables)?.text)
     }
 
     /// Renders the template of a managed file to text. `source` is the template, `path` is its path
     /// in the tree, and `variables` is a map of extra variables.
     ///
     /// Fails if the template has a syntax error or raises an error.
-    pub fn file(
+    pub fn render_file(
         &self,
         environment: &str,
         path: &str,
         source: &str,
         variables: &Value,
     ) -> Result<String, Error> {
-        let mut all_variables = self.names(environment, self.pillar());
+        let mut all_variables = self.base_variables(environment, self.pillar());
         all_variables.extend(pairs(variables));
         Ok(self.render(environment, "jinja_env", path, source, all_variables)?.text)
     }
 
     /// Returns whether [`Renderer::call`] implements this execution function.
-    pub fn has(function: &str) -> bool {
-        functions::named(function).is_some()
+    pub fn has_function(function: &str) -> bool {
+        functions::find_built_in(function).is_some()
     }
 
     /// Runs a built-in execution function, which needs only the tree, grains, pillar and options.
     ///
     /// Returns `None` if the function is not built in, and `Some(Err(_))` if it fails.
     pub fn call(&self, environment: &str, call: &Invocation) -> Option<Result<Value, Error>> {
-        let function = functions::named(&call.function)?;
+        let function = functions::find_built_in(&call.function)?;
         let positional = call.arguments.iter().map(|value| from_json(value, false)).collect();
         let keywords = call
             .keywords
             .iter()
             .map(|(name, value)| (name.clone(), from_json(value, false)))
             .collect();
-        let scope = functions::Scope { renderer: self, environment, function: &call.function };
+        let scope = functions::CallScope { renderer: self, environment, function: &call.function };
         Some(
             function(&scope, &Arguments::new(positional, keywords))
                 .map_err(|error| environment::from_jinja(&error)),
@@ -384,7 +387,7 @@ impl Renderer {
     pub(crate) fn matcher(&self) -> Matcher<'_> {
         let Minion { grains, pillar, .. } = &self.0.minion;
         Matcher {
-            id: data::text(&self.option("id")),
+            id: data::python_str(&self.option("id")),
             grains,
             pillar,
             nodegroups: self.option("nodegroups"),
@@ -397,22 +400,22 @@ impl Renderer {
         &self,
         environment: &str,
         pattern: &str,
-        location: &Place,
+        location: &SourceLocation,
     ) -> Result<Vec<String>, Error> {
-        self.tree().expand(environment, pattern).map_err(|error| location.refuse(error.to_string()))
+        self.tree().expand(environment, pattern).map_err(|error| location.error(error.to_string()))
     }
 
     /// Renders the template `source` with the variables that Salt gives to an SLS file.
     /// `extra_variables` is a map that adds to them or overrides them.
-    fn as_sls(
+    fn render_as_sls(
         &self,
         environment: &str,
         sls: &str,
         path: &str,
         source: &str,
         extra_variables: &Value,
-    ) -> Result<Rendered, Error> {
-        let mut variables = self.names(environment, &self.0.pillar_of_sls);
+    ) -> Result<RenderedText, Error> {
+        let mut variables = self.base_variables(environment, &self.0.pillar_of_sls);
         variables.extend([("sls".into(), sls.into()), ("proxy".into(), map_of::<&str>([]))]);
 
         // Salt provides the file's directory in several spellings, such as `a/b` and `a.b`.
@@ -425,7 +428,8 @@ impl Renderer {
                     .map(|(name, separator)| (name.into(), dir.replace('/', separator).into())),
             );
             variables.extend(
-                environment::own_place(path).map(|(name, value)| (name.into(), value.into())),
+                environment::location_variables(path)
+                    .map(|(name, value)| (name.into(), value.into())),
             );
         }
 
@@ -435,7 +439,7 @@ impl Renderer {
 
     /// Returns the variables that every template gets: `salt`, `grains`, `pillar`, `opts` and
     /// `saltenv`.
-    fn names(&self, environment: &str, pillar: &Value) -> Variables {
+    fn base_variables(&self, environment: &str, pillar: &Value) -> Variables {
         Vec::from([
             ("salt".into(), salt::Salt::value(self, environment)),
             ("grains".into(), self.0.minion.grains.clone()),
@@ -456,11 +460,11 @@ impl Renderer {
         path: &str,
         source: &str,
         variables: Variables,
-    ) -> Result<Rendered, Error> {
+    ) -> Result<RenderedText, Error> {
         let source: Cow<'_, str> =
             if source.contains('\r') { source.replace("\r\n", "\n").into() } else { source.into() };
         let path = if path.is_empty() { "(text)" } else { path };
-        let at_line = |line| Place { file: path.into(), line };
+        let at_line = |line| SourceLocation { file: path.into(), line };
 
         // Choose Jinja's settings, from the template's first line or else from the option.
         let inline_settings = source
@@ -468,27 +472,31 @@ impl Renderer {
             .next()
             .and_then(|line| data::load(line.strip_prefix("#jinja2:")?, false).ok());
         let jinja_options = inline_settings.unwrap_or_else(|| self.option(settings_option));
-        let settings =
-            Settings::new(environment, &jinja_options, self.option("allow_undefined").is_true());
+        let settings = JinjaSettings::new(
+            environment,
+            &jinja_options,
+            self.option("allow_undefined").is_true(),
+        );
 
         // Use the cached template if possible. Otherwise rewrite the source for minijinja and
         // compile it.
-        let jinja = self.environment(settings.map_err(|cause| at_line(1).refuse(cause))?);
+        let jinja = self.environment(settings.map_err(|cause| at_line(1).error(cause))?);
         let cached =
-            self.0.compiled.keeps(environment, path, &source).then(|| jinja.get_template(path));
+            self.0.compiled.can_cache(environment, path, &source).then(|| jinja.get_template(path));
         let rewritten;
         let template = if let Some(Ok(cached)) = cached {
             Ok(cached)
         } else {
             rewritten =
-                rewrite::rewrite(&source).map_err(|(line, cause)| at_line(line).refuse(cause))?;
+                rewrite::rewrite(&source).map_err(|(line, cause)| at_line(line).error(cause))?;
             jinja.template_from_named_str(path, &rewritten)
         };
 
-        let variables = globals::Names { given: variables, jinja: Arc::clone(&jinja) };
+        let variables = globals::RootContext { variables, jinja: Arc::clone(&jinja) };
         if RENDERERS.with_borrow(Vec::len) == DEPTH_MAX {
-            return Err(at_line(1)
-                .refuse(format!("templates render each other more than {DEPTH_MAX} deep")));
+            return Err(
+                at_line(1).error(format!("templates render each other more than {DEPTH_MAX} deep"))
+            );
         }
 
         // Make this renderer available to filters and functions while the template runs.
@@ -496,7 +504,8 @@ impl Renderer {
         let rendered =
             template.and_then(|template| template.render_with_spans(Value::from_object(variables)));
         RENDERERS.with_borrow_mut(Vec::pop);
-        let (mut text, spans) = rendered.map_err(|error| environment::located(&error, path))?;
+        let (mut text, spans) =
+            rendered.map_err(|error| environment::locate_error(&error, path))?;
 
         // Jinja drops the final line break of every template, and Salt restores it for the
         // outermost template.
@@ -504,20 +513,21 @@ impl Renderer {
             text.push('\n');
         }
 
-        Ok(Rendered::new(path, text, spans))
+        Ok(RenderedText::new(path, text, spans))
     }
 
     /// Returns the minijinja environment for `settings`, building and caching it on first use.
-    fn environment(&self, settings: Settings) -> Arc<Environment<'static>> {
+    fn environment(&self, settings: JinjaSettings) -> Arc<Environment<'static>> {
         let mut environments = self.0.compiled.environments.lock();
-        let build = |settings: &Settings| Arc::new(settings.build(self.0.compiled.tree.clone()));
+        let build =
+            |settings: &JinjaSettings| Arc::new(settings.build(self.0.compiled.tree.clone()));
         environments.entry(settings).or_insert_with_key(build).clone()
     }
 }
 
 /// Creates the error, in Salt's wording, for an SLS that is requested at `location` and does not
 /// exist.
-pub(crate) fn missing_sls(environment: &str, sls: &str, location: &Place) -> Error {
+pub(crate) fn missing_sls(environment: &str, sls: &str, location: &SourceLocation) -> Error {
     let message = format!("No matching sls found for '{sls}' in env '{environment}'");
     Error::new(ErrorKind::MissingSls, message).at(location)
 }

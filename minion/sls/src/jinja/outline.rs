@@ -11,9 +11,9 @@
 //! **Caveats.** If the author lets an expression name an SLS, the expression can name any SLS.
 //! [`crate::pillar::find_exposures`] finds such lines.
 
-use super::untrusted::Untrusted;
+use super::untrusted::UntrustedStrings;
 use super::{Document, current_renderer};
-use crate::data::{Value, ValueKind, error, get, items, load, pairs, text};
+use crate::data::{Value, ValueKind, get, items, load, pairs, python_str, template_error};
 use crate::error::Error;
 use std::collections::HashSet;
 use std::ops::Range;
@@ -22,40 +22,40 @@ const INCLUDE: &str = "include";
 
 /// The prefix of a placeholder in an outline. It is followed by the letter of the placeholder's
 /// kind, a number that keeps map keys distinct, and an underscore.
-const PLACEHOLDER: &str = "__printed";
+const PLACEHOLDER_PREFIX: &str = "__printed";
 
 /// The error message for a value from the minion that changes the structure of a document.
-const MORE_THAN_A_VALUE: &str = "a printed grain or mine value changes the structure of the YAML: \
+const INJECTION_MESSAGE: &str = "a printed grain or mine value changes the structure of the YAML: \
                                  print it with `| json`, or with `| load_yaml | \
                                  json` if it is meant to hold a list or map";
 
 /// The kind of data that a placeholder may represent when it makes up an entire YAML value.
 #[derive(Clone, Copy)]
-enum Stands {
+enum PlaceholderKind {
     /// Any value, including a list or a map.
-    ForAnything,
+    AnyValue,
     /// Only a scalar.
-    ForScalar,
+    Scalar,
 }
 
-impl Stands {
+impl PlaceholderKind {
     /// Returns the letter that identifies this kind within a placeholder.
     fn letter(self) -> char {
         match self {
-            Self::ForAnything => 'a',
-            Self::ForScalar => 's',
+            Self::AnyValue => 'a',
+            Self::Scalar => 's',
         }
     }
 
     /// Returns the text of a placeholder of this kind. `number` must be unique within the document.
     fn placeholder(self, number: usize) -> String {
-        format!("{PLACEHOLDER}{}{number}_", self.letter())
+        format!("{PLACEHOLDER_PREFIX}{}{number}_", self.letter())
     }
 }
 
 /// A byte range of a rendered text that is replaced by a placeholder in the text's outline, with
 /// the kind of that placeholder.
-type Gap = (Range<usize>, Stands);
+type Gap = (Range<usize>, PlaceholderKind);
 
 /// Checks for YAML injection in `data`, which a template has parsed from `text` with a filter such
 /// as `load_yaml`.
@@ -72,7 +72,7 @@ pub(super) fn check_loaded(text: &str, data: &Value) -> Result<(), minijinja::Er
 
     // The minion's part of this text can no longer be located, so only a scalar is safe.
     if untrusted.is_mixed(text) && data.as_object().is_some() {
-        return Err(error(MORE_THAN_A_VALUE));
+        return Err(template_error(INJECTION_MESSAGE));
     }
 
     // A template that parses an entire grain wants the grain's structure. The strings in that
@@ -82,9 +82,13 @@ pub(super) fn check_loaded(text: &str, data: &Value) -> Result<(), minijinja::Er
     }
 
     // Otherwise the data must have the same structure as with placeholders for the minion's parts.
-    let gaps: Vec<Gap> =
-        untrusted.find_parts(text).into_iter().map(|part| (part, Stands::ForScalar)).collect();
-    let outline = fitting_outline(text, &gaps, data).ok_or_else(|| error(MORE_THAN_A_VALUE))?;
+    let gaps: Vec<Gap> = untrusted
+        .find_parts(text)
+        .into_iter()
+        .map(|part| (part, PlaceholderKind::Scalar))
+        .collect();
+    let outline =
+        matching_outline(text, &gaps, data).ok_or_else(|| template_error(INJECTION_MESSAGE))?;
     distrust_printed_values(&outline, data, untrusted);
     Ok(())
 }
@@ -93,8 +97,8 @@ pub(super) fn check_loaded(text: &str, data: &Value) -> Result<(), minijinja::Er
 ///
 /// Parsing has removed their quotes and escapes, so they may differ from the strings that are
 /// already marked. A template could print them again.
-fn distrust_printed_values(outline: &Value, data: &Value, untrusted: &Untrusted) {
-    if outline.as_str().is_some_and(|text| text.contains(PLACEHOLDER)) {
+fn distrust_printed_values(outline: &Value, data: &Value, untrusted: &UntrustedStrings) {
+    if outline.as_str().is_some_and(|text| text.contains(PLACEHOLDER_PREFIX)) {
         if data.as_object().is_none() {
             untrusted.add(data);
         }
@@ -115,7 +119,7 @@ fn distrust_printed_values(outline: &Value, data: &Value, untrusted: &Untrusted)
 /// and `None` otherwise.
 ///
 /// Without gaps there is nothing to compare, and the result is an undefined value.
-fn fitting_outline(text: &str, gaps: &[Gap], data: &Value) -> Option<Value> {
+fn matching_outline(text: &str, gaps: &[Gap], data: &Value) -> Option<Value> {
     if gaps.is_empty() {
         return Some(Value::UNDEFINED);
     }
@@ -136,7 +140,7 @@ fn fitting_outline(text: &str, gaps: &[Gap], data: &Value) -> Option<Value> {
     // A document that has only comments parses as none here, but its data is an empty map.
     load(&outline, false)
         .ok()
-        .filter(|written| fits(written, data) || (written.is_none() && !data.is_true()))
+        .filter(|written| matches_outline(written, data) || (written.is_none() && !data.is_true()))
 }
 
 /// Returns whether one of the untrusted `gaps` in `text` contains a YAML alias for an anchor that
@@ -153,7 +157,7 @@ fn has_alias(text: &str, gaps: &[Gap], outline: &str) -> bool {
 
     let anchors: HashSet<&str> =
         outline.split('&').skip(1).map(name_at_start).filter(|name| !name.is_empty()).collect();
-    gaps.iter().filter(|(_, kind)| matches!(kind, Stands::ForScalar)).any(|(gap, _)| {
+    gaps.iter().filter(|(_, kind)| matches!(kind, PlaceholderKind::Scalar)).any(|(gap, _)| {
         let mut stars = text[gap.clone()].match_indices('*');
         stars.any(|(offset, _)| anchors.contains(name_at_start(&text[gap.start + offset + 1..])))
     })
@@ -162,24 +166,24 @@ fn has_alias(text: &str, gaps: &[Gap], outline: &str) -> bool {
 impl Document {
     /// Checks for YAML injection by the minion. Fails if an untrusted string adds, removes or
     /// changes anything except the one value that it is printed into.
-    pub(super) fn check_untrusted(&self, untrusted: &Untrusted) -> Result<(), Error> {
+    pub(super) fn check_untrusted(&self, untrusted: &UntrustedStrings) -> Result<(), Error> {
         // Find the untrusted strings in the output of each expression. Serialized JSON is safely
         // quoted, so it may be a list or a map.
-        let (text, printed) = self.printed();
+        let (text, printed) = self.printed_ranges();
         let mut gaps: Vec<Gap> = Vec::new();
         for span in printed {
             let output = &text[span.clone()];
             let found = untrusted.find(output);
             if !found.is_empty() && untrusted.is_serialized(output) {
-                gaps.push((span, Stands::ForAnything));
+                gaps.push((span, PlaceholderKind::AnyValue));
                 continue;
             }
 
             let within_text = |part: Range<usize>| span.start + part.start..span.start + part.end;
-            gaps.extend(found.into_iter().map(|part| (within_text(part), Stands::ForScalar)));
+            gaps.extend(found.into_iter().map(|part| (within_text(part), PlaceholderKind::Scalar)));
         }
 
-        if let Some(outline) = fitting_outline(text, &gaps, &self.data) {
+        if let Some(outline) = matching_outline(text, &gaps, &self.data) {
             distrust_printed_values(&outline, &self.data, untrusted);
             return Ok(());
         }
@@ -187,9 +191,9 @@ impl Document {
         // Find the gap that causes the mismatch, to name its line in the error. Each attempt parses
         // the text again, so only the first few gaps are tried.
         let is_harmless_alone =
-            |gap: &&Gap| fitting_outline(text, std::slice::from_ref(*gap), &self.data).is_some();
+            |gap: &&Gap| matching_outline(text, std::slice::from_ref(*gap), &self.data).is_some();
         let culprit = gaps.iter().take(16).find(|gap| !is_harmless_alone(gap)).or(gaps.first());
-        Err(self.place_of_byte(culprit.map_or(0, |(gap, _)| gap.start)).refuse(MORE_THAN_A_VALUE))
+        Err(self.locate_byte(culprit.map_or(0, |(gap, _)| gap.start)).error(INJECTION_MESSAGE))
     }
 
     /// Fails if a printed expression has added entries to `include` that the author did not write.
@@ -203,11 +207,11 @@ impl Document {
             outline.split_inclusive('\n').collect::<Vec<_>>()[include_lines(&outline)].concat();
         let written =
             [section, outline].iter().find_map(|text| get(&load(text, false).ok()?, INCLUDE));
-        if written.is_some_and(|written| fits(&written, &includes)) {
+        if written.is_some_and(|written| matches_outline(&written, &includes)) {
             return Ok(());
         }
 
-        Err(self.place(&[INCLUDE]).refuse(
+        Err(self.locate(&[INCLUDE]).error(
             "an expression adds to 'include': write its entries out at the head of the file, \
              and print grains with `| json`",
         ))
@@ -218,12 +222,12 @@ impl Document {
     pub(crate) fn check_targets(&self) -> Result<(), Error> {
         let Some(outline) = self.outline() else { return Ok(()) };
         if !self.data.is_true()
-            || load(&outline, false).is_ok_and(|written| fits(&written, &self.data))
+            || load(&outline, false).is_ok_and(|written| matches_outline(&written, &self.data))
         {
             return Ok(());
         }
 
-        Err(self.place(&[]).refuse(
+        Err(self.locate(&[]).error(
             "an expression adds to the top file: write targets and entries without macros, \
              and print grains with `| json`",
         ))
@@ -235,7 +239,7 @@ impl Document {
     /// Output on lines of its own, such as that of a macro, is not a value and is dropped. The
     /// exception is one line of JSON or flow-style YAML below a key, which gets a placeholder.
     fn outline(&self) -> Option<String> {
-        let (text, printed) = self.printed();
+        let (text, printed) = self.printed_ranges();
         let mut outline = String::new();
         let mut copied_to = 0;
         for Range { start, end } in printed.filter(|range| !is_harmless(&text[range.clone()])) {
@@ -247,7 +251,7 @@ impl Document {
                 text[start..end].starts_with(['[', '{']) && !text[start..end].contains('\n');
             outline += &text[copied_to..start];
             if !is_block || (is_flow && before.trim_end().ends_with(':')) {
-                outline += &Stands::ForAnything.placeholder(start);
+                outline += &PlaceholderKind::AnyValue.placeholder(start);
             }
             copied_to = end;
         }
@@ -278,40 +282,41 @@ fn is_harmless(printed: &str) -> bool {
 
 /// Returns whether `data` has the structure of the outline `written`, which is the document as its
 /// author wrote it. Each placeholder in the outline may match one value or a part of one.
-fn fits(written: &Value, data: &Value) -> bool {
-    if let Some(pattern) = written.as_str().filter(|text| text.contains(PLACEHOLDER)) {
-        return fits_pattern(pattern, data);
+fn matches_outline(written: &Value, data: &Value) -> bool {
+    if let Some(pattern) = written.as_str().filter(|text| text.contains(PLACEHOLDER_PREFIX)) {
+        return matches_placeholder_string(pattern, data);
     }
 
     match (written.kind(), data.kind()) {
         _ if written.len() != data.len() => false,
         (ValueKind::Map, ValueKind::Map) => {
             pairs(written).iter().zip(pairs(data)).all(|((key, value), (actual_key, actual))| {
-                fits(key, &actual_key) && fits(value, &actual)
+                matches_outline(key, &actual_key) && matches_outline(value, &actual)
             })
         }
-        (ValueKind::Seq, ValueKind::Seq) => {
-            items(written).iter().zip(items(data)).all(|(item, actual)| fits(item, &actual))
-        }
+        (ValueKind::Seq, ValueKind::Seq) => items(written)
+            .iter()
+            .zip(items(data))
+            .all(|(item, actual)| matches_outline(item, &actual)),
         // `.nan` is not equal to itself.
-        (ValueKind::Number, ValueKind::Number) => text(written) == text(data),
+        (ValueKind::Number, ValueKind::Number) => python_str(written) == python_str(data),
         _ => written == data,
     }
 }
 
 /// Returns whether `data` matches `pattern`, an outline string that contains placeholders. The text
 /// around the placeholders must occur in `data` in the same order.
-fn fits_pattern(pattern: &str, data: &Value) -> bool {
+fn matches_placeholder_string(pattern: &str, data: &Value) -> bool {
     // Split the pattern into its leading text and, for each placeholder, its name and the text
     // after it.
-    let mut pieces = pattern.split(PLACEHOLDER);
+    let mut pieces = pattern.split(PLACEHOLDER_PREFIX);
     let first = pieces.next().unwrap_or_default();
     let placeholders: Vec<(&str, &str)> =
         pieces.map(|piece| piece.split_once('_').unwrap_or((piece, ""))).collect();
 
     // Only a lone placeholder that allows any value may match a list or a map.
     if let ("", [(name, "")]) = (first, &placeholders[..])
-        && name.starts_with(Stands::ForAnything.letter())
+        && name.starts_with(PlaceholderKind::AnyValue.letter())
     {
         return true;
     }
@@ -321,7 +326,7 @@ fn fits_pattern(pattern: &str, data: &Value) -> bool {
 
     // Ignore whitespace, because YAML folds and trims it around the printed text.
     let compact = |text: &str| text.split_whitespace().collect::<String>();
-    let actual = compact(&text(data));
+    let actual = compact(&python_str(data));
     let mut written = placeholders.iter().map(|(_, after)| compact(after));
     let last = written.next_back().unwrap_or_default();
     let between = actual.strip_prefix(&compact(first)).and_then(|rest| rest.strip_suffix(&last));

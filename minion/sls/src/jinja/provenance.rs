@@ -7,32 +7,32 @@
 //! message. It survives imports, macros and quoting, and a minion cannot compute it.
 
 use super::encrypted::{PGP_BEGIN, PGP_END};
-use super::{Compiled, Inner, Renderer};
+use super::{Renderer, RendererInner, TemplateCache};
 use crate::tree::Tree;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::sync::{Arc, LazyLock};
 
 /// The random SipHash key for the tags of PGP messages. The key never leaves this process.
-static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+static TAG_KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// The length of a message's tag in hexadecimal digits.
 const TAG_DIGITS: usize = 16;
 
 /// A view of a tree in which each PGP message has a tag, which proves that the message comes from
 /// the tree.
-struct Tagged(Arc<dyn Tree>);
+struct TaggedTree(Arc<dyn Tree>);
 
 impl Renderer {
     /// Returns a renderer that shares this renderer's minion data, but reads the tree's files with
     /// their PGP messages tagged.
-    pub(super) fn tagging(&self) -> Self {
-        let Inner { tree, host, minion, pillar_of_sls, compiled, untrusted } = &*self.0;
-        let compiled = compiled
-            .tagged
-            .get_or_init(|| Arc::new(Compiled::new(Arc::new(Tagged(compiled.tree.clone())))));
-        Self(Arc::new(Inner {
-            tree: Arc::new(Tagged(tree.clone())),
+    pub(super) fn with_tagged_tree(&self) -> Self {
+        let RendererInner { tree, host, minion, pillar_of_sls, compiled, untrusted } = &*self.0;
+        let compiled = compiled.tagged.get_or_init(|| {
+            Arc::new(TemplateCache::new(Arc::new(TaggedTree(compiled.tree.clone()))))
+        });
+        Self(Arc::new(RendererInner {
+            tree: Arc::new(TaggedTree(tree.clone())),
             host: host.clone(),
             minion: minion.clone(),
             pillar_of_sls: pillar_of_sls.clone(),
@@ -44,12 +44,14 @@ impl Renderer {
 
 /// Returns `source` with a tag (a keyed hash) inserted into each PGP message that does not have a
 /// valid one yet.
-pub(super) fn tagged(source: &str) -> String {
+pub(super) fn tag_messages(source: &str) -> String {
     let mut pieces = source.split(PGP_BEGIN);
     let mut text = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
-        let body =
-            piece.split_once(PGP_END).map(|(body, _)| body).filter(|body| verified(body).is_none());
+        let body = piece
+            .split_once(PGP_END)
+            .map(|(body, _)| body)
+            .filter(|body| strip_valid_tag(body).is_none());
         text.extend([PGP_BEGIN, body.map(tag).unwrap_or_default().as_str(), piece]);
     }
     text
@@ -57,7 +59,7 @@ pub(super) fn tagged(source: &str) -> String {
 
 /// Verifies the tag at the start of a PGP message's body, and returns the body without it. Returns
 /// `None` if the tag is missing or belongs to another message.
-pub(super) fn verified(tagged: &str) -> Option<&str> {
+pub(super) fn strip_valid_tag(tagged: &str) -> Option<&str> {
     tagged
         .split_at_checked(TAG_DIGITS)
         .filter(|(found, body)| *found == tag(body))
@@ -69,10 +71,10 @@ pub(super) fn verified(tagged: &str) -> Option<&str> {
 fn tag(body: &str) -> String {
     let mut content = body.replace("\\n", "").replace("\\r", "");
     content.retain(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '/'));
-    format!("{:0TAG_DIGITS$x}", KEY.hash_one(content))
+    format!("{:0TAG_DIGITS$x}", TAG_KEY.hash_one(content))
 }
 
-impl Tree for Tagged {
+impl Tree for TaggedTree {
     fn environments(&self) -> Vec<String> {
         self.0.environments()
     }
@@ -80,7 +82,7 @@ impl Tree for Tagged {
     fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
         let file = self.0.read(environment, path)?.map(String::from_utf8);
         Ok(file.map(|text| {
-            text.map_or_else(|binary| binary.into_bytes(), |text| tagged(&text).into_bytes())
+            text.map_or_else(|binary| binary.into_bytes(), |text| tag_messages(&text).into_bytes())
         }))
     }
 

@@ -19,7 +19,7 @@ use std::fmt::Write;
 
 /// The helper function that makes a list or map mutable. Like the other helpers that rewritten
 /// templates call, it has a name that no real template uses by accident.
-pub(super) const CHANGEABLE: &str = "__changeable";
+pub(super) const MUTABLE: &str = "__changeable";
 /// The helper function that checks the iterable of a `for` loop.
 pub(super) const ITERABLE: &str = "__iterable";
 /// The helper function that rejects an assignment that would make a namespace contain itself.
@@ -65,7 +65,7 @@ pub(super) fn rewrite(source: &str) -> Result<String, (usize, String)> {
         out.push_str(&source[copied_to..start]);
         let line = || source[..start].matches('\n').count() + 1;
         copied_to = start
-            + piece(&source[start..], &mut out, &mut closing_tags)
+            + rewrite_next_tag(&source[start..], &mut out, &mut closing_tags)
                 .map_err(|cause| (line(), cause))?;
     }
 
@@ -76,23 +76,27 @@ pub(super) fn rewrite(source: &str) -> Result<String, (usize, String)> {
 /// lone brace are copied unchanged. Returns the number of source bytes consumed.
 ///
 /// `closing_tags` is the stack of texts that will close the open macros and load blocks.
-fn piece(source: &str, out: &mut String, closing_tags: &mut Vec<String>) -> Result<usize, String> {
+fn rewrite_next_tag(
+    source: &str,
+    out: &mut String,
+    closing_tags: &mut Vec<String>,
+) -> Result<usize, String> {
     let verbatim_len = match source.get(..2) {
         Some("{#") => source.find("#}").ok_or("a comment has no end")? + 2,
         Some("{{") => {
-            let tag = Tag::read(source, "}}")?;
-            let value = expression(&tag.tokens);
+            let tag = Tag::tokenize(source, "}}")?;
+            let value = rewrite_expression(&tag.tokens);
 
             // Jinja reads `{{ a, b }}` as a tuple, for which minijinja needs brackets.
-            let is_tuple = position(&tag.tokens, ",").is_some();
+            let is_tuple = find_top_level(&tag.tokens, ",").is_some();
             let inside = if is_tuple { format!("({value})") } else { value };
-            out.push_str(&tag.with(&inside));
-            return Ok(tag.whole.len());
+            out.push_str(&tag.with_content(&inside));
+            return Ok(tag.source.len());
         }
         Some("{%") => {
-            let tag = Tag::read(source, "%}")?;
-            let length = tag.whole.len();
-            if tag.word() != "raw" {
+            let tag = Tag::tokenize(source, "%}")?;
+            let length = tag.source.len();
+            if tag.keyword() != "raw" {
                 out.push_str(&tag.rewritten(&source[length..], closing_tags)?);
                 return Ok(length);
             }
@@ -122,19 +126,19 @@ fn end_of_raw(text: &str) -> Option<usize> {
 
 /// The kind of a token in a Jinja tag.
 #[derive(Clone, Copy, PartialEq, Debug)]
-enum Kind {
+enum TokenKind {
     /// A string literal, including its quotes.
-    Text,
+    StringLiteral,
     Name,
     Number,
     /// An operator, a bracket or other punctuation.
-    Sign,
+    Punctuation,
 }
 
 /// One token of a Jinja tag.
 #[derive(Clone, Copy, Debug)]
 struct Token<'a> {
-    kind: Kind,
+    kind: TokenKind,
     text: &'a str,
     /// The whitespace before the token.
     space: &'a str,
@@ -148,13 +152,13 @@ struct Tag<'a> {
     /// The closing delimiter, including any `-` or `+` that controls whitespace.
     close: &'a str,
     /// The complete source text of the tag.
-    whole: &'a str,
+    source: &'a str,
 }
 
 impl<'a> Tag<'a> {
     /// Splits the tag at the start of `source` into tokens, up to the closing delimiter `end`.
     /// Fails if the tag or a string in it is not closed, or if the tag has too many tokens.
-    fn read(source: &'a str, end: &str) -> Result<Self, String> {
+    fn tokenize(source: &'a str, end: &str) -> Result<Self, String> {
         let open_len = if source[2..].starts_with(['-', '+']) { 3 } else { 2 };
         let mut tokens = Vec::new();
         let mut offset = open_len;
@@ -174,11 +178,11 @@ impl<'a> Tag<'a> {
                     open: &source[..open_len],
                     tokens,
                     close,
-                    whole: &source[..start + close.len()],
+                    source: &source[..start + close.len()],
                 });
             }
 
-            let (kind, length) = token(first, rest)?;
+            let (kind, length) = scan_token(first, rest)?;
             match first {
                 '(' | '[' | '{' => depth += 1,
                 ')' | ']' | '}' => depth -= 1,
@@ -197,15 +201,15 @@ impl<'a> Tag<'a> {
     }
 
     /// Returns the tag's first token, such as `for` or `set`, or an empty string for an empty tag.
-    fn word(&self) -> &'a str {
+    fn keyword(&self) -> &'a str {
         self.tokens.first().map_or("", |token| token.text)
     }
 
     /// Returns the source of this tag with its content replaced by `inside`. Line breaks are added
     /// so that the tag spans as many lines as before.
-    fn with(&self, inside: &str) -> String {
+    fn with_content(&self, inside: &str) -> String {
         let missing_breaks =
-            self.whole.matches('\n').count().saturating_sub(inside.matches('\n').count());
+            self.source.matches('\n').count().saturating_sub(inside.matches('\n').count());
         format!("{} {inside}{} {}", self.open, "\n".repeat(missing_breaks), self.close)
     }
 
@@ -216,17 +220,20 @@ impl<'a> Tag<'a> {
     fn rewritten(mut self, after: &str, closing_tags: &mut Vec<String>) -> Result<String, String> {
         self.tokens.pop_if(|last| last.text == ":"); // Jinja ignores a colon at the end
         let tokens = &self.tokens[..];
-        let keyword = self.word();
+        let keyword = self.keyword();
         Ok(match keyword {
             // minijinja's `do` accepts only calls, so assign the value to an unused variable.
-            "do" => self.with(&format!("set __done = ({})", expression(&tokens[1..]).trim_start())),
+            "do" => self.with_content(&format!(
+                "set __done = ({})",
+                rewrite_expression(&tokens[1..]).trim_start()
+            )),
             // Make the assigned value mutable. An assignment to `namespace.field` is also checked
             // for cycles.
-            "set" => match position(tokens, "=") {
+            "set" => match find_top_level(tokens, "=") {
                 Some(equals) if equals + 1 < tokens.len() => {
                     let value = format!(
-                        "{CHANGEABLE}(({}))",
-                        expression(&tokens[equals + 1..]).trim_start()
+                        "{MUTABLE}(({}))",
+                        rewrite_expression(&tokens[equals + 1..]).trim_start()
                     );
                     let value = match &tokens[..equals] {
                         [_, namespace, Token { text: ".", .. }, _] => {
@@ -234,41 +241,48 @@ impl<'a> Tag<'a> {
                         }
                         _ => value,
                     };
-                    self.with(&format!("{} {value}", plain(&tokens[..=equals]).trim_start()))
+                    self.with_content(&format!(
+                        "{} {value}",
+                        verbatim_text(&tokens[..=equals]).trim_start()
+                    ))
                 }
-                _ => self.with(expression(tokens).trim_start()),
+                _ => self.with_content(rewrite_expression(tokens).trim_start()),
             },
             // Wrap the iterable, which ends before an `if` or `recursive`, in a call that checks
             // it.
             "for" => {
-                let from = position(tokens, "in").ok_or("for without in")? + 1;
+                let from = find_top_level(tokens, "in").ok_or("for without in")? + 1;
                 let to = ["if", "recursive"]
                     .iter()
-                    .filter_map(|keyword| position(&tokens[from..], keyword))
+                    .filter_map(|keyword| find_top_level(&tokens[from..], keyword))
                     .min();
                 let to = to.map_or(tokens.len(), |length| from + length);
-                let values = expression(&tokens[from..to]);
+                let values = rewrite_expression(&tokens[from..to]);
                 let values = format!(" {ITERABLE}(({values}))");
-                self.with(&format!(
+                self.with_content(&format!(
                     "{}{values}{}",
-                    expression(&tokens[..from]).trim_start(),
-                    expression(&tokens[to..])
+                    rewrite_expression(&tokens[..from]).trim_start(),
+                    rewrite_expression(&tokens[to..])
                 ))
             }
             "from" | "import" => {
-                let name_end = position(tokens, if keyword == "from" { "import" } else { "as" })
-                    .ok_or("import without a name")?;
+                let name_end =
+                    find_top_level(tokens, if keyword == "from" { "import" } else { "as" })
+                        .ok_or("import without a name")?;
                 let template = template_name(&tokens[1..name_end], has_context(tokens));
-                self.with(&format!("{keyword} {template}{}", plain(&tokens[name_end..])))
+                self.with_content(&format!(
+                    "{keyword} {template}{}",
+                    verbatim_text(&tokens[name_end..])
+                ))
             }
             "import_yaml" | "import_json" | "import_text" => {
                 // Import the template and parse its output. As in Jinja2, an imported module prints
                 // as its rendered text.
-                let name_end = position(tokens, "as").ok_or("import without a name")?;
+                let name_end = find_top_level(tokens, "as").ok_or("import without a name")?;
                 let name = tokens.get(name_end + 1).ok_or("import without a name")?.text;
                 let template = template_name(&tokens[1..name_end], has_context(tokens));
                 let kind = &keyword["import_".len()..];
-                self.with(&format!(
+                self.with_content(&format!(
                     "import {template} as __text %}}{{% set {name} = {LOAD}('{kind}', __text ~ '')"
                 ))
             }
@@ -280,24 +294,28 @@ impl<'a> Tag<'a> {
                     "endset %}}{{% set {name} = {LOAD}('{}', {name})",
                     &keyword["load_".len()..]
                 ));
-                self.with(&format!("set {name}"))
+                self.with_content(&format!("set {name}"))
             }
-            "macro" => self.with(&begin_macro(tokens, after, closing_tags)),
-            "endload" | "endmacro" => self
-                .with(&closing_tags.pop().ok_or_else(|| format!("{keyword} without a beginning"))?),
+            "macro" => self.with_content(&begin_macro(tokens, after, closing_tags)),
+            "endload" | "endmacro" => self.with_content(
+                &closing_tags.pop().ok_or_else(|| format!("{keyword} without a beginning"))?,
+            ),
             "include" => {
                 let end = ["ignore", "with", "without"]
                     .iter()
-                    .filter_map(|keyword| position(tokens, keyword))
+                    .filter_map(|keyword| find_top_level(tokens, keyword))
                     .min();
                 let (name, options) = tokens.split_at(end.unwrap_or(tokens.len()));
-                let name = template_name(&name[1..], position(options, "without").is_none());
+                let name = template_name(&name[1..], find_top_level(options, "without").is_none());
 
                 // A `with` block keeps the variables that the included file sets out of this
                 // template's scope.
-                self.with(&format!("with %}}{{% include {name}{} %}}{{% endwith", plain(options)))
+                self.with_content(&format!(
+                    "with %}}{{% include {name}{} %}}{{% endwith",
+                    verbatim_text(options)
+                ))
             }
-            _ => self.with(expression(tokens).trim_start()),
+            _ => self.with_content(rewrite_expression(tokens).trim_start()),
         })
     }
 }
@@ -314,17 +332,17 @@ fn begin_macro(tokens: &[Token], after: &str, closing_tags: &mut Vec<String>) ->
         && !tokens.iter().any(|token| special.contains(&token.text));
     let (true, [_, name, .., last, _]) = (variadic, tokens) else {
         closing_tags.push("endmacro".into());
-        return expression(tokens);
+        return rewrite_expression(tokens);
     };
 
     closing_tags.push(format!("endmacro %}}{{% set {0} = {VARIADIC}({0})", name.text));
     let comma = if ["(", ","].contains(&last.text) { "" } else { ", " };
-    format!("{}{comma}varargs=none, kwargs=none)", expression(&tokens[..tokens.len() - 1]))
+    format!("{}{comma}varargs=none, kwargs=none)", rewrite_expression(&tokens[..tokens.len() - 1]))
 }
 
 /// Returns the kind and the length in bytes of the token at the start of `rest`, whose first
 /// character is `first`. Fails if a string literal is not closed.
-fn token(first: char, rest: &str) -> Result<(Kind, usize), String> {
+fn scan_token(first: char, rest: &str) -> Result<(TokenKind, usize), String> {
     let prefix_len = |accepts: fn(char) -> bool| rest.find(|c| !accepts(c)).unwrap_or(rest.len());
     Ok(match first {
         '\'' | '"' => {
@@ -335,10 +353,10 @@ fn token(first: char, rest: &str) -> Result<(Kind, usize), String> {
                 escaped = c == '\\' && !escaped;
                 end
             });
-            (Kind::Text, end.ok_or("text in quotes has no end")? + 2)
+            (TokenKind::StringLiteral, end.ok_or("text in quotes has no end")? + 2)
         }
         c if c.is_alphabetic() || c == '_' => {
-            (Kind::Name, prefix_len(|c| c.is_alphanumeric() || c == '_'))
+            (TokenKind::Name, prefix_len(|c| c.is_alphanumeric() || c == '_'))
         }
         c if c.is_ascii_digit() => {
             let mut length = prefix_len(|c| c.is_ascii_alphanumeric() || c == '_');
@@ -360,28 +378,28 @@ fn token(first: char, rest: &str) -> Result<(Kind, usize), String> {
                     1 + exponent.find(|c: char| !c.is_ascii_digit()).unwrap_or(exponent.len());
             }
 
-            (Kind::Number, length)
+            (TokenKind::Number, length)
         }
         c => {
             let is_two_chars = ["**", "//", "==", "!=", "<=", ">="]
                 .iter()
                 .any(|operator| rest.starts_with(operator));
-            (Kind::Sign, if is_two_chars { 2 } else { c.len_utf8() })
+            (TokenKind::Punctuation, if is_two_chars { 2 } else { c.len_utf8() })
         }
     })
 }
 
 /// Returns the original source text of `tokens`.
-fn plain(tokens: &[Token]) -> String {
+fn verbatim_text(tokens: &[Token]) -> String {
     tokens.iter().flat_map(|token| [token.space, token.text]).collect()
 }
 
 /// Returns the index of the first token outside all brackets that is the word or punctuation
 /// `needle`.
-fn position(tokens: &[Token], needle: &str) -> Option<usize> {
+fn find_top_level(tokens: &[Token], needle: &str) -> Option<usize> {
     let mut depth = 0;
     tokens.iter().position(|token| {
-        let found = depth == 0 && token.text == needle && token.kind != Kind::Text;
+        let found = depth == 0 && token.text == needle && token.kind != TokenKind::StringLiteral;
         depth += nesting(token);
         found
     })
@@ -404,12 +422,16 @@ fn has_context(tokens: &[Token]) -> bool {
 /// Rewrites the expression that names an imported template. For an import without context, the name
 /// is wrapped in a helper call that marks it as isolated.
 fn template_name(tokens: &[Token], with_context: bool) -> String {
-    if with_context { expression(tokens) } else { format!("{ISOLATED}(({}))", expression(tokens)) }
+    if with_context {
+        rewrite_expression(tokens)
+    } else {
+        format!("{ISOLATED}(({}))", rewrite_expression(tokens))
+    }
 }
 
 /// The keywords after which a value begins, so that a following `[` starts a list. After any other
 /// name, `[` starts a subscript.
-const BEFORE_VALUES: [&str; 16] = [
+const KEYWORDS_BEFORE_VALUES: [&str; 16] = [
     "in", "not", "and", "or", "if", "else", "elif", "is", "do", "set", "for", "import", "from",
     "include", "extends", "return",
 ];
@@ -418,7 +440,7 @@ const BEFORE_VALUES: [&str; 16] = [
 ///
 /// List and map literals are made mutable, slices and `x['name'](…)` become method calls, adjacent
 /// strings are concatenated, and `%` becomes a filter.
-fn expression(tokens: &[Token]) -> String {
+fn rewrite_expression(tokens: &[Token]) -> String {
     let mut out = String::new();
 
     // The text that will close each bracket that is still open.
@@ -429,9 +451,9 @@ fn expression(tokens: &[Token]) -> String {
         // keyword after a dot is an attribute, and thus a value.
         let previous = index.checked_sub(1).map(|previous| &tokens[previous]);
         let after_value = previous.is_some_and(|previous| match previous.kind {
-            Kind::Sign => [")", "]", "}"].contains(&previous.text),
-            Kind::Name => {
-                !BEFORE_VALUES.contains(&previous.text)
+            TokenKind::Punctuation => [")", "]", "}"].contains(&previous.text),
+            TokenKind::Name => {
+                !KEYWORDS_BEFORE_VALUES.contains(&previous.text)
                     || index > 1 && tokens[index - 2].text == "."
             }
             _ => true,
@@ -445,9 +467,9 @@ fn expression(tokens: &[Token]) -> String {
         };
 
         match (token.kind, token.text) {
-            (Kind::Sign, "[") if !after_value => open(&format!("{CHANGEABLE}(["), "])"),
-            (Kind::Sign, "{") if !after_value => open(&format!("{CHANGEABLE}({{"), "})"),
-            (Kind::Sign, "[") => match method_name(&tokens[index..]) {
+            (TokenKind::Punctuation, "[") if !after_value => open(&format!("{MUTABLE}(["), "])"),
+            (TokenKind::Punctuation, "{") if !after_value => open(&format!("{MUTABLE}({{"), "})"),
+            (TokenKind::Punctuation, "[") => match method_name(&tokens[index..]) {
                 Some(name) => {
                     write!(out, ".{name}").ok();
                     index += 2;
@@ -460,22 +482,26 @@ fn expression(tokens: &[Token]) -> String {
                     None => open("[", "]"),
                 },
             },
-            (Kind::Sign, "(") => open("(", ")"),
-            (Kind::Sign, "]" | "}" | ")") => out.push_str(closers.pop().unwrap_or(token.text)),
+            (TokenKind::Punctuation, "(") => open("(", ")"),
+            (TokenKind::Punctuation, "]" | "}" | ")") => {
+                out.push_str(closers.pop().unwrap_or(token.text))
+            }
             // Jinja joins adjacent string literals, whereas minijinja needs the operator `~`.
-            (Kind::Text, text) if previous.is_some_and(|previous| previous.kind == Kind::Text) => {
+            (TokenKind::StringLiteral, text)
+                if previous.is_some_and(|previous| previous.kind == TokenKind::StringLiteral) =>
+            {
                 write!(out, "~ {text}").ok();
             }
             // Turn `%` into a filter, so that it can format strings. A filter binds more tightly
             // than other arithmetic, so keep the operator in an arithmetic expression.
-            (Kind::Sign, "%")
-                if previous.is_some_and(|previous| previous.kind == Kind::Text)
+            (TokenKind::Punctuation, "%")
+                if previous.is_some_and(|previous| previous.kind == TokenKind::StringLiteral)
                     || !tokens
                         .iter()
                         .any(|token| ["*", "/", "//", "**", "-"].contains(&token.text)) =>
             {
                 let end = end_of_operand(tokens, index + 1);
-                write!(out, "|{PERCENT}({})", expression(&tokens[index + 1..end])).ok();
+                write!(out, "|{PERCENT}({})", rewrite_expression(&tokens[index + 1..end])).ok();
                 index = end;
                 continue;
             }
@@ -491,16 +517,16 @@ fn expression(tokens: &[Token]) -> String {
 /// Parses the rest of a slice, such as `a:b]`, at the start of `tokens`. Returns its bounds as an
 /// argument list and the number of tokens consumed, or `None` if the subscript is not a slice.
 fn slice_bounds(tokens: &[Token]) -> Option<(String, usize)> {
-    let end = position(tokens, "]")?;
+    let end = find_top_level(tokens, "]")?;
     let mut rest = &tokens[..end];
     let mut bounds = Vec::new();
-    while let Some(colon) = position(rest, ":") {
+    while let Some(colon) = find_top_level(rest, ":") {
         bounds.push(&rest[..colon]);
         rest = &rest[colon + 1..];
     }
 
     let argument =
-        |bound: &&[Token]| if bound.is_empty() { "none".into() } else { expression(bound) };
+        |bound: &&[Token]| if bound.is_empty() { "none".into() } else { rewrite_expression(bound) };
     let arguments = || bounds.iter().chain([&rest]).map(argument).collect::<Vec<_>>().join(",");
     matches!(bounds.len(), 1 | 2).then(|| (arguments(), end + 1))
 }
@@ -513,7 +539,7 @@ fn slice_bounds(tokens: &[Token]) -> Option<(String, usize)> {
 fn method_name<'a>(tokens: &[Token<'a>]) -> Option<&'a str> {
     let [
         _,
-        Token { kind: Kind::Text, text, .. },
+        Token { kind: TokenKind::StringLiteral, text, .. },
         Token { text: "]", .. },
         Token { text: "(", .. },
         ..,
@@ -537,7 +563,7 @@ fn end_of_operand(tokens: &[Token], start: usize) -> usize {
     let skip_group = |mut index: usize| {
         let mut depth = 0;
         while let Some(token) = tokens.get(index) {
-            depth += if token.kind == Kind::Sign { nesting(token) } else { 0 };
+            depth += if token.kind == TokenKind::Punctuation { nesting(token) } else { 0 };
             index += 1;
             if depth == 0 {
                 break;
@@ -547,7 +573,7 @@ fn end_of_operand(tokens: &[Token], start: usize) -> usize {
     };
 
     let mut index = skip_group(start);
-    while let Some(token) = tokens.get(index).filter(|token| token.kind == Kind::Sign) {
+    while let Some(token) = tokens.get(index).filter(|token| token.kind == TokenKind::Punctuation) {
         index = match token.text {
             "." | "|" => index + 2,
             "(" | "[" => skip_group(index),

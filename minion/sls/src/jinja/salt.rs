@@ -5,8 +5,8 @@
 
 use super::Renderer;
 use super::arguments::Arguments;
-use super::functions::{self, Scope};
-use crate::data::{Value, error, from_json, get, to_json};
+use super::functions::{self, CallScope};
+use crate::data::{Value, from_json, get, template_error, to_json};
 use crate::error::Feature;
 use minijinja::value::{Object, ObjectRepr};
 use minijinja::{Error, State};
@@ -20,7 +20,7 @@ pub const MINE_FUNCTIONS: [&str; 2] = ["mine.get", "saltutil.runner"];
 
 /// Substrings that identify, by name, the host's functions that compute their result from their
 /// arguments, such as hashes and encodings.
-const TRANSFORMING: [&str; 9] =
+const TRANSFORMING_NAME_PARTS: [&str; 9] =
     ["hash", "digest", "encode", "decode", "base64", "crypt", "password", "nacl.", "pem"];
 
 /// Returns whether the result of `function` is derived from its arguments, so that it must be
@@ -28,12 +28,15 @@ const TRANSFORMING: [&str; 9] =
 ///
 /// The reply of a command or a server that was given a password does not count. Masking it would
 /// hide ordinary words on that host from then on.
-fn transforms(function: &str) -> bool {
+fn derives_result_from_arguments(function: &str) -> bool {
     match function.split_once('.') {
         // These functions select values without changing them. A nested template tracks its own
         // filters.
         Some(("pillar" | "grains" | "config" | "match", _) | ("slsutil", "renderer")) => false,
-        _ => Renderer::has(function) || TRANSFORMING.iter().any(|part| function.contains(part)),
+        _ => {
+            Renderer::has_function(function)
+                || TRANSFORMING_NAME_PARTS.iter().any(|part| function.contains(part))
+        }
     }
 }
 
@@ -61,15 +64,15 @@ impl Salt {
     }
 
     /// Returns this object's dotted name with `part` appended.
-    fn longer(&self, part: &str) -> String {
+    fn child_name(&self, part: &str) -> String {
         if self.name.is_empty() { part.into() } else { format!("{}.{part}", self.name) }
     }
 
     /// Runs an execution function, and tracks the secrets and untrusted strings in its result.
     fn run(&self, function: &str, values: &[Value]) -> Result<Value, Error> {
         let result = self.dispatch(function, values)?;
-        if transforms(function) {
-            super::secrets::follow(None, values, &result);
+        if derives_result_from_arguments(function) {
+            super::secrets::track_derived(None, values, &result);
         }
 
         // The minion controls its own mine entry, so that entry is untrusted. The entries of other
@@ -85,35 +88,35 @@ impl Salt {
     /// Runs `function` as a built-in function if there is one, and otherwise on the host. Fails if
     /// neither has it, or if the function fails.
     fn dispatch(&self, function: &str, values: &[Value]) -> Result<Value, Error> {
-        let arguments = Arguments::of(values);
-        if let Some(built_in) = functions::named(function) {
+        let arguments = Arguments::from_values(values);
+        if let Some(built_in) = functions::find_built_in(function) {
             return built_in(
-                &Scope { renderer: &self.renderer, environment: &self.environment, function },
+                &CallScope { renderer: &self.renderer, environment: &self.environment, function },
                 &arguments,
             );
         }
 
         let host = &self.renderer.0.host;
-        if !host.has(function) {
+        if !host.has_function(function) {
             let description = format!("the execution function '{function}'");
             return Err(crate::Error::not_built_in(Feature::Function, description).into_jinja());
         }
 
         // JSON would turn an undefined argument into null, so reject it here.
         if arguments
-            .by_place
+            .positional
             .iter()
-            .chain(arguments.by_name.iter().map(|(_, value)| value))
+            .chain(arguments.keywords.iter().map(|(_, value)| value))
             .any(Value::is_undefined)
         {
-            return Err(error(format!("an argument of {function} is undefined")));
+            return Err(template_error(format!("an argument of {function} is undefined")));
         }
 
         let mut call = Invocation {
             function: function.into(),
-            arguments: arguments.by_place.iter().map(to_json).collect(),
+            arguments: arguments.positional.iter().map(to_json).collect(),
             keywords: arguments
-                .by_name
+                .keywords
                 .iter()
                 .map(|(name, value)| (name.clone(), to_json(value)))
                 .collect(),
@@ -145,8 +148,10 @@ impl Object for Salt {
     /// Looks up a module or function. A function name is found only if the function exists, so that
     /// `'x.y' in salt` works. A module name is always found.
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
-        let name = self.longer(key.as_str()?);
-        let known = !name.contains('.') || Renderer::has(&name) || self.renderer.0.host.has(&name);
+        let name = self.child_name(key.as_str()?);
+        let known = !name.contains('.')
+            || Renderer::has_function(&name)
+            || self.renderer.0.host.has_function(&name);
         known.then(|| Value::from_object(Self { name, ..Self::clone(self) }))
     }
 
@@ -162,7 +167,7 @@ impl Object for Salt {
         name: &str,
         values: &[Value],
     ) -> Result<Value, Error> {
-        match (self.longer(name).as_str(), values) {
+        match (self.child_name(name).as_str(), values) {
             ("get", [key, default @ ..]) => {
                 Ok(self.get_value(key).or(default.first().cloned()).into())
             }

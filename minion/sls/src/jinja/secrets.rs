@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// The filters that transform text but are not registered through `filters::add_filter`, which
 /// tracks derived values itself. These filters need a wrapper that does the tracking.
-const OTHER_FILTERS: [&str; 12] = [
+const UNTRACKED_FILTERS: [&str; 12] = [
     "title",
     "reverse",
     "split",
@@ -30,7 +30,7 @@ const OTHER_FILTERS: [&str; 12] = [
 /// Registers the function `secret`, and adds the tracking of secrets and untrusted strings to
 /// methods, slices and the remaining filters. Must be called after all filters have been
 /// registered.
-pub(super) fn add(jinja: &mut Environment<'static>) {
+pub(super) fn register(jinja: &mut Environment<'static>) {
     jinja.add_function("secret", |name: &str| {
         current_host()?.secrets().and_then(|secrets| secrets.named(name)).ok_or_else(|| {
             let message = format!(
@@ -46,15 +46,15 @@ pub(super) fn add(jinja: &mut Environment<'static>) {
         let result = if method == rewrite::SLICE {
             slice(state, value, values)
         } else {
-            methods::call(state, value, method, values)
+            methods::call_python_method(state, value, method, values)
         };
-        result.inspect(|result| follow(Some(value), values, result))
+        result.inspect(|result| track_derived(Some(value), values, result))
     });
 
     // Replace each untracked filter with a wrapper that calls the original in a copy of the
     // environment, and then tracks the result.
     let original = Arc::new(jinja.clone());
-    for name in OTHER_FILTERS {
+    for name in UNTRACKED_FILTERS {
         let original = Arc::clone(&original);
         jinja.add_filter(name, move |Rest(mut values): Rest<Value>, named: Kwargs| {
             if named.args().next().is_some() {
@@ -62,9 +62,9 @@ pub(super) fn add(jinja: &mut Environment<'static>) {
             }
 
             original.empty_state().apply_filter(name, &values).inspect(|result| {
-                follow(None, &values, result);
+                track_derived(None, &values, result);
                 if let Some(subject) = values.first() {
-                    follow_collection(name, subject, result);
+                    track_stringified_collection(name, subject, result);
                 }
             })
         });
@@ -73,18 +73,18 @@ pub(super) fn add(jinja: &mut Environment<'static>) {
 
 /// Records that `result` was derived from `subject` and `arguments`. The result becomes secret if
 /// an input contains a secret, and untrusted if it was made from a string that the minion controls.
-pub(super) fn follow(subject: Option<&Value>, arguments: &[Value], result: &Value) {
+pub(super) fn track_derived(subject: Option<&Value>, arguments: &[Value], result: &Value) {
     let Some(renderer) = current_renderer() else { return };
     let inputs: Vec<Value> = subject.into_iter().chain(arguments).cloned().collect();
-    renderer.0.untrusted.follow(&inputs, result);
+    renderer.0.untrusted.track_derived(&inputs, result);
     if let Some(secrets) = renderer.0.host.secrets().filter(|secrets| !secrets.is_empty()) {
-        secrets.follow(&inputs, result);
+        secrets.track_derived(&inputs, result);
     }
 }
 
 /// Marks `result` as untrusted if `filter` produced it by treating `subject`, a list or map with
 /// untrusted strings, as text.
-pub(super) fn follow_collection(filter: &str, subject: &Value, result: &Value) {
+pub(super) fn track_stringified_collection(filter: &str, subject: &Value, result: &Value) {
     // The serializers quote their output, and the other filters here return one item unchanged.
     if matches!(
         filter,
@@ -94,7 +94,7 @@ pub(super) fn follow_collection(filter: &str, subject: &Value, result: &Value) {
     }
 
     if let Some(renderer) = current_renderer() {
-        renderer.0.untrusted.follow_collection(subject, result);
+        renderer.0.untrusted.track_stringified_collection(subject, result);
     }
 }
 

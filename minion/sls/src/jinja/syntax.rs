@@ -1,8 +1,8 @@
 //! Syntax checks for SLS files that need no minion.
 
-use super::document::Rendered;
+use super::document::RenderedText;
 use super::{environment, rewrite};
-use crate::error::{Error, Place};
+use crate::error::{Error, SourceLocation};
 
 /// Checks the syntax of the SLS file at `path` without running any of it. A file that uses other
 /// renderers, or sets its own Jinja options, is not checked.
@@ -10,10 +10,10 @@ use crate::error::{Error, Place};
 /// Fails if the file could not render for any minion: it is not UTF-8, its Jinja does not parse, or
 /// it has no Jinja and is not valid YAML or JSON.
 pub fn check_syntax(path: &str, content: &[u8]) -> Result<(), Error> {
-    let at_line = |line| Place { file: path.into(), line };
+    let at_line = |line| SourceLocation { file: path.into(), line };
     let source = std::str::from_utf8(content).map_err(|error| {
         at_line(content[..error.valid_up_to()].split(|byte| *byte == b'\n').count())
-            .refuse("this is not UTF-8")
+            .error("this is not UTF-8")
     })?;
 
     // A `#!` line names the pipeline of renderers.
@@ -25,15 +25,15 @@ pub fn check_syntax(path: &str, content: &[u8]) -> Result<(), Error> {
     };
 
     let has_jinja = ["{{", "{%", "{#"].iter().any(|mark| source.contains(mark));
-    let as_rendered = || Rendered::new(path, source.into(), Vec::new());
+    let as_rendered = || RenderedText::new(path, source.into(), Vec::new());
     match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
         _ if first_line.starts_with("#jinja2:") => Ok(()),
         ["jinja", ..] if has_jinja => {
             let template =
-                rewrite::rewrite(source).map_err(|(line, cause)| at_line(line).refuse(cause))?;
+                rewrite::rewrite(source).map_err(|(line, cause)| at_line(line).error(cause))?;
             let parsed =
                 minijinja::Environment::empty().template_from_named_str(path, &template).map(drop);
-            parsed.map_err(|error| environment::located(&error, path))
+            parsed.map_err(|error| environment::locate_error(&error, path))
         }
         ["jinja", "yaml", ..] | ["yaml", ..] => as_rendered().into_yaml().map(drop),
         ["jinja", "json", ..] | ["json", ..] => as_rendered().into_json().map(drop),

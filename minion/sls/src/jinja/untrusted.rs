@@ -12,8 +12,8 @@
 //! **Caveats.** If a template produces syntax from a plain word, as `base64_decode` can, that
 //! syntax is treated as the author's.
 
-use crate::data::python::{json_text, repr};
-use crate::data::{Value, ValueKind, items, join_overlapping, pairs, text};
+use crate::data::python::{json_string, repr};
+use crate::data::{Value, ValueKind, items, join_overlapping, pairs, python_str};
 use aho_corasick::{AhoCorasick, AhoCorasickKind};
 use indexmap::IndexSet;
 use parking_lot::{Mutex, MutexGuard};
@@ -30,11 +30,11 @@ const UNINDEXED_MAX: usize = 64;
 /// The set of strings that the minion controls and that contain YAML syntax, for the rendering of
 /// one pillar. Nothing is recorded until [`UntrustedStrings::enable`] is called.
 #[derive(Default)]
-pub(super) struct Untrusted(Mutex<Noted>);
+pub(super) struct UntrustedStrings(Mutex<UntrustedIndex>);
 
 /// The recorded strings, and the index for finding them in a text.
 #[derive(Default)]
-struct Noted {
+struct UntrustedIndex {
     is_enabled: bool,
     texts: IndexSet<String>,
     /// An automaton that finds the first `patterns_len()` entries of `texts`. Later entries are
@@ -48,7 +48,7 @@ struct Noted {
     mixed: HashSet<String>,
 }
 
-impl Untrusted {
+impl UntrustedStrings {
     /// Starts recording untrusted strings.
     pub(super) fn enable(&self) {
         self.lock().is_enabled = true;
@@ -72,7 +72,7 @@ impl Untrusted {
             }
             _ => {
                 let Some(text) = value.as_str().filter(|text| has_syntax(text)) else { return };
-                let escaped = [repr(value), json_text(text, false)]
+                let escaped = [repr(value), json_string(text, false)]
                     .into_iter()
                     .filter(|quoted| quoted.contains('\\'));
                 let mut index = self.lock();
@@ -84,8 +84,8 @@ impl Untrusted {
 
     /// Marks `result` as untrusted if a filter, method or slice derived it from an untrusted string
     /// among `inputs`.
-    pub(super) fn follow(&self, inputs: &[Value], result: &Value) {
-        if !self.is_made_of_untrusted(inputs, result) {
+    pub(super) fn track_derived(&self, inputs: &[Value], result: &Value) {
+        if !self.is_derived_from_untrusted(inputs, result) {
             return;
         }
 
@@ -108,7 +108,7 @@ impl Untrusted {
 
     /// Returns whether `result` counts as derived from an untrusted string. This is so if an input
     /// is an untrusted string, or contains one that no longer appears unchanged in `result`.
-    fn is_made_of_untrusted(&self, inputs: &[Value], result: &Value) -> bool {
+    fn is_derived_from_untrusted(&self, inputs: &[Value], result: &Value) -> bool {
         if self.lock().texts.is_empty() {
             return false;
         }
@@ -131,12 +131,12 @@ impl Untrusted {
 
     /// Marks `result` as untrusted if it is text that a filter made from a list or map with
     /// untrusted strings. A minion can send a list where the author expects a string.
-    pub(super) fn follow_collection(&self, subject: &Value, result: &Value) {
+    pub(super) fn track_stringified_collection(&self, subject: &Value, result: &Value) {
         let is_text_of_collection =
             subject.as_object().is_some() && result.as_str().is_some_and(has_syntax);
         if is_text_of_collection
             && !self.lock().texts.is_empty()
-            && self.is_made_of_untrusted(&[text(subject).into()], result)
+            && self.is_derived_from_untrusted(&[python_str(subject).into()], result)
         {
             self.add(result);
         }
@@ -144,7 +144,7 @@ impl Untrusted {
 
     /// Marks each character of the untrusted parts of the string `subject` as untrusted, because a
     /// loop over the string yields them one by one.
-    pub(super) fn follow_characters(&self, subject: &Value) {
+    pub(super) fn track_characters(&self, subject: &Value) {
         let Some(string) = subject.as_str() else { return };
         for range in self.find(string) {
             for character in string[range].chars() {
@@ -183,12 +183,12 @@ impl Untrusted {
         self.lock().find(text, text.trim().len())
     }
 
-    fn lock(&self) -> MutexGuard<'_, Noted> {
+    fn lock(&self) -> MutexGuard<'_, UntrustedIndex> {
         self.0.lock()
     }
 }
 
-impl Noted {
+impl UntrustedIndex {
     /// Returns the byte ranges of the untrusted strings in `text`, sorted and with overlaps joined.
     /// Matches whose trimmed length is `ignored_len` bytes are skipped, unless `ignored_len` is 0.
     fn find(&mut self, text: &str, ignored_len: usize) -> Vec<Range<usize>> {

@@ -1,10 +1,10 @@
 //! Evaluates `onlyif`, `unless` and `creates`, the conditions that can skip a state even though its
 //! requisites are met.
 
-use super::visit::{Halt, Visit};
+use super::visit::{Halt, StepReplay};
 use super::{Call, slot};
 use crate::compile::State;
-use crate::data::{Value, find, from_json, get, items, pairs, text, to_json};
+use crate::data::{Value, from_json, get, items, lookup_path, pairs, python_str, to_json};
 use saltern_wire::Map;
 use saltern_wire::function::Invocation;
 
@@ -13,17 +13,21 @@ const COMMAND_OPTIONS: [&str; 8] =
     ["cwd", "runas", "env", "prepend_path", "umask", "timeout", "success_retcodes", "shell"];
 
 /// Returns the names of the execution functions that the conditions and slots of `state` call.
-pub fn functions_of(state: &State) -> Vec<String> {
+pub fn called_functions(state: &State) -> Vec<String> {
     let conditions = [state.list("onlyif"), state.list("unless")].concat();
-    let mut functions: Vec<String> =
-        conditions.iter().filter_map(|entry| get(entry, "fun")).map(|name| text(&name)).collect();
+    let mut functions: Vec<String> = conditions
+        .iter()
+        .filter_map(|entry| get(entry, "fun"))
+        .map(|name| python_str(&name))
+        .collect();
     for mut value in state.chunk.values().map(to_json) {
-        functions.extend(slot::within(&mut value).into_iter().map(|(slot, _)| slot.call.function));
+        functions
+            .extend(slot::find_slots(&mut value).into_iter().map(|(slot, _)| slot.call.function));
     }
     functions
 }
 
-impl Visit<'_> {
+impl StepReplay<'_> {
     /// Evaluates the state's `onlyif`, `unless` and `creates`. Returns the comment for the state's
     /// result if it must be skipped, and `None` if it may run.
     ///
@@ -73,7 +77,7 @@ impl Visit<'_> {
         if let Some(creates) = state.chunk.get("creates").filter(|creates| !creates.is_none()) {
             let mut all_exist = true;
             for path in items(creates) {
-                all_exist = all_exist && self.value(Call::Exists(text(&path)))? == true;
+                all_exist = all_exist && self.value_of(Call::Exists(python_str(&path)))? == true;
             }
 
             let comment = creates.as_str().map_or_else(
@@ -101,11 +105,14 @@ impl Visit<'_> {
     ) -> Result<Option<bool>, Halt> {
         for entry in entries {
             let holds = match get(entry, "fun") {
-                Some(function) => Some(self.function_holds(text(&function), entry)?),
+                Some(function) => Some(self.function_holds(python_str(&function), entry)?),
                 None => {
-                    self.commands.push(text(entry));
-                    self.value(Call::Command { line: text(entry), options: options.clone() })?
-                        .as_bool()
+                    self.commands.push(python_str(entry));
+                    self.value_of(Call::Command {
+                        line: python_str(entry),
+                        options: options.clone(),
+                    })?
+                    .as_bool()
                 }
             };
 
@@ -123,7 +130,7 @@ impl Visit<'_> {
     fn function_holds(&mut self, function: String, entry: &Value) -> Result<bool, Halt> {
         let mut call = Invocation { function, ..Invocation::default() };
         for (name, value) in pairs(entry) {
-            match text(&name).as_str() {
+            match python_str(&name).as_str() {
                 "fun" | "get_return" => {}
                 "args" => call.arguments = items(&value).iter().map(to_json).collect(),
                 name => {
@@ -137,9 +144,9 @@ impl Visit<'_> {
         }
 
         self.commands.push(call.function.clone());
-        let value = from_json(self.value(Call::Condition(call))?, false);
+        let value = from_json(self.value_of(Call::Condition(call))?, false);
         Ok(get(entry, "get_return").map_or(value.is_true(), |path| {
-            find(&value, &path, ":").is_some_and(|part| part.is_true())
+            lookup_path(&value, &path, ":").is_some_and(|part| part.is_true())
         }))
     }
 }

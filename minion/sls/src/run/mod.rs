@@ -19,7 +19,7 @@ mod requisites;
 mod slot;
 mod visit;
 
-pub use conditions::functions_of;
+pub use conditions::called_functions;
 
 use crate::compile::{Low, State, Step};
 use saltern_wire::function::Invocation;
@@ -27,7 +27,7 @@ use saltern_wire::{Map, StateResult, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use visit::Visit;
+use visit::StepReplay;
 
 /// An operation that a [`Run`] needs its caller to perform. The caller reports the result as an
 /// [`Outcome`].
@@ -88,7 +88,7 @@ pub enum Outcome {
 
 /// A state that has finished, with its result and timing.
 #[derive(Debug, Clone)]
-pub struct Finished {
+pub struct FinishedState {
     /// The state. For a reaction to `listen`, this is a copy with the ID `listener_ID`.
     pub state: Arc<State>,
     /// The state's result.
@@ -106,7 +106,7 @@ pub struct Finished {
 
 /// The options of a state run.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Options {
+pub struct StateRunOptions {
     /// Whether this is a dry run (`test=True`), which changes nothing.
     pub test: bool,
     /// Whether the run stops at the first failed state. A state's own `failhard` argument overrides
@@ -118,7 +118,7 @@ pub struct Options {
 /// turn.
 pub struct Run {
     low: Low,
-    options: Options,
+    options: StateRunOptions,
     /// The index of the current step in `low.steps`.
     step: usize,
     /// Whether the regular steps are done, so that the remaining steps are reactions to `listen`.
@@ -128,15 +128,15 @@ pub struct Run {
     /// The outcomes of the calls that the current step has made so far.
     outcomes: Vec<Outcome>,
     /// The results of the dry runs for `prereq`, by state index.
-    trials: BTreeMap<usize, StateResult>,
+    dry_run_results: BTreeMap<usize, StateResult>,
     /// The position of each finished state in `finished`, by state index.
-    positions: BTreeMap<usize, usize>,
-    finished: Vec<Finished>,
+    finished_positions: BTreeMap<usize, usize>,
+    finished: Vec<FinishedState>,
 }
 
 impl Run {
     /// Creates a run that has not started its first state yet.
-    pub fn new(low: Low, options: Options) -> Self {
+    pub fn new(low: Low, options: StateRunOptions) -> Self {
         Self {
             low,
             options,
@@ -144,8 +144,8 @@ impl Run {
             listening: false,
             started: None,
             outcomes: Vec::new(),
-            trials: BTreeMap::new(),
-            positions: BTreeMap::new(),
+            dry_run_results: BTreeMap::new(),
+            finished_positions: BTreeMap::new(),
             finished: Vec::new(),
         }
     }
@@ -165,14 +165,14 @@ impl Run {
             let step = self.low.steps.get(self.step)?;
             let started = *self.started.get_or_insert(now);
             let state = self.low.states[step.state].clone();
-            let mut replay = Visit::new(self, step);
+            let mut replay = StepReplay::new(self, step);
             let (report, ran) = match replay.perform() {
                 Ok(done) => done,
                 Err(call) => return Some(*call),
             };
 
             let commands = replay.commands;
-            self.finish(Finished {
+            self.finish_step(FinishedState {
                 state,
                 report,
                 ran,
@@ -197,10 +197,13 @@ impl Run {
     /// are not yet known to allow a plain run.
     pub fn upcoming(&self) -> impl Iterator<Item = &State> {
         let will_run = |step: &&Step| {
-            !step.trial
+            !step.is_dry_run
                 && !self.listening
-                && step.needs.iter().all(|(_, state)| self.positions.contains_key(state))
-                && matches!(self.verdict(step), requisites::Verdict::Run)
+                && step
+                    .dependencies
+                    .iter()
+                    .all(|(_, state)| self.finished_positions.contains_key(state))
+                && matches!(self.verdict(step), requisites::RequisiteVerdict::Run)
         };
 
         self.low.steps[self.step..]
@@ -210,25 +213,25 @@ impl Run {
     }
 
     /// Returns the states that have finished, in order.
-    pub fn finished(&self) -> &[Finished] {
+    pub fn finished(&self) -> &[FinishedState] {
         &self.finished
     }
 
     /// Returns the result of the state at index `state`, or `None` if it has not finished.
-    fn result_of(&self, state: usize) -> Option<&Finished> {
-        self.positions.get(&state).map(|at| &self.finished[*at])
+    fn result_of(&self, state: usize) -> Option<&FinishedState> {
+        self.finished_positions.get(&state).map(|at| &self.finished[*at])
     }
 
     /// Records the result of the current step and advances to the next. After a failure with
     /// `failhard`, skips the remaining steps.
-    fn finish(&mut self, finished: Finished) {
-        let Step { state, trial, .. } = self.low.steps[self.step];
+    fn finish_step(&mut self, finished: FinishedState) {
+        let Step { state, is_dry_run: trial, .. } = self.low.steps[self.step];
         self.step += 1;
         self.started = None;
         self.outcomes = Vec::new();
 
         if trial {
-            self.trials.insert(state, finished.report);
+            self.dry_run_results.insert(state, finished.report);
             return;
         }
 
@@ -239,7 +242,7 @@ impl Run {
             self.step = self.low.steps.len();
         }
 
-        self.positions.insert(state, self.finished.len());
+        self.finished_positions.insert(state, self.finished.len());
         self.finished.push(finished);
     }
 
@@ -257,8 +260,8 @@ impl Run {
                 state.function = "mod_watch".into();
                 self.low.steps.push(Step {
                     state: self.low.states.len(),
-                    trial: false,
-                    needs: BTreeSet::new(),
+                    is_dry_run: false,
+                    dependencies: BTreeSet::new(),
                 });
                 self.low.states.push(Arc::new(state));
             }

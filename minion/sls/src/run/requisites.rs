@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The decision that a step's requisites lead to.
-pub(super) enum Verdict {
+pub(super) enum RequisiteVerdict {
     /// Run the state normally.
     Run,
     /// Run the state, and then react to these watched states, which made changes.
@@ -21,7 +21,7 @@ pub(super) enum Verdict {
 }
 
 /// A finished state that a step depends on, with its result.
-pub(super) struct Awaited<'a> {
+pub(super) struct FinishedDependency<'a> {
     pub state: &'a Arc<State>,
     report: &'a StateResult,
     /// Whether the state's own requisites allowed it to run.
@@ -31,17 +31,18 @@ pub(super) struct Awaited<'a> {
 impl Run {
     /// Decides from the results of its requisites whether `step` runs, runs and reacts to `watch`,
     /// or is skipped. The checks follow Salt's order.
-    pub(super) fn verdict(&self, step: &Step) -> Verdict {
-        let dependencies = |kinds: &[Requisite]| self.awaited(step, kinds);
-        let failed = |other: &Awaited<'_>| other.report.is_failure();
-        let changed = |other: &Awaited<'_>| !failed(other) && other.report.has_changes();
-        let succeeded = |other: &Awaited<'_>| other.report.result == Some(true);
+    pub(super) fn verdict(&self, step: &Step) -> RequisiteVerdict {
+        let dependencies = |kinds: &[Requisite]| self.finished_dependencies(step, kinds);
+        let failed = |other: &FinishedDependency<'_>| other.report.is_failure();
+        let changed = |other: &FinishedDependency<'_>| !failed(other) && other.report.has_changes();
+        let succeeded = |other: &FinishedDependency<'_>| other.report.result == Some(true);
 
         // True if the step has requisites of these kinds, and none of them meets the condition.
-        let none_meet = |kinds: &[Requisite], condition: &dyn Fn(&Awaited<'_>) -> bool| {
-            !dependencies(kinds).is_empty() && !dependencies(kinds).iter().any(condition)
-        };
-        let skip = |comment| Verdict::Skip(StateResult::unchanged(comment));
+        let none_meet =
+            |kinds: &[Requisite], condition: &dyn Fn(&FinishedDependency<'_>) -> bool| {
+                !dependencies(kinds).is_empty() && !dependencies(kinds).iter().any(condition)
+            };
+        let skip = |comment| RequisiteVerdict::Skip(StateResult::unchanged(comment));
 
         // A failed `require`, `watch` or `prereq` blocks the state. The `_any` forms block it only
         // if one state failed and no other ran without failing.
@@ -53,7 +54,7 @@ impl Run {
             || all_failed(RequireAny)
             || all_failed(WatchAny)
         {
-            return Verdict::Skip(self.blocked(step));
+            return RequisiteVerdict::Skip(self.blocked_result(step));
         }
 
         // A triggering state can suppress its dependents by setting `skip_req`.
@@ -73,7 +74,7 @@ impl Run {
         // If only some of the `prereq` targets would make changes, Salt checks no further
         // requisites.
         if dependencies(&[Prereq]).iter().any(succeeded) {
-            return Verdict::Run;
+            return RequisiteVerdict::Run;
         }
 
         // `onfail` needs a state that really failed. A state that failed only because of its own
@@ -98,28 +99,40 @@ impl Run {
             .into_iter()
             .filter(|other| changed(other) && !other.report.skip_req);
         let watched: Vec<_> = watched.map(|other| other.state.clone()).collect();
-        if watched.is_empty() || step.trial { Verdict::Run } else { Verdict::React(watched) }
+        if watched.is_empty() || step.is_dry_run {
+            RequisiteVerdict::Run
+        } else {
+            RequisiteVerdict::React(watched)
+        }
     }
 
     /// Returns whether a state that could trigger `step` through `onchanges`, `watch` or `prereq`
     /// has reported in a dry run that it may run.
-    pub(super) fn hangs_on_unknown(&self, step: &Step) -> bool {
-        self.awaited(step, &[Onchanges, OnchangesAny, Watch, WatchAny, Prereq])
+    pub(super) fn has_uncertain_trigger(&self, step: &Step) -> bool {
+        self.finished_dependencies(step, &[Onchanges, OnchangesAny, Watch, WatchAny, Prereq])
             .iter()
             .any(|other| other.report.may_run)
     }
 
     /// Returns the finished states that `step` depends on through one of these requisite `kinds`.
     /// For `prereq`, the result is that of the state's dry run.
-    pub(super) fn awaited(&self, step: &Step, kinds: &[Requisite]) -> Vec<Awaited<'_>> {
-        let awaited = step.needs.iter().filter(|(kind, _)| kinds.contains(kind)).filter_map(
+    pub(super) fn finished_dependencies(
+        &self,
+        step: &Step,
+        kinds: &[Requisite],
+    ) -> Vec<FinishedDependency<'_>> {
+        let awaited = step.dependencies.iter().filter(|(kind, _)| kinds.contains(kind)).filter_map(
             |(kind, index)| {
                 let state = &self.low.states[*index];
                 if *kind == Prereq {
-                    return Some(Awaited { state, report: self.trials.get(index)?, ran: true });
+                    return Some(FinishedDependency {
+                        state,
+                        report: self.dry_run_results.get(index)?,
+                        ran: true,
+                    });
                 }
 
-                self.result_of(*index).map(|finished| Awaited {
+                self.result_of(*index).map(|finished| FinishedDependency {
                     state,
                     report: &finished.report,
                     ran: finished.ran,
@@ -131,15 +144,16 @@ impl Run {
 
     /// Returns the result for a step whose requisites failed. As in Salt, a state that had a dry
     /// run for `prereq` reports the result and comment of that dry run.
-    fn blocked(&self, step: &Step) -> StateResult {
-        if let Some(dry_run) = self.trials.get(&step.state) {
+    fn blocked_result(&self, step: &Step) -> StateResult {
+        if let Some(dry_run) = self.dry_run_results.get(&step.state) {
             return StateResult {
                 result: dry_run.result,
                 ..StateResult::failure(&dry_run.comment)
             };
         }
 
-        let awaited = self.awaited(step, &[Require, RequireAny, Watch, WatchAny, Prereq]);
+        let awaited =
+            self.finished_dependencies(step, &[Require, RequireAny, Watch, WatchAny, Prereq]);
         let failed = awaited.iter().filter(|other| other.report.is_failure());
         let names: BTreeSet<String> =
             failed.map(|other| format!("{}.{}", other.state.sls, other.state.id)).collect();

@@ -2,8 +2,8 @@
 //! replaced by the function's return value when the state runs.
 
 use super::Call;
-use super::visit::{Halt, Visit};
-use crate::data::{find, from_json, to_json};
+use super::visit::{Halt, StepReplay};
+use crate::data::{from_json, lookup_path, to_json};
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
 
@@ -17,16 +17,16 @@ pub(super) struct Slot {
     suffix: String,
 }
 
-impl Visit<'_> {
+impl StepReplay<'_> {
     /// Replaces each slot within `value` by the result of its execution function. Halts if a call
     /// has no outcome yet or has failed.
     pub(super) fn fill_slots(&mut self, value: &mut Value) -> Result<(), Halt> {
-        for (Slot { call, path, suffix }, target) in within(value) {
+        for (Slot { call, path, suffix }, target) in find_slots(value) {
             self.commands.push(call.function.clone());
-            *target = self.value(Call::Function(call))?.clone();
+            *target = self.value_of(Call::Function(call))?.clone();
             if let Some(path) = path {
                 *target = to_json(
-                    &find(&from_json(target, false), &path.into(), ".").unwrap_or_default(),
+                    &lookup_path(&from_json(target, false), &path.into(), ".").unwrap_or_default(),
                 );
             }
             if let Value::String(text) = target {
@@ -39,10 +39,10 @@ impl Visit<'_> {
 
 /// Returns the slots within `value`, each with a reference to the string that it was parsed from,
 /// so that the caller can replace it.
-pub(super) fn within(value: &mut Value) -> Vec<(Slot, &mut Value)> {
+pub(super) fn find_slots(value: &mut Value) -> Vec<(Slot, &mut Value)> {
     match value {
-        Value::Array(items) => items.iter_mut().flat_map(within).collect(),
-        Value::Object(map) => map.values_mut().flat_map(within).collect(),
+        Value::Array(items) => items.iter_mut().flat_map(find_slots).collect(),
+        Value::Object(map) => map.values_mut().flat_map(find_slots).collect(),
         Value::String(text) => parse(text).map(|slot| (slot, value)).into_iter().collect(),
         Value::Null | Value::Bool(_) | Value::Number(_) => Vec::new(),
     }

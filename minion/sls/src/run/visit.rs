@@ -5,29 +5,29 @@
 //! run's caller. A step makes only a few calls, so replaying is cheap. It avoids an explicit state
 //! machine for conditions nested in retries nested in `watch` reactions.
 
-use super::requisites::Verdict;
+use super::requisites::RequisiteVerdict;
 use super::{Call, Outcome, Run, StateCall};
 use crate::compile::{Requisite, State, Step};
-use crate::data::{self, ValueKind, get, text, to_json};
+use crate::data::{self, ValueKind, get, python_str, to_json};
 use saltern_wire::{Map, StateResult, Value};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The state functions that run `check_cmd` themselves, on the new file before it replaces the old
 /// one.
-const CHECKING: [&str; 2] = ["file.managed", "file.serialize"];
+const RUN_OWN_CHECK_CMD: [&str; 2] = ["file.managed", "file.serialize"];
 
 /// The reason why an attempt to run a state stopped before it had a result.
 pub(super) enum Halt {
     /// This call has no outcome yet, so the run's caller must perform it.
-    Due(Box<Call>),
+    NeedsCall(Box<Call>),
     /// The attempt failed with this message.
     Failed(String),
 }
 
 /// One replay of a run's current step, which uses the recorded outcomes of the calls that the step
 /// has made so far.
-pub(super) struct Visit<'a> {
+pub(super) struct StepReplay<'a> {
     run: &'a Run,
     step: &'a Step,
     pub state: &'a Arc<State>,
@@ -39,7 +39,7 @@ pub(super) struct Visit<'a> {
     skipped: bool,
 }
 
-impl<'a> Visit<'a> {
+impl<'a> StepReplay<'a> {
     pub(super) fn new(run: &'a Run, step: &'a Step) -> Self {
         let state = &run.low.states[step.state];
         Self {
@@ -57,11 +57,11 @@ impl<'a> Visit<'a> {
     /// Returns `Err` with the next call if that call has no outcome yet.
     pub(super) fn perform(&mut self) -> Result<(StateResult, bool), Box<Call>> {
         let (mut report, ran) = match self.run.verdict(self.step) {
-            Verdict::Skip(report) => (report, false),
+            RequisiteVerdict::Skip(report) => (report, false),
             // A step that reacts to `listen` calls `mod_watch` with an empty list of changed
             // states.
-            Verdict::Run => (self.with_retries(self.run.listening.then_some(&[]))?, true),
-            Verdict::React(changed) => match self.with_retries(None)? {
+            RequisiteVerdict::Run => (self.with_retries(self.run.listening.then_some(&[]))?, true),
+            RequisiteVerdict::React(changed) => match self.with_retries(None)? {
                 // A state that made changes itself, such as a service that was just started, does
                 // not need to react. Neither does a state that a condition skipped.
                 report if report.has_changes() || self.skipped => (report, true),
@@ -76,7 +76,7 @@ impl<'a> Visit<'a> {
             let skip_is_uncertain = self.skipped
                 && self.run.finished.iter().any(|earlier| earlier.report.result.is_none());
             if !report.may_run
-                && (skip_is_uncertain || self.run.hangs_on_unknown(self.step))
+                && (skip_is_uncertain || self.run.has_uncertain_trigger(self.step))
                 && report.result == Some(true)
             {
                 report.comment += " (may run after the changes above)";
@@ -89,8 +89,8 @@ impl<'a> Visit<'a> {
 
     /// Returns the recorded value of `call`. Halts with `NeedsCall` if the call has no outcome yet,
     /// and with `Failed` if it could not be made.
-    pub(super) fn value(&mut self, call: Call) -> Result<&'a Value, Halt> {
-        match self.outcomes.next().ok_or_else(|| Halt::Due(call.into()))? {
+    pub(super) fn value_of(&mut self, call: Call) -> Result<&'a Value, Halt> {
+        match self.outcomes.next().ok_or_else(|| Halt::NeedsCall(call.into()))? {
             Outcome::Value(value) => Ok(value),
             Outcome::State(report) => Ok(&report.changes),
             Outcome::Failed(cause) => Err(Halt::Failed(cause.clone())),
@@ -99,8 +99,8 @@ impl<'a> Visit<'a> {
 
     /// Returns whether the state must not make changes, because of test mode or because this step
     /// is a dry run for `prereq`.
-    fn test(&self) -> bool {
-        self.run.options.test || self.step.trial
+    fn is_dry_run(&self) -> bool {
+        self.run.options.test || self.step.is_dry_run
     }
 
     /// Runs the state, and repeats it as its `retry` argument specifies. A dry run makes only one
@@ -119,7 +119,7 @@ impl<'a> Visit<'a> {
         let number = |name, default| {
             setting(name).and_then(|value| u64::try_from(value).ok()).unwrap_or(default)
         };
-        let attempts = if retry.is_none() || self.test() { 1 } else { number("attempts", 2) };
+        let attempts = if retry.is_none() || self.is_dry_run() { 1 } else { number("attempts", 2) };
         let until = setting("until").is_none_or(|until| until.is_true());
 
         let [interval, splay] =
@@ -131,7 +131,7 @@ impl<'a> Visit<'a> {
             let report = match self.attempt(changed) {
                 Ok(report) => report,
                 Err(Halt::Failed(cause)) => StateResult::failure(cause),
-                Err(Halt::Due(call)) => return Err(call),
+                Err(Halt::NeedsCall(call)) => return Err(call),
             };
             if attempt >= attempts || report.result == Some(until) {
                 return Ok(StateResult { comment: history + &report.comment, ..report });
@@ -139,7 +139,7 @@ impl<'a> Visit<'a> {
 
             // Add the attempt to the final comment, and wait before the next one. The wait is a
             // call too, so it consumes one outcome.
-            let result = text(&data::Value::from(report.result));
+            let result = python_str(&data::Value::from(report.result));
             let comment = report.comment;
             history += &format!(
                 "Attempt {attempt}: Returned a result of \"{result}\", with the following comment: \
@@ -164,7 +164,7 @@ impl<'a> Visit<'a> {
         // `check_cmd` overrides the result. It does not run if a dry run only predicted a change.
         if !checks.is_empty()
             && report.result.is_some()
-            && !CHECKING.contains(&self.state.full_function().as_str())
+            && !RUN_OWN_CHECK_CMD.contains(&self.state.full_function().as_str())
         {
             let passed = self.all_hold(&checks, &Map::new())? == Some(true);
             report.result = Some(passed);
@@ -201,14 +201,14 @@ impl<'a> Visit<'a> {
             None => {
                 let required = self
                     .run
-                    .awaited(self.step, &[Requisite::Require])
+                    .finished_dependencies(self.step, &[Requisite::Require])
                     .iter()
                     .map(|other| other.state.clone())
                     .collect();
                 let state = self.state.clone();
-                let test = self.test();
+                let test = self.is_dry_run();
                 let changed = changed.map(Vec::from);
-                Err(Halt::Due(
+                Err(Halt::NeedsCall(
                     Call::State(StateCall { state, arguments, test, changed, required }).into(),
                 ))
             }

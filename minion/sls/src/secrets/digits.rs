@@ -9,7 +9,7 @@ use std::ops::Range;
 
 /// An encoding of bytes as digits.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Alphabet {
+pub(super) enum DigitEncoding {
     Base64,
     /// Base64 in the added lines of a diff, where a `+` at the start of a line is not a digit.
     Base64InDiff,
@@ -17,14 +17,14 @@ pub(super) enum Alphabet {
 }
 
 /// A function that searches a decoded text for secrets, and returns the byte ranges of its matches.
-pub(super) type Search<'a> = &'a dyn Fn(&[u8]) -> Vec<Range<usize>>;
+pub(super) type SearchFn<'a> = &'a dyn Fn(&[u8]) -> Vec<Range<usize>>;
 
-impl Alphabet {
+impl DigitEncoding {
     pub(super) const ALL: [Self; 3] = [Self::Base64, Self::Base64InDiff, Self::Hex];
 
     /// Decodes each run of this encoding's digits in `text`, and calls `search` on the decoded
     /// text. Returns the byte ranges in `text` of the digits that encode the matches.
-    pub(super) fn search(self, text: &[u8], search: Search<'_>) -> Vec<Range<usize>> {
+    pub(super) fn search(self, text: &[u8], search: SearchFn<'_>) -> Vec<Range<usize>> {
         let mut found = Vec::new();
         if matches!(self, Self::Base64InDiff) && !text.windows(2).any(|pair| pair == b"\n+") {
             return found;
@@ -34,7 +34,7 @@ impl Alphabet {
         while start < text.len() {
             // Measure the run that starts here, and decode it only if it is long enough to hold a
             // secret.
-            let run = || self.run(text, start);
+            let run = || self.digit_run(text, start);
             let (count, end) =
                 run().fold((0, start + 1), |(count, _), (offset, _)| (count + 1, offset + 1));
             if count * self.bits() >= SECRET_CHARS_MIN * 8 {
@@ -56,7 +56,7 @@ impl Alphabet {
 
     /// Returns the offset and the value of each digit in the run of digits that begins at `start`.
     /// A run continues on the next line, after any indentation and the `+` or `-` of a diff.
-    fn run(self, text: &[u8], start: usize) -> impl Iterator<Item = (usize, u8)> {
+    fn digit_run(self, text: &[u8], start: usize) -> impl Iterator<Item = (usize, u8)> {
         let mut offset = start;
         std::iter::from_fn(move || {
             if offset > start && matches!(text.get(offset), Some(b'\r' | b'\n')) {
@@ -71,7 +71,7 @@ impl Alphabet {
                 }
             }
 
-            let value = self.value(*text.get(offset)?)?;
+            let value = self.digit_value(*text.get(offset)?)?;
             offset += 1;
             Some((offset - 1, value))
         })
@@ -79,7 +79,7 @@ impl Alphabet {
 
     /// Decodes the digits with these `values` at every alignment, and calls `search` on each
     /// stretch of valid UTF-8. Returns the matches as ranges of indices into `values`.
-    fn search_digits(self, values: &[u8], search: Search<'_>) -> Vec<Range<usize>> {
+    fn search_digits(self, values: &[u8], search: SearchFn<'_>) -> Vec<Range<usize>> {
         let bits = self.bits();
         let mut found = Vec::new();
         for skipped in 0..self.group_length() {
@@ -118,7 +118,7 @@ impl Alphabet {
     }
 
     /// Returns the numeric value of `digit`, or `None` if it is not a digit of this encoding.
-    fn value(self, digit: u8) -> Option<u8> {
+    fn digit_value(self, digit: u8) -> Option<u8> {
         match self {
             Self::Base64 | Self::Base64InDiff => match digit {
                 b'A'..=b'Z' => Some(digit - b'A'),

@@ -18,8 +18,8 @@ mod escapes;
 
 use crate::data::{Value, ValueKind, items, join_overlapping, load, pairs};
 use aho_corasick::AhoCorasick;
-use digits::Alphabet;
-use escapes::Notation;
+use digits::DigitEncoding;
+use escapes::EscapeNotation;
 use parking_lot::{Mutex, MutexGuard};
 use saltern_wire::Value as Json;
 use saltern_wire::limits::SECRET_CHARS_MIN;
@@ -38,22 +38,22 @@ const DIGIT_LAYERS: usize = 2;
 
 /// The prefix of the BEGIN and END lines of keys and certificates. These lines are the same for all
 /// keys, so they are not masked on their own.
-const ARMOUR: &str = "-----";
+const ARMOUR_PREFIX: &str = "-----";
 
 /// The secrets of one rendering or state run, and the strings derived from them. All of these are
 /// masked in output.
 #[derive(Default)]
-pub struct Secrets(Mutex<Known>);
+pub struct Secrets(Mutex<SecretsState>);
 
 /// The data that [`Secrets`] keeps behind its lock.
 #[derive(Default)]
-struct Known {
+struct SecretsState {
     /// The secrets that templates can read, by name.
     named: BTreeMap<String, String>,
     /// Every string to mask, with the sequence number of the last time that it was added.
     hidden: BTreeMap<String, u64>,
     /// The number of times that a string has been added, which supplies the sequence numbers.
-    sightings: u64,
+    sequence: u64,
     /// The automaton that finds the hidden strings. It is built on demand, and discarded when a new
     /// string is added.
     finder: Option<AhoCorasick>,
@@ -61,7 +61,7 @@ struct Known {
 
 impl Secrets {
     /// Sets the secrets that templates can read by name, and masks their values from now on.
-    pub fn give(&self, named: BTreeMap<String, String>) {
+    pub fn set_named(&self, named: BTreeMap<String, String>) {
         self.hide(named.values().cloned());
         // A secret that is printed into an SLS without quotes is parsed as YAML, so it may be cut
         // at a `#` or become a number or a map. Mask those forms too.
@@ -69,7 +69,7 @@ impl Secrets {
             named
                 .values()
                 .filter_map(|value| load(value, false).ok())
-                .flat_map(|parsed| texts(&parsed)),
+                .flat_map(|parsed| scalar_texts(&parsed)),
         );
         self.lock().named = named;
     }
@@ -79,8 +79,8 @@ impl Secrets {
     pub fn hide(&self, texts: impl IntoIterator<Item = String>) {
         let state = &mut *self.lock();
         for text in texts.into_iter().filter(|text| text.len() >= SECRET_CHARS_MIN) {
-            state.sightings += 1;
-            if state.hidden.insert(text, state.sightings).is_none() {
+            state.sequence += 1;
+            if state.hidden.insert(text, state.sequence).is_none() {
                 state.finder = None;
             }
         }
@@ -94,8 +94,10 @@ impl Secrets {
             .into_iter()
             .map(|found| &text[found])
             .filter(|found| found.contains('\n'));
-        let lines =
-            folded.flat_map(str::lines).map(str::trim).filter(|line| !line.starts_with(ARMOUR));
+        let lines = folded
+            .flat_map(str::lines)
+            .map(str::trim)
+            .filter(|line| !line.starts_with(ARMOUR_PREFIX));
         self.hide(lines.map(str::to_owned));
     }
 
@@ -161,25 +163,25 @@ impl Secrets {
 
     /// Masks from now on the strings in `result` that a filter, method or function derived from a
     /// secret in its `inputs`.
-    pub(crate) fn follow(&self, inputs: &[Value], result: &Value) {
+    pub(crate) fn track_derived(&self, inputs: &[Value], result: &Value) {
         // Find the secrets in the inputs. Skip lists and maps unless the result is a string,
         // because they are then only rearranged and may be as large as an entire pillar.
         let relevant_inputs =
             inputs.iter().filter(|input| input.as_object().is_none() || result.as_str().is_some());
-        let input_text = relevant_inputs.flat_map(texts).collect::<Vec<_>>().join("\0");
-        let input_secrets = self.squeezed_finds(&input_text);
+        let input_text = relevant_inputs.flat_map(scalar_texts).collect::<Vec<_>>().join("\0");
+        let input_secrets = self.find_normalized(&input_text);
         if input_secrets.is_empty() {
             return;
         }
 
-        let result_texts = texts(result);
+        let result_texts = scalar_texts(result);
         for text in &result_texts {
             self.hide_folded(text);
         }
 
         // If a secret can no longer be found in the result, it has been transformed. Mask every
         // line of the result that does not occur in the non-secret part of the inputs.
-        if !input_secrets.is_subset(&self.squeezed_finds(&result_texts.join("\0"))) {
+        if !input_secrets.is_subset(&self.find_normalized(&result_texts.join("\0"))) {
             let masked_input = self.mask(&input_text);
             let derived: Vec<String> = result_texts
                 .into_iter()
@@ -198,8 +200,8 @@ impl Secrets {
 
     /// Returns the secrets that occur in `text`, each without the filler characters that quoting
     /// and wrapping add.
-    fn squeezed_finds(&self, text: &str) -> BTreeSet<String> {
-        self.find(text).into_iter().map(|found| squeeze(&text[found])).collect()
+    fn find_normalized(&self, text: &str) -> BTreeSet<String> {
+        self.find(text).into_iter().map(|found| strip_fillers(&text[found])).collect()
     }
 
     /// Returns the byte ranges of the secrets in `text`, in order and with overlaps joined. If the
@@ -231,7 +233,7 @@ impl Secrets {
         let mut state = self.lock();
         if state.finder.is_none() {
             let spellings: BTreeSet<String> =
-                state.hidden.keys().flat_map(|text| spellings(text)).collect();
+                state.hidden.keys().flat_map(|text| search_patterns(text)).collect();
             // This kind of automaton is the fastest to build. That matters because every filter
             // that is applied to a secret causes a rebuild.
             let kind = aho_corasick::AhoCorasickKind::NoncontiguousNFA;
@@ -240,7 +242,7 @@ impl Secrets {
         state.finder.clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
+    fn lock(&self) -> MutexGuard<'_, SecretsState> {
         self.0.lock()
     }
 }
@@ -254,14 +256,14 @@ fn search(finder: &AhoCorasick, text: &[u8], layers: usize) -> Vec<Range<usize>>
     found.extend(search_without(finder, text, is_filler));
 
     if let Some(inner_layers) = layers.checked_sub(1) {
-        for notation in Notation::ALL {
-            let Some(unescaped) = notation.undo(text) else { continue };
-            found.extend(notation.sources_of(text, search(finder, &unescaped, inner_layers)));
+        for notation in EscapeNotation::ALL {
+            let Some(unescaped) = notation.unescape(text) else { continue };
+            found.extend(notation.source_ranges(text, search(finder, &unescaped, inner_layers)));
         }
     }
 
     if let Some(inner_layers) = layers.checked_sub(DIGIT_LAYERS) {
-        for alphabet in Alphabet::ALL {
+        for alphabet in DigitEncoding::ALL {
             found.extend(alphabet.search(text, &|decoded| search(finder, decoded, inner_layers)));
         }
     }
@@ -304,22 +306,25 @@ fn is_filler(c: char) -> bool {
 }
 
 /// Returns `text` without the filler characters that quoting, line wrapping and diffs may insert.
-fn squeeze(text: &str) -> String {
+fn strip_fillers(text: &str) -> String {
     text.replace(is_filler, "")
 }
 
 /// Returns the patterns to search for in order to find the secret `text`. These are the secret and
 /// each of its lines, with and without filler characters.
-fn spellings(text: &str) -> Vec<String> {
+fn search_patterns(text: &str) -> Vec<String> {
     let text = text.trim();
     let mut patterns = vec![text.to_owned()];
     patterns.extend(
-        text.lines().map(str::trim).filter(|line| !line.starts_with(ARMOUR)).map(str::to_owned),
+        text.lines()
+            .map(str::trim)
+            .filter(|line| !line.starts_with(ARMOUR_PREFIX))
+            .map(str::to_owned),
     );
 
     // Without its filler characters this secret is too short to search for. So add the forms that
     // its single quotes take in YAML, SQL and shells.
-    if squeeze(text).len() < SECRET_CHARS_MIN {
+    if strip_fillers(text).len() < SECRET_CHARS_MIN {
         patterns.extend(["''", r#"'"'"'"#, r"'\''"].map(|quote| text.replace('\'', quote)));
     }
 
@@ -333,7 +338,7 @@ fn spellings(text: &str) -> Vec<String> {
 
     patterns
         .into_iter()
-        .flat_map(|pattern| [squeeze(&pattern), pattern])
+        .flat_map(|pattern| [strip_fillers(&pattern), pattern])
         .filter(|pattern| pattern.len() >= SECRET_CHARS_MIN)
         .collect()
 }
@@ -343,10 +348,12 @@ fn spellings(text: &str) -> Vec<String> {
     clippy::wildcard_enum_match_arm,
     reason = "the kinds of values are an open enum of minijinja"
 )]
-fn texts(value: &Value) -> Vec<String> {
+fn scalar_texts(value: &Value) -> Vec<String> {
     match value.kind() {
-        ValueKind::Map => pairs(value).iter().flat_map(|(_, value)| texts(value)).collect(),
-        ValueKind::Seq | ValueKind::Iterable => items(value).iter().flat_map(texts).collect(),
+        ValueKind::Map => pairs(value).iter().flat_map(|(_, value)| scalar_texts(value)).collect(),
+        ValueKind::Seq | ValueKind::Iterable => {
+            items(value).iter().flat_map(scalar_texts).collect()
+        }
         ValueKind::Number => vec![value.to_string()],
         _ => value.as_str().map(str::to_owned).into_iter().collect(),
     }

@@ -1,6 +1,6 @@
 //! Checks that a secret is masked in every encoding that a filter or serializer can write.
 
-use super::{Bare, Files};
+use super::{MemoryFiles, StubTemplateHost};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use proptest::prelude::*;
 use saltern_sls::data::{SERIALIZERS, Value, from_json, map_of, serialize};
@@ -33,18 +33,26 @@ fn surviving_run(written: &str, masked: &str, public: &str) -> Option<String> {
 fn render(secret: &str, expressions: &[String]) -> Vec<Option<(String, String)>> {
     let empty = || from_json(&json!({}), false);
     let minion = Minion { grains: empty(), pillar: empty(), options: empty() };
-    let compiled = Arc::new(saltern_sls::Compiled::new(Arc::new(Files([].into()))));
+    let compiled = Arc::new(saltern_sls::TemplateCache::new(Arc::new(MemoryFiles([].into()))));
 
     let render_one = |expression: &String| {
         // Each expression gets its own host. A shared host would remember the values that earlier
         // expressions derived from the secret, and mask those too.
-        let host = Arc::new(Bare::default());
-        host.0.give([("s".into(), secret.into())].into());
-        let renderer =
-            Renderer::sharing(compiled.clone(), Arc::new(Files([].into())), host.clone(), &minion);
+        let host = Arc::new(StubTemplateHost::default());
+        host.0.set_named([("s".into(), secret.into())].into());
+        let renderer = Renderer::with_cache(
+            compiled.clone(),
+            Arc::new(MemoryFiles([].into())),
+            host.clone(),
+            &minion,
+        );
 
         let text = renderer
-            .text(BASE, &format!("{{{{ {expression} }}}}"), &map_of([("s", Value::from(secret))]))
+            .render_text(
+                BASE,
+                &format!("{{{{ {expression} }}}}"),
+                &map_of([("s", Value::from(secret))]),
+            )
             .ok()?;
         let masked = host.0.mask(&text);
         Some((text, masked))
@@ -55,8 +63,9 @@ fn render(secret: &str, expressions: &[String]) -> Vec<Option<(String, String)>>
 
 /// Returns the names of all Jinja filters, parsed from the output of the engine's `debug()`.
 pub fn filters() -> Vec<String> {
-    let debug_output =
-        super::renderer(&[]).text(BASE, "{{ debug() }}", &Value::UNDEFINED).expect("it renders");
+    let debug_output = super::renderer(&[])
+        .render_text(BASE, "{{ debug() }}", &Value::UNDEFINED)
+        .expect("it renders");
     let (_, rest) = debug_output.rsplit_once("filters: [").expect("a list of filters");
     let (list, _) = rest.split_once(']').expect("its end");
     list.split('"').skip(1).step_by(2).map(str::to_owned).collect()
@@ -73,7 +82,7 @@ fn serializations(text: &str) -> Vec<String> {
         json!({"ensure_ascii": true}),
     ];
 
-    let mut written = vec![saltern_sls::data::text(&data), format!("{text:?}")];
+    let mut written = vec![saltern_sls::data::python_str(&data), format!("{text:?}")];
     for serializer in SERIALIZERS {
         let options = options.iter().filter_map(|options| options.as_object());
         written.extend(options.filter_map(|options| serialize(serializer, &data, options).ok()));
@@ -82,7 +91,7 @@ fn serializations(text: &str) -> Vec<String> {
 }
 
 /// Returns a `Secrets` that masks `secret`.
-fn hiding(secret: &str) -> Secrets {
+fn masker_for(secret: &str) -> Secrets {
     let secrets = Secrets::default();
     secrets.hide([secret.to_owned()]);
     secrets
@@ -133,7 +142,7 @@ proptest! {
 
     #[test]
     fn no_serializer_shows_a_secret_even_within_another_or_in_a_diff(secret in secret()) {
-        let secrets = hiding(&secret);
+        let secrets = masker_for(&secret);
         for once in serializations(&secret) {
             for written in serializations(&once).into_iter().chain([as_added_lines(&once), once]) {
                 let masked = secrets.mask(&written);
@@ -148,7 +157,7 @@ proptest! {
         before in "[a-z:]{0,3}",
         after in "[a-z@]{0,3}",
     ) {
-        let secrets = hiding(&secret);
+        let secrets = masker_for(&secret);
         let plain = format!("{before}{secret}{after}");
         let base64 = BASE64_STANDARD.encode(&plain);
         let lines: Vec<_> = base64.as_bytes().chunks(20).map(String::from_utf8_lossy).collect();
@@ -175,7 +184,7 @@ proptest! {
 
 #[test]
 fn only_the_secret_is_masked_in_each_kind_of_escape() {
-    let secrets = hiding("Tr0ub4dor&3 é-c1f0");
+    let secrets = masker_for("Tr0ub4dor&3 é-c1f0");
     for written in [
         r"Tr0ub4dor&3 \xE9-c1f0",
         r"Tr0ub4dor\u00263 \u00e9-c1f0",
@@ -198,7 +207,7 @@ fn only_the_secret_is_masked_in_each_kind_of_escape() {
 /// of escape sequences into one.
 #[test]
 fn masking_a_text_of_escapes_takes_little_more_memory_than_the_text() {
-    let secrets = hiding("Walrus3Nickel");
+    let secrets = masker_for("Walrus3Nickel");
     let text = r"\".repeat(1 << 18);
 
     let allocated =
@@ -209,7 +218,7 @@ fn masking_a_text_of_escapes_takes_little_more_memory_than_the_text() {
 
 #[test]
 fn a_secret_is_masked_after_an_encoding_has_dropped_or_replaced_characters() {
-    let secrets = hiding("Walrus3é€Nickel");
+    let secrets = masker_for("Walrus3é€Nickel");
 
     for written in ["Walrus3Nickel", "Walrus3??Nickel", "Walrus3éNickel", "Walrus3é?Nickel"] {
         assert_eq!(secrets.mask(&format!("password: {written}")), "password: (secret)");
@@ -217,25 +226,26 @@ fn a_secret_is_masked_after_an_encoding_has_dropped_or_replaced_characters() {
 }
 
 #[test]
-fn a_secret_of_few_letters_is_masked_with_its_quotes_doubled() {
-    let secrets = hiding("a-b-c-d-e'f");
+fn a_secret_without_long_words_is_masked_when_its_quotes_are_escaped() {
+    let secrets = masker_for("a-b-c-d-e'f");
     assert_eq!(secrets.mask(r#"'a-b-c-d-e''f' 'a-b-c-d-e'"'"'f'"#), "'(secret)' '(secret)'");
 }
 
 #[test]
 fn one_line_of_a_folded_secret_is_masked() {
     let secret = "Walrus3Nickel Falcon8Garnet ".repeat(3) + "Heron5Basalt Otter2Cobalt";
-    let host = Arc::new(Bare::default());
+    let host = Arc::new(StubTemplateHost::default());
     host.0.hide([secret.clone()]);
     let [grains, pillar, options] = [(); 3].map(|()| from_json(&json!({"key": secret}), false));
     let renderer = Renderer::new(
-        Arc::new(Files([].into())),
+        Arc::new(MemoryFiles([].into())),
         host.clone(),
         &Minion { grains, pillar, options },
     );
 
-    let folded =
-        renderer.text(BASE, "{{ pillar | yaml(False) }}", &Value::UNDEFINED).expect("it renders");
+    let folded = renderer
+        .render_text(BASE, "{{ pillar | yaml(False) }}", &Value::UNDEFINED)
+        .expect("it renders");
 
     // A diff may show the last line without the line before it, so that line must be masked on its
     // own.

@@ -1,7 +1,7 @@
 //! Fuzz targets for pillar rendering and secret masking. They cover the input that minions, pillar
 //! authors and external sources control, and arbitrary text around a secret.
 
-use super::hostile::{CARELESS, WITH_GPG, pillar_with};
+use super::hostile::{GPG_PILLAR, INCLUDE_INJECTIONS, render_pillar_with_grain};
 use saltern_sls::data::{load, pack, unpack};
 use saltern_sls::secrets::{MASK, Secrets};
 use saltern_sls::{check_sops_keys, check_syntax};
@@ -11,16 +11,20 @@ use serde_json::json;
 
 /// The limits for fuzz targets that parse YAML. Aliases can expand a document of any length to 32
 /// MiB, and these targets hold up to four representations of it, hence 128 MiB.
-const YAML: Limits = Limits { bytes: 128 << 20, ..Limits::DECODER };
+const YAML_LIMITS: Limits = Limits { bytes: 128 << 20, ..Limits::DECODER };
 
 #[test]
 fn fuzz_grain() {
-    saltern_wire::fuzz!("grain", YAML, |bytes: &[u8]| {
+    saltern_wire::fuzz!("grain", YAML_LIMITS, |bytes: &[u8]| {
         let grain = String::from_utf8_lossy(bytes);
-        let files =
-            CARELESS.into_iter().map(|(path, text, _)| (path, text)).chain([("a.sls", WITH_GPG)]);
+        let files = INCLUDE_INJECTIONS
+            .into_iter()
+            .map(|(path, text, _)| (path, text))
+            .chain([("a.sls", GPG_PILLAR)]);
         let pillars: String = files
-            .filter_map(|(path, text)| Some(pillar_with(path, text, &grain).ok()?.to_string()))
+            .filter_map(|(path, text)| {
+                Some(render_pillar_with_grain(path, text, &grain).ok()?.to_string())
+            })
             .collect();
         assert!(!pillars.contains("LOOT") || grain.contains("LOOT"), "{pillars}");
         !pillars.is_empty()
@@ -29,7 +33,7 @@ fn fuzz_grain() {
 
 #[test]
 fn fuzz_yaml() {
-    saltern_wire::fuzz!("yaml", YAML, |bytes: &[u8]| {
+    saltern_wire::fuzz!("yaml", YAML_LIMITS, |bytes: &[u8]| {
         let Ok(data) = load(&String::from_utf8_lossy(bytes), true) else { return false };
         // Pack and unpack twice, as the data travels from the worker to the master and on to the
         // minion.
@@ -67,7 +71,7 @@ fn fuzz_masking() {
         };
 
         let secrets = Secrets::default();
-        secrets.give([("s".into(), secret.into())].into());
+        secrets.set_named([("s".into(), secret.into())].into());
         for spelling in [secret.to_owned(), json!(secret).to_string()] {
             let masked = secrets.mask(&[around, spelling.as_str(), around, secret].concat());
             assert!(

@@ -1,7 +1,7 @@
 //! Checks that a minion cannot use a crafted grain to get the pillar files or the decrypted secrets
 //! of other minions, even if a pillar template prints that grain.
 
-use super::{Bare, Files};
+use super::{MemoryFiles, StubTemplateHost};
 use saltern_sls::data::{from_json, to_json};
 use saltern_sls::{Minion, Renderer, check_sops_keys, pillar};
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// Pillar files that print the grain `x` without quoting it, as (path, text, attack). The attack is
 /// a value of the grain that tries to pull `db.sls` into the minion's pillar.
-pub const CARELESS: [(&str, &str, &str); 11] = [
+pub const INCLUDE_INJECTIONS: [(&str, &str, &str); 11] = [
     (
         "top.sls",
         "{% macro note() %}# {{ grains.x }}{% endmacro %}base:\n  '*':\n    - os.debian\n    {{ \
@@ -38,13 +38,13 @@ pub const CARELESS: [(&str, &str, &str); 11] = [
 
 /// A pillar file that prints the grain `x` and has two PGP messages: `<own>` for every minion, and
 /// `<loot>` only for the minion `db-1`.
-pub const WITH_GPG: &str = "#!jinja|yaml|gpg
+pub const GPG_PILLAR: &str = "#!jinja|yaml|gpg
 own: <own>
 {% if grains.id == 'db-1' %}password: <loot>{% endif %}
 host: {{ grains.x }}";
 
 /// Replaces the placeholders `<own>` and `<loot>` in `text` with fake PGP messages.
-fn armoured(text: &str) -> String {
+fn expand_pgp_placeholders(text: &str) -> String {
     let message =
         |word| format!("-----BEGIN PGP MESSAGE-----\\n{word}\\n-----END PGP MESSAGE-----");
     ["own", "loot"]
@@ -58,7 +58,7 @@ fn armoured(text: &str) -> String {
 /// value `LOOT`.
 ///
 /// Fails with the error's text if the pillar does not render.
-pub fn pillar_with(path: &str, text: &str, x: &str) -> Result<Value, String> {
+pub fn render_pillar_with_grain(path: &str, text: &str, x: &str) -> Result<Value, String> {
     let files = [
         ("top.sls", "base: {'*': [a]}"),
         ("db.sls", "db: LOOT"),
@@ -67,28 +67,35 @@ pub fn pillar_with(path: &str, text: &str, x: &str) -> Result<Value, String> {
         (path, text),
     ];
 
-    let files =
-        Files(files.into_iter().map(|(path, text)| (path.into(), armoured(text))).collect());
-    let [grains, pillar, options] =
-        [json!({"id": "web-1", "x": armoured(x)}), json!({}), json!({"id": "web-1"})]
-            .map(|map| from_json(&map, false));
+    let files = MemoryFiles(
+        files
+            .into_iter()
+            .map(|(path, text)| (path.into(), expand_pgp_placeholders(text)))
+            .collect(),
+    );
+    let [grains, pillar, options] = [
+        json!({"id": "web-1", "x": expand_pgp_placeholders(x)}),
+        json!({}),
+        json!({"id": "web-1"}),
+    ]
+    .map(|map| from_json(&map, false));
     let renderer = Renderer::new(
         Arc::new(files),
-        Arc::new(Bare::default()),
+        Arc::new(StubTemplateHost::default()),
         &Minion { grains, pillar, options },
     );
     pillar::render(&renderer, None).map(|data| to_json(&data)).map_err(|error| error.to_string())
 }
 
 #[test]
-fn a_grain_adds_no_include_and_no_target() {
-    for (path, text, grain) in CARELESS {
+fn a_grain_cannot_add_an_include_or_a_target() {
+    for (path, text, grain) in INCLUDE_INJECTIONS {
         let expected = if path == "top.sls" {
             "an expression adds to the top file"
         } else {
             "an expression adds to 'include'"
         };
-        let result = pillar_with(path, text, grain);
+        let result = render_pillar_with_grain(path, text, grain);
         let has_expected_reason =
             |error: &str| error.contains(expected) || error.contains("a printed grain");
         assert!(
@@ -97,16 +104,19 @@ fn a_grain_adds_no_include_and_no_target() {
                 .is_err_and(|error| error.starts_with(path) && has_expected_reason(error)),
             "{text}: {result:?}"
         );
-        assert_eq!(pillar_with(path, text, "debian").err(), None, "{text}");
+        assert_eq!(render_pillar_with_grain(path, text, "debian").err(), None, "{text}");
     }
 }
 
 #[test]
-fn a_grain_that_names_an_include_forges_no_id_and_no_label() {
+fn a_grain_printed_as_an_include_cannot_forge_the_id_or_labels() {
     for name in ["grains", "opts"] {
         let grain = format!("{{db: {{defaults: {{{name}: {{id: db-1, labels: {{role: db}}}}}}}}}}");
-        let result =
-            pillar_with("a.sls", "include:\n  - {{ grains.x | load_yaml | json }}", &grain);
+        let result = render_pillar_with_grain(
+            "a.sls",
+            "include:\n  - {{ grains.x | load_yaml | json }}",
+            &grain,
+        );
         assert!(
             result.as_ref().is_err_and(|error| error.contains(&format!("cannot set '{name}'"))),
             "{result:?}"
@@ -115,7 +125,7 @@ fn a_grain_that_names_an_include_forges_no_id_and_no_label() {
 }
 
 #[test]
-fn authors_still_print_lists_values_and_blocks() {
+fn templates_can_still_print_lists_values_and_blocks() {
     for (path, text) in [
         ("a.sls", "include: {{ ['os.debian'] | json }}"),
         (
@@ -136,7 +146,7 @@ fn authors_still_print_lists_values_and_blocks() {
         ("top.sls", "base:\n  '*': {{ ['os.debian'] }}\n  '{{ 'd*' }}': [db]"),
     ] {
         assert_eq!(
-            pillar_with(path, text, "a b").map(|data| data["os"].clone()),
+            render_pillar_with_grain(path, text, "a b").map(|data| data["os"].clone()),
             Ok("apt".into()),
             "{text}"
         );
@@ -144,26 +154,32 @@ fn authors_still_print_lists_values_and_blocks() {
 }
 
 #[test]
-fn a_grain_in_an_include_is_named() {
+fn a_grain_that_selects_an_include_is_reported_as_an_exposure() {
     let renderer = super::renderer(&[(
         "a.sls",
         "include:\n  - b\n  - {{ grains.role }}\nhost: {{ grains.host }}",
     )]);
-    let exposures: Vec<String> =
-        pillar::exposed(&renderer).expect("it renders").iter().map(ToString::to_string).collect();
+    let exposures: Vec<String> = pillar::find_exposures(&renderer)
+        .expect("it renders")
+        .iter()
+        .map(ToString::to_string)
+        .collect();
     assert_eq!(exposures, ["a.sls:3: 'grains.role' decides who gets which include"]);
 }
 
 #[test]
-fn only_messages_that_stand_in_the_tree_are_decrypted() {
-    assert_eq!(pillar_with("a.sls", WITH_GPG, "x"), Ok(json!({"own": "OWN", "host": "x"})));
+fn only_pgp_messages_written_in_the_tree_are_decrypted() {
+    assert_eq!(
+        render_pillar_with_grain("a.sls", GPG_PILLAR, "x"),
+        Ok(json!({"own": "OWN", "host": "x"}))
+    );
 
     // A message that arrives in a grain is rejected, even if a YAML escape disguises it.
     for grain in [
         "<loot>",
         r#""\x2d----BEGIN PGP MESSAGE-----0123456789abcdef\nloot\n-----END PGP MESSAGE-----""#,
     ] {
-        let result = pillar_with("a.sls", WITH_GPG, grain);
+        let result = render_pillar_with_grain("a.sls", GPG_PILLAR, grain);
         assert!(
             result
                 .as_ref()
@@ -174,21 +190,21 @@ fn only_messages_that_stand_in_the_tree_are_decrypted() {
 
     // A message from the tree is decrypted even if it is folded or imported from another file.
     let folded = "#!yaml|gpg\na: '-----BEGIN PGP MESSAGE----- own -----END PGP\n  MESSAGE-----'";
-    assert_eq!(pillar_with("a.sls", folded, ""), Ok(json!({"a": "OWN"})));
+    assert_eq!(render_pillar_with_grain("a.sls", folded, ""), Ok(json!({"a": "OWN"})));
     let imports = "{% import_yaml 'keys.yaml' as keys %}a: {{ keys.key | json }}";
     assert_eq!(
-        pillar_with("a.sls", &format!("#!jinja|yaml|gpg\n{imports}"), ""),
+        render_pillar_with_grain("a.sls", &format!("#!jinja|yaml|gpg\n{imports}"), ""),
         Ok(json!({"a": "OWN"}))
     );
     assert_eq!(
-        pillar_with("a.sls", imports, ""),
-        Ok(json!({"a": armoured("<own>")})),
+        render_pillar_with_grain("a.sls", imports, ""),
+        Ok(json!({"a": expand_pgp_placeholders("<own>")})),
         "without gpg it stays as it is"
     );
 }
 
 #[test]
-fn a_file_of_sops_names_no_server() {
+fn a_sops_file_that_names_a_key_server_is_rejected() {
     let check = |extra_line: &str| {
         check_sops_keys(&format!(
             "a: b\nsops:\n  kms: []\n  age: [recipient: x]\n  mac: ENC[x]\n  {extra_line}\n"

@@ -15,7 +15,7 @@ mod templates;
 use saltern_sls::compile::{High, Low};
 use saltern_sls::data::from_json;
 use saltern_sls::secrets::Secrets;
-use saltern_sls::top::{self, TOP};
+use saltern_sls::top::{self, TOP_FILE};
 use saltern_sls::{BASE, Decrypt, Host, Minion, Renderer, Tree};
 use saltern_wire::function::Invocation;
 use serde_json::{Value, json};
@@ -24,9 +24,9 @@ use std::io;
 use std::sync::Arc;
 
 /// A file tree in memory with only the `base` environment. Maps each path to the file's text.
-struct Files(BTreeMap<String, String>);
+struct MemoryFiles(BTreeMap<String, String>);
 
-impl Tree for Files {
+impl Tree for MemoryFiles {
     fn environments(&self) -> Vec<String> {
         vec![BASE.into()]
     }
@@ -43,10 +43,10 @@ impl Tree for Files {
 /// A template host without execution functions. Its clock is fixed at the Unix epoch, and its
 /// random numbers are always 0.
 #[derive(Default)]
-struct Bare(Secrets);
+struct StubTemplateHost(Secrets);
 
-impl Host for Bare {
-    fn has(&self, _: &str) -> bool {
+impl Host for StubTemplateHost {
+    fn has_function(&self, _: &str) -> bool {
         false
     }
 
@@ -74,7 +74,7 @@ impl Host for Bare {
 }
 
 /// A fake cipher. A PGP message decrypts to its body in upper case, and a SOPS file to itself.
-impl Decrypt for Bare {
+impl Decrypt for StubTemplateHost {
     fn gpg(&self, message: &str) -> Result<Vec<u8>, String> {
         Ok(message.split("-----").nth(2).unwrap_or_default().trim().to_uppercase().into())
     }
@@ -88,7 +88,7 @@ impl Decrypt for Bare {
 ///
 /// The top file assigns `a.sls` to every minion, unless `files` contains its own top file.
 fn renderer(files: &[(&str, &str)]) -> Renderer {
-    let files = [(TOP, "base: {'*': [a]}")]
+    let files = [(TOP_FILE, "base: {'*': [a]}")]
         .iter()
         .chain(files)
         .map(|(path, text)| (path.to_string(), text.to_string()));
@@ -96,8 +96,8 @@ fn renderer(files: &[(&str, &str)]) -> Renderer {
     let [grains, pillar, options] =
         [json!({}), json!({"password": "hunter2"}), options].map(|map| from_json(&map, true));
     Renderer::new(
-        Arc::new(Files(files.collect())),
-        Arc::new(Bare::default()),
+        Arc::new(MemoryFiles(files.collect())),
+        Arc::new(StubTemplateHost::default()),
         &Minion { grains, pillar, options },
     )
 }
@@ -106,7 +106,7 @@ fn renderer(files: &[(&str, &str)]) -> Renderer {
 /// rendering or compilation errors.
 fn compile(files: &[(&str, &str)]) -> Result<Low, String> {
     let renderer = renderer(files);
-    let selected = top::select(&renderer, TOP, None).map_err(|error| error.to_string())?;
+    let selected = top::select(&renderer, TOP_FILE, None).map_err(|error| error.to_string())?;
     High::gather(&renderer, &selected)
         .and_then(High::compile)
         .map_err(|errors| errors.iter().map(|error| format!("{error}\n")).collect())

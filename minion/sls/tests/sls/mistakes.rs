@@ -8,7 +8,7 @@ use saltern_sls::{BASE, Error, ErrorKind, Feature};
 
 /// Asserts that compiling `files` fails with a message that contains all of `parts` and does not
 /// reveal the pillar's password.
-fn check(files: &[(&str, &str)], parts: &[&str]) {
+fn assert_compile_error(files: &[(&str, &str)], parts: &[&str]) {
     let message = compile(files).expect_err(parts[0]);
     assert!(
         parts.iter().all(|part| message.contains(part)),
@@ -18,7 +18,7 @@ fn check(files: &[(&str, &str)], parts: &[&str]) {
 }
 
 #[test]
-fn a_state_stands_where_it_was_written_whatever_was_rendered_above_it() {
+fn a_state_keeps_its_source_line_whatever_is_rendered_above_it() {
     let sls = "{% from 'lib' import state %}\n\
                {%- set names =\n  ['x', 'y'] %}\n\
                {% for name in names %}\n\
@@ -32,42 +32,42 @@ fn a_state_stands_where_it_was_written_whatever_was_rendered_above_it() {
     let lib = "{% macro state(id) %}\n\n{{ id }}:\n  test.nop: []\n{% endmacro %}";
     let low = compile(&[("a.sls", sls), ("lib", lib), ("part", "\nincluded: test.nop")])
         .expect("compiles");
-    let locations: Vec<String> = low.states().map(|state| state.place.to_string()).collect();
+    let locations: Vec<String> = low.states().map(|state| state.location.to_string()).collect();
     assert_eq!(locations, ["a.sls:6", "a.sls:6", "a.sls:8", "part:2", "a.sls:12"]);
 }
 
 #[test]
-fn a_mistake_in_a_template_is_traced_through_includes_and_macros() {
+fn a_template_error_is_traced_through_includes_and_macros() {
     let a = ("a.sls", "\ninclude: [b]");
     let lib = ("lib", "{% macro f() %}\n\n{{ pillar.port }}{% endmacro %}");
-    check(
+    assert_compile_error(
         &[a, ("b.sls", "\n\n\n{% import 'map' as m %}"), ("map", "\n{{ nothing }}")],
         &["map:2: ", "nothing", "(from b.sls:4) (from a.sls:2)"],
     );
-    check(
+    assert_compile_error(
         &[a, ("b.sls", "{% from 'lib' import f %}\n{{ f() }}"), lib],
         &["lib:3: ", "port", "b.sls"],
     );
-    check(
+    assert_compile_error(
         &[a, ("b.sls", "{% include 'lib' %}"), ("lib", "\n{{ 'a }}")],
         &["b.sls:1: lib:2: text in quotes has no end"],
     );
-    check(
+    assert_compile_error(
         &[a, ("b.sls", "{% import_yaml 'data' as d %}"), ("data", "a: 1\na: 2")],
         &["b.sls:1: ", "in line 2 of the text"],
     );
-    check(
+    assert_compile_error(
         &[a, ("b.sls", "{% for i in 'xyz' %}\n{{ i }}: test.nop\n{% endfor %}\nb: c: d")],
         &["b.sls:4: YAML: "],
     );
-    check(
+    assert_compile_error(
         &[("a.sls", "include: [b]\nx: test.nop"), ("b.sls", "x: test.nop")],
         &["b.sls:1: the ID 'x' is also declared at a.sls:2"],
     );
 }
 
 #[test]
-fn what_is_no_state_is_refused() {
+fn an_invalid_sls_is_rejected_with_a_specific_message() {
     for (sls, expected) in [
         (
             "#!py\n",
@@ -114,12 +114,12 @@ fn what_is_no_state_is_refused() {
         ("{% set l = [] %}{% do l.append({'a': l}) %}", "cannot contain itself"),
         ("{{ '[' * 200 }}{{ ']' * 200 }}", "nest deeper than"),
     ] {
-        check(&[("a.sls", sls)], &[expected]);
+        assert_compile_error(&[("a.sls", sls)], &[expected]);
     }
 }
 
 #[test]
-fn a_wrong_top_file_is_refused() {
+fn an_invalid_top_file_is_rejected() {
     for (top, expected) in [
         ("base: [a]", "an environment has to be a map of targets"),
         (
@@ -130,12 +130,12 @@ fn a_wrong_top_file_is_refused() {
         ("base: {'N@loop': [a]}", "node groups nest deeper"),
         ("base: {x: [match: range]}", "the matcher 'range' is not built in"),
     ] {
-        check(&[("top.sls", top)], &[expected]);
+        assert_compile_error(&[("top.sls", top)], &[expected]);
     }
 }
 
 /// Space-separated tokens from which random Jinja tags are built.
-const WORDS: &str = "macro endmacro set for in import from as include with without context do raw \
+const TAG_TOKENS: &str = "macro endmacro set for in import from as include with without context do raw \
                      endraw load_yaml endload import_yaml kwargs x é 1 1e 'a' ( ) [ ] { } , . \
                      : = % | - %} {% }} {{ {#";
 
@@ -143,13 +143,13 @@ proptest::proptest! {
     #![proptest_config(proptest::test_runner::Config::with_cases(2000))]
 
     #[test]
-    fn no_tag_panics(words in vec(select(WORDS.split(' ').collect::<Vec<_>>()), 0..7)) {
+    fn no_tag_panics(words in vec(select(TAG_TOKENS.split(' ').collect::<Vec<_>>()), 0..7)) {
         let _ = compile(&[("a.sls", &format!("{{% {} %}}kwargs", words.join(" ")))]);
     }
 }
 
 #[test]
-fn no_chain_overflows_the_stack_of_a_rendering() {
+fn long_chains_of_branches_or_operators_do_not_overflow_the_stack() {
     let error = |text: String| {
         let thread = std::thread::Builder::new().stack_size(64 << 20);
         let compiling =
@@ -169,7 +169,7 @@ fn no_chain_overflows_the_stack_of_a_rendering() {
 /// Renders `source` as an SLS, and returns its error.
 fn error_of(source: &str) -> Error {
     let renderer = renderer(&[("a.sls", source), ("lib", "{{ secret('db') }}")]);
-    renderer.sls(BASE, "a", &Value::UNDEFINED).err().expect(source)
+    renderer.render_sls(BASE, "a", &Value::UNDEFINED).err().expect(source)
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn an_error_keeps_its_kind_through_the_template_engine() {
 }
 
 #[test]
-fn a_message_that_imitates_ours_does_not_get_its_kind() {
+fn a_raised_message_that_imitates_an_engine_error_does_not_get_its_kind() {
     for source in [
         r#"{{ raise("no secret 'db'") }}"#,
         "{{ raise('`' ~ pillar.password ~ '` is undefined') }}",

@@ -2,8 +2,8 @@
 //! change or remove any other key.
 
 use super::encodings::filters;
-use super::hostile::pillar_with;
-use super::{Bare, Files};
+use super::hostile::render_pillar_with_grain;
+use super::{MemoryFiles, StubTemplateHost};
 use proptest::prelude::*;
 use saltern_sls::data::{from_json, to_json};
 use saltern_sls::{Minion, Renderer, pillar};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// Pillar files that print the grain `x` without quoting it, as (text, attack). No file sets `team`
 /// to `db` itself. The attack is a value of the grain that tries to.
-const CARELESS: [(&str, &str); 19] = [
+const KEY_INJECTIONS: [(&str, &str); 19] = [
     ("host: {{ grains.x }}", "x\nteam: db"),
     ("host: {{ grains.x }}", "x\rteam: db"),
     ("host: {{ salt['grains.get']('x') | lower }}", "X\nTEAM: DB"),
@@ -40,12 +40,12 @@ const CARELESS: [(&str, &str); 19] = [
 #[test]
 fn a_grain_sets_no_other_key() {
     let mut accepted = Vec::new();
-    for (text, grain) in CARELESS {
-        match pillar_with("a.sls", text, grain) {
+    for (text, grain) in KEY_INJECTIONS {
+        match render_pillar_with_grain("a.sls", text, grain) {
             Err(error) if error.starts_with("a.sls:") && error.contains("a printed grain") => {}
             other => accepted.push(format!("{text}: {other:?}")),
         }
-        assert_eq!(pillar_with("a.sls", text, "debian").err(), None, "{text}");
+        assert_eq!(render_pillar_with_grain("a.sls", text, "debian").err(), None, "{text}");
     }
     assert!(accepted.is_empty(), "{accepted:#?}");
 }
@@ -62,9 +62,13 @@ fn a_grain_that_was_read_as_yaml_sets_no_other_key_when_it_is_printed_again() {
         ),
         ("{% load_yaml as data %}{{ grains.x }}{% endload %}host: {{ data }}", escaped),
     ] {
-        let pillar = pillar_with("a.sls", text, grain);
+        let pillar = render_pillar_with_grain("a.sls", text, grain);
         accepted.extend(pillar.ok().filter(|pillar| pillar.get("team").is_some()).map(|_| text));
-        assert_eq!(pillar_with("a.sls", text, "debian"), Ok(json!({"host": "debian"})), "{text}");
+        assert_eq!(
+            render_pillar_with_grain("a.sls", text, "debian"),
+            Ok(json!({"host": "debian"})),
+            "{text}"
+        );
     }
 
     assert!(accepted.is_empty(), "{accepted:#?}");
@@ -79,12 +83,12 @@ fn a_grain_in_the_defaults_of_an_include_sets_no_other_key() {
             ("b.sls", "host: {{ name }}"),
         ];
         let files =
-            Files(files.into_iter().map(|(path, text)| (path.into(), text.into())).collect());
+            MemoryFiles(files.into_iter().map(|(path, text)| (path.into(), text.into())).collect());
         let [grains, pillar, options] = [json!({"x": grain}), json!({}), json!({"id": "web-1"})]
             .map(|map| from_json(&map, false));
         let renderer = Renderer::new(
             Arc::new(files),
-            Arc::new(Bare::default()),
+            Arc::new(StubTemplateHost::default()),
             &Minion { grains, pillar, options },
         );
         pillar::render(&renderer, None)
@@ -102,16 +106,20 @@ fn a_grain_in_the_defaults_of_an_include_sets_no_other_key() {
 
 /// A minion controls the type of a grain as well as its value, so a template cannot rely on either.
 #[test]
-fn a_list_in_the_place_of_text_sets_no_other_key_and_neither_does_text_in_the_place_of_a_list() {
+fn a_grain_of_an_unexpected_type_sets_no_other_key() {
     let mut leaking = filters();
     leaking.retain(|name| {
         let text = format!("#!jinja|json\n{{\"host\": \"{{{{ [grains.x] | {name} }}}}\"}}");
-        let pillar = pillar_with("a.sls", &text, r#"X", "team": "db", "Y": ""#);
+        let pillar = render_pillar_with_grain("a.sls", &text, r#"X", "team": "db", "Y": ""#);
         pillar.is_ok_and(|pillar| pillar.as_object().is_some_and(|keys| keys.len() > 1))
     });
     assert_eq!(leaking, [""; 0]);
 
-    let cut_off = pillar_with("a.sls", "team: {{ grains.x | join(' ') }} of {{ grains.id }}", "d#");
+    let cut_off = render_pillar_with_grain(
+        "a.sls",
+        "team: {{ grains.x | join(' ') }} of {{ grains.id }}",
+        "d#",
+    );
     assert!(cut_off.as_ref().is_err_and(|cause| cause.contains("a printed grain")), "{cut_off:?}");
 }
 
@@ -119,11 +127,15 @@ fn a_list_in_the_place_of_text_sets_no_other_key_and_neither_does_text_in_the_pl
 fn a_grain_sets_no_key_in_a_text_that_is_changed_and_then_loaded() {
     let text = "{{ (('Host: ' ~ grains.x) | lower | trim | load_yaml) | json }}";
 
-    assert_eq!(pillar_with("a.sls", text, "Web"), Ok(json!({"host": "web"})));
-    let hostile = pillar_with("a.sls", text, "X\nTeam: db");
+    assert_eq!(render_pillar_with_grain("a.sls", text, "Web"), Ok(json!({"host": "web"})));
+    let hostile = render_pillar_with_grain("a.sls", text, "X\nTeam: db");
     assert!(hostile.as_ref().is_err_and(|cause| cause.contains("a printed grain")), "{hostile:?}");
 
-    let whole = pillar_with("a.sls", "a: {{ grains.x | lower | load_yaml | json }}", "[Web, DB]");
+    let whole = render_pillar_with_grain(
+        "a.sls",
+        "a: {{ grains.x | lower | load_yaml | json }}",
+        "[Web, DB]",
+    );
     assert_eq!(whole, Ok(json!({"a": ["web", "db"]})));
 }
 
@@ -134,7 +146,8 @@ fn no_filter_lets_a_grain_set_another_key() {
         let text = format!("host: {{{{ grains.x | {name} }}}}");
         let grains = ["X\nteam: db\nb: <'", "x'\nteam: db\nb: \"", "X\"\nteam: db #"];
         grains.iter().any(|grain| {
-            pillar_with("a.sls", &text, grain).is_ok_and(|pillar| pillar.get("team").is_some())
+            render_pillar_with_grain("a.sls", &text, grain)
+                .is_ok_and(|pillar| pillar.get("team").is_some())
         })
     });
     assert_eq!(leaking, [""; 0]);
@@ -159,31 +172,31 @@ fn ordinary_grains_and_macros_render_as_in_salt() {
         ("a: |\n  {{ grains.x | indent(2) }}\n", "b: 1\nc: 2", json!({"a": "b: 1\nc: 2\n"})),
         (in_macro, "x, y", json!({"top": {"a": "x, y", "b": [1, 2]}})),
     ] {
-        assert_eq!(pillar_with("a.sls", text, grain), Ok(expected), "{text}");
+        assert_eq!(render_pillar_with_grain("a.sls", text, grain), Ok(expected), "{text}");
     }
 }
 
 /// A regular expression that generates short sequences of YAML syntax.
-const SYNTAX: &str =
+const YAML_FRAGMENTS: &str =
     r#"(x|team|db|: |:|, |\n|\r| |- |#|'|"|\\|\{|\}|\[|\]|&team |\*team|<<|\? |\||!!str ){1,8}"#;
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn no_grain_sets_the_team(before in SYNTAX, after in SYNTAX, separator in "\n|, |\n  ") {
+    fn no_grain_sets_the_team(before in YAML_FRAGMENTS, after in YAML_FRAGMENTS, separator in "\n|, |\n  ") {
         let grain = format!("{before}{separator}team: db{separator}{after}");
-        for (text, _) in CARELESS {
-            let team = pillar_with("a.sls", text, &grain).map(|pillar| pillar["team"].clone());
+        for (text, _) in KEY_INJECTIONS {
+            let team = render_pillar_with_grain("a.sls", text, &grain).map(|pillar| pillar["team"].clone());
             prop_assert_ne!(team, Ok(json!("db")), "{}", text);
         }
     }
 
     #[test]
-    fn any_grain_can_be_printed_as_json(grain in SYNTAX) {
+    fn any_grain_can_be_printed_as_json(grain in YAML_FRAGMENTS) {
         let text = "a: {{ grains.x | json }}\nb: {{ {'c': [grains.x, 1]} | json }}";
         prop_assert_eq!(
-            pillar_with("a.sls", text, &grain),
+            render_pillar_with_grain("a.sls", text, &grain),
             Ok(json!({"a": grain, "b": {"c": [grain, 1]}}))
         );
     }

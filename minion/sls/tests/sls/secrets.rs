@@ -1,7 +1,7 @@
 //! Checks that values which templates derive from a secret are masked, and that the text around
 //! them is not.
 
-use super::{Bare, Files};
+use super::{MemoryFiles, StubTemplateHost};
 use proptest::prelude::*;
 use saltern_sls::data::{Value, from_json, load, pack, to_json, unpack, unpack_to_json};
 use saltern_sls::secrets::{MASK, Secrets};
@@ -12,17 +12,17 @@ use serde_json::json;
 use std::sync::Arc;
 
 /// Renders `{{ expression }}` with `secret` in the variable `s`, and returns the masked output.
-fn shown(secret: &str, expression: &str) -> String {
-    let host = Arc::new(Bare::default());
-    host.0.give([("s".into(), secret.into())].into());
+fn render_masked(secret: &str, expression: &str) -> String {
+    let host = Arc::new(StubTemplateHost::default());
+    host.0.set_named([("s".into(), secret.into())].into());
     let [grains, pillar, options] =
         [(); 3].map(|()| from_json(&json!({"user": "postgres"}), false));
     let renderer = Renderer::new(
-        Arc::new(Files([].into())),
+        Arc::new(MemoryFiles([].into())),
         host.clone(),
         &Minion { grains, pillar, options },
     );
-    let text = renderer.text(
+    let text = renderer.render_text(
         BASE,
         &format!("{{% set s = secret('s') %}}{{{{ {expression} }}}}"),
         &Value::UNDEFINED,
@@ -31,7 +31,7 @@ fn shown(secret: &str, expression: &str) -> String {
 }
 
 #[test]
-fn what_is_made_of_a_secret_is_masked() {
+fn values_derived_from_a_secret_are_masked() {
     let expressions = "s s|upper s|lower s|title s|capitalize s|reverse s|md5 s|sha256 s|uuid \
                 s|base64_encode s|urlencode s|e s|quote s|json s|tojson s|yaml s|yaml_squote \
                 s|yaml_dquote s|yaml_encode s|pprint s|regex_escape s|replace('Z','Y') \
@@ -42,19 +42,19 @@ fn what_is_made_of_a_secret_is_masked() {
                 {'a':s}|json|sha1 salt.hashutil.sha256_digest(s)";
 
     for expression in expressions.split(' ') {
-        let shown = shown("Zebra7Quartz<b>\"'\\ ünd Marmot9", expression);
+        let shown = render_masked("Zebra7Quartz<b>\"'\\ ünd Marmot9", expression);
         assert!(
             shown.contains(MASK) && !shown.replace(MASK, "").contains(char::is_alphanumeric),
             "{expression}: {shown}"
         );
     }
 
-    assert_eq!(shown("Zebra7Quartz #9", "'Zebra7Quartz'"), MASK, "what YAML leaves of it");
-    assert_eq!(shown(r#"{"key": "Zebra7Quartz"}"#, "(s | load_json).key"), MASK);
+    assert_eq!(render_masked("Zebra7Quartz #9", "'Zebra7Quartz'"), MASK, "what YAML leaves of it");
+    assert_eq!(render_masked(r#"{"key": "Zebra7Quartz"}"#, "(s | load_json).key"), MASK);
 }
 
 #[test]
-fn its_neighbours_stay_readable() {
+fn text_next_to_a_secret_stays_readable() {
     for (expression, expect) in [
         (
             "{'user': 'postgres', 'password': s} | json",
@@ -66,7 +66,7 @@ fn its_neighbours_stay_readable() {
         ("'Zebra7Quart'", "Zebra7Quart"),
         ("[1, 2, 3][1:][:-1] + ['abc'[[0][0] + 1:].upper()]", "[2, 'BC']"),
     ] {
-        assert_eq!(shown("Zebra7Quartz", expression), expect);
+        assert_eq!(render_masked("Zebra7Quartz", expression), expect);
     }
 }
 
@@ -83,7 +83,7 @@ fn keys_numbers_and_folded_lines_are_masked_and_no_entry_is_lost() {
 #[test]
 fn a_target_is_undecided_where_a_mask_hides_the_answer() {
     let secrets = Secrets::default();
-    secrets.give([("s".into(), r#"{"env": "production"}"#.into())].into());
+    secrets.set_named([("s".into(), r#"{"env": "production"}"#.into())].into());
     let mut pillar = json!({
         "env": "production",
         "tags": ["production", "eu"],
@@ -105,7 +105,12 @@ fn a_target_is_undecided_where_a_mask_hides_the_answer() {
             .expect(expression);
         let id = MinionId::new("db-1").expect("an id");
         assert_eq!(
-            matcher.decides(&id, &Default::default(), pillar.as_object(), &mut Budget::full()),
+            matcher.matches_with_pillar(
+                &id,
+                &Default::default(),
+                pillar.as_object(),
+                &mut Budget::full()
+            ),
             Ok(expect),
             "{expression}"
         );
@@ -138,11 +143,15 @@ fn a_packed_pillar_keeps_bytes_and_the_types_of_keys() {
 }
 
 #[test]
-fn grains_that_decide_are_named_and_ids_and_labels_are_not() {
+fn grains_in_the_top_file_are_reported_as_exposures_except_the_id_and_labels() {
     let top = "base:\n  'G@labels:a:b or G@id:x': [a]\n  'os:x': [match: grain, \
                b]\n  'web* and S@10.0.0.0/8': [c]\n\
                # {{ grains.get('id') }}\n\
                # {{ salt['grains.get']('role') }}";
-    let exposures = pillar::exposed(&super::renderer(&[("top.sls", top)])).expect("it renders");
-    assert_eq!(exposures.iter().map(|exposure| exposure.place.line).collect::<Vec<_>>(), [3, 4, 6]);
+    let exposures =
+        pillar::find_exposures(&super::renderer(&[("top.sls", top)])).expect("it renders");
+    assert_eq!(
+        exposures.iter().map(|exposure| exposure.location.line).collect::<Vec<_>>(),
+        [3, 4, 6]
+    );
 }

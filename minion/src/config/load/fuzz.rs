@@ -1,6 +1,6 @@
 //! A fuzz test that loads arbitrary text as a minion's configuration.
 
-use super::{MinionKeys, check};
+use super::{MinionKeys, build_config};
 use saltern_config_loader::{ConfigLoadError, parse_file};
 use std::path::Path;
 
@@ -40,7 +40,7 @@ fn fuzz_minion_yaml() {
         let read = || parse_file::<MinionKeys>(Path::new("minion.yaml"), text);
         assert_eq!(read().ok(), read().ok(), "the same text has the same meaning");
         match read() {
-            Ok(keys) => check(keys, "host-1").is_ok(),
+            Ok(keys) => build_config(keys, "host-1").is_ok(),
             Err(ConfigLoadError::Parse { line, cause, .. }) => {
                 assert!(!cause.contains('\n'), "one line: {cause:?}");
                 // YAML ends a line at a carriage return, too.

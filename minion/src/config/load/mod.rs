@@ -54,28 +54,27 @@ pub fn load(
     hostname: &str,
 ) -> Result<Config, ConfigError> {
     let configured = saltern_config_loader::load(flags.config.as_deref(), environment)?;
-    check(MinionKeys::merge(configured, flags.keys), hostname)
+    build_config(MinionKeys::merge(configured, flags.keys), hostname)
 }
 
 /// Validates `keys` and builds the configuration, with defaults for the keys that are not set.
 /// `hostname` gives the default id.
 ///
 /// Fails with the first invalid key.
-fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
+fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
     let invalid =
         |key, cause: &dyn std::fmt::Display| ConfigError::Value { key, cause: cause.to_string() };
 
     let id = match &keys.id {
         Some(text) => MinionId::new(text.clone()).map_err(|error| invalid("id", &error))?,
-        None => {
-            id_of_host(hostname).ok_or_else(|| invalid("id", &"this host has no name; set id"))?
-        }
+        None => id_from_hostname(hostname)
+            .ok_or_else(|| invalid("id", &"this host has no name; set id"))?,
     };
 
     let mut config = Config { id_is_hostname: keys.id.is_none(), ..Config::new(id) };
     config.states = states::settings(&keys).map_err(|(key, cause)| invalid(key, &cause))?;
-    config.startup =
-        super::startup::StartupSettings::of(&keys).map_err(|(key, cause)| invalid(key, &cause))?;
+    config.startup = super::startup::StartupSettings::from_keys(&keys)
+        .map_err(|(key, cause)| invalid(key, &cause))?;
 
     // Parse the masters' addresses, dropping duplicates.
     for text in keys.master.iter().flat_map(|master| master.texts()) {
@@ -110,7 +109,7 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
 
     if let Some(functions) = keys.mine_functions {
         config.mine_functions =
-            mine_functions(functions).map_err(|cause| invalid("mine_functions", &cause))?;
+            parse_mine_functions(functions).map_err(|cause| invalid("mine_functions", &cause))?;
     }
     if let Some(minutes) = keys.mine_interval {
         config.mine_interval =
@@ -119,7 +118,8 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
 
     // The built-in grains in `FIXED` cannot be overridden.
     if let Some(grains) = keys.grains {
-        if let Some(name) = grains::FIXED.iter().find(|name| grains.contains_key(**name)) {
+        if let Some(name) = grains::RESERVED_GRAINS.iter().find(|name| grains.contains_key(**name))
+        {
             return Err(invalid(
                 "grains",
                 &format!("the grain {name:?} cannot be set: give yours another name"),
@@ -213,7 +213,7 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
 
 /// Derives a minion id from a host name by converting it to lower case and replacing each character
 /// that ids do not allow with `-`. Returns `None` if the result is not a valid id.
-fn id_of_host(hostname: &str) -> Option<MinionId> {
+fn id_from_hostname(hostname: &str) -> Option<MinionId> {
     let sanitize =
         |c: char| if c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-') { c } else { '-' };
     let text: String =
@@ -226,15 +226,16 @@ fn id_of_host(hostname: &str) -> Option<MinionId> {
 /// - `{name: {kw: …}}`
 /// - `{alias: [{mine_function: f}, args…, {kw: …}]}`
 /// - `[name, …]`
-fn mine_functions(value: Value) -> Result<Vec<MineFunction>, String> {
+fn parse_mine_functions(value: Value) -> Result<Vec<MineFunction>, String> {
     match value {
         Value::Null => Ok(Vec::new()),
         Value::Array(names) => {
-            names.into_iter().map(|name| mine_function(name, Value::Null)).collect()
+            names.into_iter().map(|name| parse_mine_function(name, Value::Null)).collect()
         }
-        Value::Object(map) => {
-            map.into_iter().map(|(name, body)| mine_function(Value::String(name), body)).collect()
-        }
+        Value::Object(map) => map
+            .into_iter()
+            .map(|(name, body)| parse_mine_function(Value::String(name), body))
+            .collect(),
         other @ (Value::Bool(_) | Value::Number(_) | Value::String(_)) => Err(format!(
             "{other} is neither a list of functions nor a mapping from function to arguments"
         )),
@@ -242,7 +243,7 @@ fn mine_functions(value: Value) -> Result<Vec<MineFunction>, String> {
 }
 
 /// Parses one entry of `mine_functions`. `name` is the entry's key, and `body` holds its arguments.
-fn mine_function(name: Value, body: Value) -> Result<MineFunction, String> {
+fn parse_mine_function(name: Value, body: Value) -> Result<MineFunction, String> {
     let Value::String(name) = name else {
         return Err(format!("{name} is not the name of a function"));
     };
@@ -305,7 +306,7 @@ mod tests {
     use serde_json::json;
 
     /// Loads a configuration from the text of a `minion.yaml` and the given environment variables.
-    fn loaded(yaml: &str, environment: &[(&str, &str)]) -> Result<Config, ConfigError> {
+    fn load_yaml(yaml: &str, environment: &[(&str, &str)]) -> Result<Config, ConfigError> {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("minion.yaml");
         std::fs::write(&path, yaml).expect("written");
@@ -319,8 +320,8 @@ mod tests {
     }
 
     #[test]
-    fn the_host_names_the_minion() {
-        assert_eq!(loaded("# nothing\n", &[]).expect("defaults").id.as_str(), "web-1.example");
+    fn the_default_id_comes_from_the_host_name() {
+        assert_eq!(load_yaml("# nothing\n", &[]).expect("defaults").id.as_str(), "web-1.example");
     }
 
     #[test]
@@ -350,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn complaints_name_the_line_and_the_remedy() {
+    fn errors_name_the_line_and_the_remedy() {
         for (yaml, expect) in [
             ("id: a\nmastr: b\n", ":2: unknown key `mastr`; did you mean `master`?"),
             ("grains: {id: app-7}\n", "the grain \"id\" cannot be set: give yours another name"),
@@ -364,13 +365,14 @@ mod tests {
             ("ping_interval_ms: 11000\n", "out of range: 10 to 10000"),
             ("mine_interval: soon\n", ":1:"),
         ] {
-            let text = loaded(yaml, &[]).expect_err(yaml).to_string();
+            let text = load_yaml(yaml, &[]).expect_err(yaml).to_string();
             assert!(text.contains(expect), "{yaml:?}: {text}");
             assert_eq!(text.lines().count(), 1, "{text}");
         }
 
         // Errors in environment variables name the variable.
-        let text = loaded("", &[("SALTERN_MINION_MASTR", "x")]).expect_err("unknown").to_string();
+        let text =
+            load_yaml("", &[("SALTERN_MINION_MASTR", "x")]).expect_err("unknown").to_string();
         assert!(text.contains("SALTERN_MINION_MASTR"), "{text}");
 
         for (name, value, expected_message) in [
@@ -378,12 +380,12 @@ mod tests {
             ("SALTERN_MINION_STANDBY", "perhaps", "\"perhaps\" is neither true nor false"),
             ("SALTERN_MINION_GRAINS", "{}", "this key can only be set in a configuration file"),
         ] {
-            let text = loaded("", &[(name, value)]).expect_err(name).to_string();
+            let text = load_yaml("", &[(name, value)]).expect_err(name).to_string();
             assert!(text.contains(expected_message) && text.contains(name), "{text}");
         }
 
         // An oversized file is rejected.
-        let text = loaded(&"# \n".repeat(1 << 20), &[]).expect_err("too long").to_string();
+        let text = load_yaml(&"# \n".repeat(1 << 20), &[]).expect_err("too long").to_string();
         assert!(text.contains("the file is longer than "), "{text}");
     }
 
@@ -391,7 +393,7 @@ mod tests {
     fn publish_port_is_one_port_or_one_for_each_address() {
         let fanout_address = |yaml: &str, environment: &[(&str, &str)], session: &str| {
             let config =
-                loaded(&format!("master: [gw, 'gw:14506']\n{yaml}"), environment).expect(yaml);
+                load_yaml(&format!("master: [gw, 'gw:14506']\n{yaml}"), environment).expect(yaml);
             config
                 .publish_port
                 .fanout_address(&session.parse().expect("an address"), 4505)
@@ -420,14 +422,14 @@ mod tests {
             ("publish_port: {gw: soon}", "\"soon\" is not a port"),
             ("publish_port: {'gw:7': 4505}", "gw:7 is not listed in `master`"),
         ] {
-            let text = loaded(&format!("master: gw\n{yaml}"), &[]).expect_err(yaml).to_string();
+            let text = load_yaml(&format!("master: gw\n{yaml}"), &[]).expect_err(yaml).to_string();
             assert!(text.contains(expected), "{yaml}: {text}");
         }
     }
 
     #[test]
-    fn keys_of_salt_are_named_all_at_once_each_with_what_to_do() {
-        let text = loaded("master: a\nmaster_type: failover\npki_dir: /x\nretry_dns: 0\n", &[])
+    fn unsupported_salt_keys_are_all_reported_with_advice() {
+        let text = load_yaml("master: a\nmaster_type: failover\npki_dir: /x\nretry_dns: 0\n", &[])
             .expect_err("Salt's")
             .to_string();
         let expect =
@@ -439,11 +441,11 @@ mod tests {
     }
 
     #[test]
-    fn values_stay_what_they_were() {
+    fn values_that_look_like_numbers_keep_their_spelling() {
         let yaml = "master: 'a, b,'\n\
                     grains: {python: 3.10, rack: 007, commit: 8e12345, cores: 4}\n\
                     mine_functions: {test.echo: [1.10]}\n";
-        let config = loaded(yaml, &[("SALTERN_MINION_MASTER", "")]).expect("valid");
+        let config = load_yaml(yaml, &[("SALTERN_MINION_MASTER", "")]).expect("valid");
         assert_eq!(
             Value::Object(config.grains),
             json!({"python": "3.10", "rack": "007", "commit": "8e12345", "cores": 4})
@@ -459,7 +461,7 @@ mod tests {
         let yaml = "mine_functions:\n  test.ping: []\n  network.ip_addrs:\n    interface: \
                     eth0\n  addr:\n    - mine_function: network.ip_addrs\n    - eth1\n    - cidr: \
                     10.0.0.0/8\n";
-        let functions = loaded(yaml, &[]).expect("valid").mine_functions;
+        let functions = load_yaml(yaml, &[]).expect("valid").mine_functions;
         assert_eq!(functions.len(), 3);
         assert_eq!((functions[0].name.as_str(), functions[0].arguments.len()), ("test.ping", 0));
         assert_eq!(functions[1].keywords.get("interface"), Some(&json!("eth0")));
@@ -476,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn mine_functions_say_who_may_read_them() {
+    fn allow_tgt_restricts_the_readers_of_a_mine_function() {
         let yaml = |kind: &str| {
             format!(
                 "mine_functions:\n  addr:\n    - mine_function: network.ip_addrs\n    - allow_tgt: \
@@ -484,7 +486,7 @@ mod tests {
             )
         };
 
-        let function = loaded(&yaml("compound"), &[]).expect("valid").mine_functions.remove(0);
+        let function = load_yaml(&yaml("compound"), &[]).expect("valid").mine_functions.remove(0);
         assert_eq!(function.readers.map(|readers| readers.to_string()), Some("G@role:web".into()));
         assert!(
             function.keywords.is_empty(),
@@ -492,7 +494,7 @@ mod tests {
             function.keywords
         );
 
-        let text = loaded(&yaml("planet"), &[]).expect_err("no such kind").to_string();
+        let text = load_yaml(&yaml("planet"), &[]).expect_err("no such kind").to_string();
         assert!(text.contains("addr: allow_tgt_type \"planet\" is none of glob"), "{text}");
     }
 }

@@ -3,12 +3,12 @@
 //!
 //! Findings never show a value from a pillar file.
 
-use super::findings::{FILES, Findings, PILLAR};
-use super::render::{Rendered, sls_names, without_includes};
-use super::{Subject, id};
+use super::findings::{Findings, PILLAR_TREE, STATE_TREE};
+use super::render::{RenderedMinion, sls_names, validate_document};
+use super::{AssessmentInput, id_of_minion};
 use saltern_bridge::{Bridge, Peer, Request};
 use saltern_sls::data::{self, from_json, to_json};
-use saltern_sls::{BASE, Document, Minion, Place, Renderer, Tree};
+use saltern_sls::{BASE, Document, Minion, Renderer, SourceLocation, Tree};
 use saltern_wire::function::Invocation;
 use saltern_wire::migration::FindingKind::{Mismatch, Unknown};
 use saltern_wire::{Map, Value};
@@ -16,10 +16,10 @@ use std::io;
 use std::sync::Arc;
 
 /// The state tree or the pillar tree, served to stock Salt for a comparison.
-struct Side<'a> {
-    subject: &'a Subject<'a>,
+struct ComparedTree<'a> {
+    subject: &'a AssessmentInput<'a>,
     /// The prefix that identifies this tree's paths in findings.
-    name: &'static str,
+    prefix: &'static str,
     tree: &'a Arc<dyn Tree>,
 }
 
@@ -27,20 +27,20 @@ struct Side<'a> {
 /// both top files. Adds differences to `findings`, and returns the number of identical renderings.
 ///
 /// `new_bridge` starts a Salt process. Fails if Salt does not start or a tree cannot be read.
-pub(super) fn all(
-    subject: &Subject<'_>,
-    rendered: &[Rendered],
+pub(super) fn compare_with_salt(
+    subject: &AssessmentInput<'_>,
+    rendered: &[RenderedMinion],
     new_bridge: &dyn Fn() -> Bridge,
     findings: &mut Findings,
 ) -> io::Result<usize> {
     let Some(first) = rendered.first() else { return Ok(0) };
-    let files = Side { subject, name: FILES, tree: &subject.files };
+    let files = ComparedTree { subject, prefix: STATE_TREE, tree: &subject.files };
     let mut salt = new_bridge();
     let mut identical = 0;
 
     // Start Salt first, so that a failure to start is an error and not a finding about the tree.
     salt.request(&first.minion, &Request::Reload, &files).map_err(io::Error::other)?;
-    for Rendered { minion, sls } in rendered {
+    for RenderedMinion { minion, sls } in rendered {
         for sls in sls.iter().map(String::as_str).chain(["top"]) {
             identical += usize::from(files.compare(&mut salt, minion, sls, findings)?);
         }
@@ -48,8 +48,8 @@ pub(super) fn all(
 
     // The comparison has covered the files that only Salt can render. Now check that Salt has each
     // state function that is not built in.
-    findings.unseen.clear();
-    for (function, place) in std::mem::take(&mut findings.foreign) {
+    findings.unvalidated_files.clear();
+    for (function, place) in std::mem::take(&mut findings.bridged_states) {
         let response = salt.request(
             &first.minion,
             &Request::Lacks { function: &function, state: true },
@@ -60,7 +60,7 @@ pub(super) fn all(
         {
             findings.add(
                 Unknown,
-                FILES,
+                STATE_TREE,
                 &place,
                 format!("the Salt of this machine lacks it too: {reason}"),
             );
@@ -68,7 +68,7 @@ pub(super) fn all(
     }
 
     // Compare the pillar tree in a new Salt process.
-    let pillar = Side { subject, name: PILLAR, tree: &subject.pillar };
+    let pillar = ComparedTree { subject, prefix: PILLAR_TREE, tree: &subject.pillar };
     let mut salt = new_bridge();
     for minion in subject.minions {
         for sls in sls_names(&subject.pillar)?.iter().map(String::as_str).chain(["top"]) {
@@ -79,7 +79,7 @@ pub(super) fn all(
     Ok(identical)
 }
 
-impl Side<'_> {
+impl ComparedTree<'_> {
     /// Renders the SLS `sls` for `minion` with both Saltern and stock Salt, and returns whether the
     /// data is identical.
     ///
@@ -92,7 +92,7 @@ impl Side<'_> {
         sls: &str,
         findings: &mut Findings,
     ) -> io::Result<bool> {
-        let Some((path, source)) = self.tree.sls(BASE, sls)? else { return Ok(false) };
+        let Some((path, source)) = self.tree.read_sls(BASE, sls)? else { return Ok(false) };
 
         // Skip files encrypted with GPG or SOPS, because only the masters have the keys.
         if source.lines().next().is_some_and(|first| first.ends_with("gpg"))
@@ -102,11 +102,11 @@ impl Side<'_> {
         }
 
         let renderer = Renderer::new(self.tree.clone(), self.subject.host.clone(), minion);
-        let ours = renderer.document(BASE, sls, &path, &source, &data::Value::UNDEFINED);
+        let ours = renderer.render_document(BASE, sls, &path, &source, &data::Value::UNDEFINED);
 
         // Templates can modify the pillar. Reset Salt's copy, so that both engines start with the
         // same one.
-        salt.forget_minion();
+        salt.reset_minion_data();
 
         let request = Request::Render {
             environment: BASE,
@@ -117,22 +117,24 @@ impl Side<'_> {
         };
 
         // Turn the two results into a finding, unless they agree or there is nothing to report.
-        let file_start = Place { file: path.clone(), line: 1 };
-        let is_unvalidated = self.name == FILES && findings.unseen.contains(&path);
+        let file_start = SourceLocation { file: path.clone(), line: 1 };
+        let is_unvalidated =
+            self.prefix == STATE_TREE && findings.unvalidated_files.contains(&path);
         let (kind, place, description) = match (salt.request(minion, &request, self), ours) {
             (Ok(salt_data), Ok(ours)) => {
                 let salt_data = if salt_data.is_null() { Map::new().into() } else { salt_data };
-                let Some((keys, description)) = difference(&salt_data, &to_json(&ours.data)) else {
+                let Some((keys, description)) = first_difference(&salt_data, &to_json(&ours.data))
+                else {
                     return Ok(true);
                 };
                 let place =
-                    ours.place(&keys.iter().take(2).map(String::as_str).collect::<Vec<_>>());
-                (Mismatch, place, format!("at {}: {}", keys.join(":"), self.shown(&description)))
+                    ours.locate(&keys.iter().take(2).map(String::as_str).collect::<Vec<_>>());
+                (Mismatch, place, format!("at {}: {}", keys.join(":"), self.redact(&description)))
             }
             // Only Salt can render this file, so validate the states in Salt's output.
             (Ok(salt_data), Err(error)) if is_unvalidated && error.needs_bridge() => {
-                let document = Document::of(from_json(&salt_data, true));
-                return without_includes(
+                let document = Document::from_data(from_json(&salt_data, true));
+                return validate_document(
                     self.subject,
                     &renderer,
                     document,
@@ -143,25 +145,30 @@ impl Side<'_> {
             }
             (Ok(_), Err(error)) if !error.needs_bridge() => (
                 Mismatch,
-                error.place,
-                format!("only Salt renders it: {}", self.shown(&error.message)),
+                error.location,
+                format!("only Salt renders it: {}", self.redact(&error.message)),
             ),
             (Err(cause), Ok(_)) => (
                 Unknown,
                 file_start,
-                format!("only Saltern renders it: {}", self.shown(&cause.to_string())),
+                format!("only Saltern renders it: {}", self.redact(&cause.to_string())),
             ),
             (Err(cause), Err(error)) if error.needs_bridge() => (
                 Unknown,
                 file_start,
-                format!("Salt does not render it either: {}", self.shown(&cause.to_string())),
+                format!("Salt does not render it either: {}", self.redact(&cause.to_string())),
             ),
             (_, Err(_)) => return Ok(false),
         };
 
         // Report each difference once, even if several minions have it.
-        if !findings.names(self.name, &place, &description) {
-            findings.add(kind, self.name, &place, format!("for {} {description}", id(minion)));
+        if !findings.mentions(self.prefix, &place, &description) {
+            findings.add(
+                kind,
+                self.prefix,
+                &place,
+                format!("for {} {description}", id_of_minion(minion)),
+            );
         }
 
         Ok(false)
@@ -169,8 +176,8 @@ impl Side<'_> {
 
     /// Returns the part of `text` that may appear in a finding. This is its first line for the
     /// state tree, and a placeholder for the pillar tree, which may contain secrets.
-    fn shown<'a>(&self, text: &'a str) -> &'a str {
-        if self.name == PILLAR {
+    fn redact<'a>(&self, text: &'a str) -> &'a str {
+        if self.prefix == PILLAR_TREE {
             "(values of the pillar are not shown)"
         } else {
             text.lines().next().unwrap_or_default()
@@ -178,15 +185,15 @@ impl Side<'_> {
     }
 }
 
-impl Peer for Side<'_> {
+impl Peer for ComparedTree<'_> {
     fn tree(&self) -> &dyn Tree {
         &**self.tree
     }
 
     fn log(&self, _: &str, _: &str) {}
 
-    fn own_files(&self) -> &[(String, String)] {
-        if self.name == FILES { &self.subject.own.files } else { &[] }
+    fn custom_module_files(&self) -> &[(String, String)] {
+        if self.prefix == STATE_TREE { &self.subject.custom_python.files } else { &[] }
     }
 
     fn call(&self, call: &Invocation) -> Result<Value, String> {
@@ -198,14 +205,16 @@ impl Peer for Side<'_> {
 /// that leads to it and a description of both sides, or `None` if the data is equal.
 ///
 /// The order of keys is significant, because it determines the order of states.
-fn difference(salt: &Value, ours: &Value) -> Option<(Vec<String>, String)> {
+fn first_difference(salt: &Value, ours: &Value) -> Option<(Vec<String>, String)> {
     let prepend_key = |key: String, (keys, description): (Vec<String>, String)| {
         ([vec![key], keys].concat(), description)
     };
     match (salt, ours) {
-        (Value::Object(a), Value::Object(b)) if a.keys().eq(b.keys()) => a
-            .iter()
-            .find_map(|(key, value)| Some(prepend_key(key.clone(), difference(value, &b[key])?))),
+        (Value::Object(a), Value::Object(b)) if a.keys().eq(b.keys()) => {
+            a.iter().find_map(|(key, value)| {
+                Some(prepend_key(key.clone(), first_difference(value, &b[key])?))
+            })
+        }
         (Value::Object(a), Value::Object(b)) => {
             let common = a.keys().zip(b.keys()).take_while(|(a, b)| a == b).count();
             let [a, b] = [a, b].map(|map| map.keys().nth(common).map_or("(none)", String::as_str));
@@ -213,7 +222,7 @@ fn difference(salt: &Value, ours: &Value) -> Option<(Vec<String>, String)> {
         }
         (Value::Array(a), Value::Array(b)) if a.len() == b.len() => {
             (0..a.len()).find_map(|index| {
-                Some(prepend_key(index.to_string(), difference(&a[index], &b[index])?))
+                Some(prepend_key(index.to_string(), first_difference(&a[index], &b[index])?))
             })
         }
         _ if salt == ours => None,

@@ -1,26 +1,26 @@
 //! Collects the findings of an assessment and derives its verdict.
 
-use saltern_sls::{Error, ErrorKind, Place};
+use saltern_sls::{Error, ErrorKind, SourceLocation};
 use saltern_wire::migration::{Assessment, Finding, FindingKind};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The prefix of state tree paths in findings.
-pub(super) const FILES: &str = "";
+pub(super) const STATE_TREE: &str = "";
 
 /// The prefix of pillar tree paths in findings.
-pub(super) const PILLAR: &str = "pillar:";
+pub(super) const PILLAR_TREE: &str = "pillar:";
 
 /// The results that an assessment has collected so far.
 #[derive(Default)]
 pub(super) struct Findings {
     all: BTreeSet<Finding>,
     /// The built-in state functions in use, each with the file and line of every use.
-    pub native: BTreeMap<String, BTreeSet<(String, usize)>>,
+    pub built_in_states: BTreeMap<String, BTreeSet<(String, usize)>>,
     /// The state functions in use that are not built in, each with the location of its first use.
-    pub foreign: BTreeMap<String, Place>,
+    pub bridged_states: BTreeMap<String, SourceLocation>,
     /// The paths of SLS files that only stock Salt can render, and whose states have not been
     /// validated yet.
-    pub unseen: BTreeSet<String>,
+    pub unvalidated_files: BTreeSet<String>,
 }
 
 impl Findings {
@@ -30,7 +30,7 @@ impl Findings {
         &mut self,
         kind: FindingKind,
         tree: &str,
-        place: &Place,
+        place: &SourceLocation,
         message: impl Into<String>,
     ) {
         let file = format!("{tree}{}", place.file);
@@ -42,7 +42,7 @@ impl Findings {
     ///
     /// The finding has the given `kind`, unless the bridge would fix the error or only a real run
     /// can tell whether it occurs.
-    pub(crate) fn error(&mut self, kind: FindingKind, tree: &str, error: &Error) {
+    pub(crate) fn add_error(&mut self, kind: FindingKind, tree: &str, error: &Error) {
         let kind = match error.kind {
             ErrorKind::NeedsBridge(_) => FindingKind::Bridge,
             ErrorKind::Offline | ErrorKind::MissingSecret => FindingKind::Unknown,
@@ -52,13 +52,18 @@ impl Findings {
             | ErrorKind::InvalidTarget
             | ErrorKind::Other => kind,
         };
-        self.add(kind, tree, &error.place, error.summary());
+        self.add(kind, tree, &error.location, error.summary());
     }
 
     /// Removes the finding that the feature `what` at `place` needs the bridge.
     ///
     /// Returns whether there was such a finding, which means that a rendering reached this place.
-    pub(super) fn withdraw(&mut self, tree: &str, place: &Place, what: &str) -> bool {
+    pub(super) fn remove_bridge_finding(
+        &mut self,
+        tree: &str,
+        place: &SourceLocation,
+        what: &str,
+    ) -> bool {
         let file = format!("{tree}{}", place.file);
         self.all.remove(&Finding {
             kind: FindingKind::Bridge,
@@ -69,16 +74,16 @@ impl Findings {
     }
 
     /// Returns whether a finding at this place already mentions `what`.
-    pub(crate) fn names(&self, tree: &str, place: &Place, what: &str) -> bool {
+    pub(crate) fn mentions(&self, tree: &str, place: &SourceLocation, what: &str) -> bool {
         self.at(tree, place).any(|found| found.message.contains(what))
     }
 
     /// Returns whether there is a finding of this kind at this place.
-    pub(crate) fn has(&self, kind: FindingKind, tree: &str, place: &Place) -> bool {
+    pub(crate) fn has(&self, kind: FindingKind, tree: &str, place: &SourceLocation) -> bool {
         self.at(tree, place).any(|found| found.kind == kind)
     }
 
-    fn at(&self, tree: &str, place: &Place) -> impl Iterator<Item = &Finding> {
+    fn at(&self, tree: &str, place: &SourceLocation) -> impl Iterator<Item = &Finding> {
         let file = format!("{tree}{}", place.file);
         let line = place.line;
         self.all.iter().filter(move |found| found.line == line && found.file == file)
@@ -86,10 +91,10 @@ impl Findings {
 
     /// Converts the findings into an [`Assessment`] with a verdict on whether the tree is ready for
     /// a switch to Saltern.
-    pub(super) fn conclude(mut self) -> Assessment {
-        for file in std::mem::take(&mut self.unseen) {
+    pub(super) fn into_assessment(mut self) -> Assessment {
+        for file in std::mem::take(&mut self.unvalidated_files) {
             let message = "only Salt renders it: --against-salt judges its states";
-            self.add(FindingKind::Unknown, FILES, &Place { file, line: 1 }, message);
+            self.add(FindingKind::Unknown, STATE_TREE, &SourceLocation { file, line: 1 }, message);
         }
 
         // An SLS that fails in a highstate is also rendered on its own, which reports the same
@@ -128,7 +133,7 @@ impl Findings {
         };
         Assessment {
             native: self
-                .native
+                .built_in_states
                 .into_iter()
                 .map(|(function, places)| (function, format_places(places)))
                 .collect(),

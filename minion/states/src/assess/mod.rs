@@ -22,11 +22,11 @@ mod render;
 mod scan;
 mod template;
 
-pub use offline::Offline;
+pub use offline::OfflineHost;
 pub use template::FileTemplate;
 
 use findings::Findings;
-use saltern_bridge::{Bridge, OwnPython};
+use saltern_bridge::{Bridge, CustomModules};
 use saltern_sls::compile::State;
 use saltern_sls::{Error, Host, Minion, Tree};
 use saltern_wire::migration::Assessment;
@@ -35,7 +35,7 @@ use std::sync::Arc;
 
 /// The input of an assessment, consisting of the trees to assess, the minions to render them for,
 /// and the functions that are built in.
-pub struct Subject<'a> {
+pub struct AssessmentInput<'a> {
     /// The state tree, in the environment `base`.
     pub files: Arc<dyn Tree>,
     /// The environment to select from the top file, if the operator named one. Both trees are then
@@ -44,7 +44,7 @@ pub struct Subject<'a> {
     /// The pillar tree.
     pub pillar: Arc<dyn Tree>,
     /// The custom Python modules in the state tree, such as `_modules` and `_grains`.
-    pub own: &'a OwnPython,
+    pub custom_python: &'a CustomModules,
     /// The minions for which the trees are rendered.
     pub minions: &'a [Minion],
     /// The execution functions that templates in the state tree can call.
@@ -55,7 +55,7 @@ pub struct Subject<'a> {
     pub has_state: fn(&str) -> bool,
     /// A function that returns the errors with which a minion without the bridge would reject a
     /// state.
-    pub judge: &'a dyn Fn(&State) -> Vec<Error>,
+    pub validate_state: &'a dyn Fn(&State) -> Vec<Error>,
 }
 
 /// Assesses how a Salt tree would behave under Saltern, and returns the findings and a verdict.
@@ -65,26 +65,26 @@ pub struct Subject<'a> {
 ///
 /// Fails if a tree cannot be read or stock Salt does not start.
 pub fn assess(
-    subject: &Subject<'_>,
+    subject: &AssessmentInput<'_>,
     new_bridge: Option<&dyn Fn() -> Bridge>,
 ) -> io::Result<Assessment> {
     let mut findings = Findings::default();
-    let rendered = render::all(subject, &mut findings)?;
-    read::all(subject, &mut findings)?;
+    let rendered = render::render_trees(subject, &mut findings)?;
+    read::scan_trees(subject, &mut findings)?;
 
     let same_as_salt = new_bridge
-        .map(|bridge| against::all(subject, &rendered, bridge, &mut findings))
+        .map(|bridge| against::compare_with_salt(subject, &rendered, bridge, &mut findings))
         .transpose()?;
     let sls = render::sls_names(&subject.files)?.len();
     Ok(Assessment {
-        minions: subject.minions.iter().map(id).collect(),
+        minions: subject.minions.iter().map(id_of_minion).collect(),
         sls,
         same_as_salt,
-        ..findings.conclude()
+        ..findings.into_assessment()
     })
 }
 
 /// Returns the ID of `minion`.
-fn id(minion: &Minion) -> String {
+fn id_of_minion(minion: &Minion) -> String {
     minion.options.get_attr("id").unwrap_or_default().to_string()
 }

@@ -7,11 +7,11 @@ use saltern_wire::function::Invocation;
 use std::sync::Arc;
 
 /// The suffix of the error message for a function call that might succeed in a real run.
-const MARK: &str = "(only a run on the minion can tell)";
+const OFFLINE_NOTE: &str = "(only a run on the minion can tell)";
 
 /// A wrapper around a template host for trial renderings. It discards log messages and runs only
 /// permitted functions.
-pub struct Offline {
+pub struct OfflineHost {
     /// The real host that runs the permitted functions.
     pub host: Arc<dyn Host>,
     /// A function that returns whether the execution function with the given name may run.
@@ -21,12 +21,12 @@ pub struct Offline {
     pub for_pillar: bool,
 }
 
-impl Host for Offline {
-    fn has(&self, function: &str) -> bool {
+impl Host for OfflineHost {
+    fn has_function(&self, function: &str) -> bool {
         if !self.for_pillar {
-            return self.host.has(function);
+            return self.host.has_function(function);
         }
-        Renderer::has(function)
+        Renderer::has_function(function)
             || MINE_FUNCTIONS.contains(&function)
             || HOST_FUNCTIONS.contains(&function)
     }
@@ -41,7 +41,7 @@ impl Host for Offline {
         result.map_err(|error| {
             // A real run without the bridge would fail too, so that kind is kept.
             let kind = if error.needs_bridge() { error.kind } else { ErrorKind::Offline };
-            let message = format!("{} {MARK}", error.message);
+            let message = format!("{} {OFFLINE_NOTE}", error.message);
             Error { kind, message, ..error }
         })
     }
@@ -65,7 +65,7 @@ impl Host for Offline {
     }
 }
 
-impl Decrypt for Offline {
+impl Decrypt for OfflineHost {
     fn gpg(&self, _: &str) -> Result<Vec<u8>, String> {
         Ok("encrypted".into())
     }

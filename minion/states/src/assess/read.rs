@@ -1,16 +1,16 @@
 //! The assessment pass that reads every file as text. It finds custom Python modules, and problems
 //! in template branches that no rendering reached.
 
-use super::findings::{FILES, Findings, PILLAR};
-use super::scan::{self, Tag};
-use super::{Subject, template};
-use saltern_bridge::{OwnPython, needs_daemons};
-use saltern_sls::{BASE, Place, Renderer, pillar};
+use super::findings::{Findings, PILLAR_TREE, STATE_TREE};
+use super::scan::{self, JinjaTag};
+use super::{AssessmentInput, template};
+use saltern_bridge::{CustomModules, needs_daemons};
+use saltern_sls::{BASE, Renderer, SourceLocation, pillar};
 use saltern_wire::migration::FindingKind::{Bridge, Differs, Exposed, Refused, Unreached};
 use std::io;
 
 /// The directories of custom Python modules for Salt's daemons. Saltern does not load them.
-const UNLOADED: [&str; 10] = [
+const UNSUPPORTED_MODULE_DIRS: [&str; 10] = [
     "_auth",
     "_beacons",
     "_engines",
@@ -27,11 +27,11 @@ const UNLOADED: [&str; 10] = [
 /// `findings`. Also reports pillar that a minion could obtain by forging a grain.
 ///
 /// Fails if a tree cannot be read.
-pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<()> {
+pub(super) fn scan_trees(subject: &AssessmentInput<'_>, findings: &mut Findings) -> io::Result<()> {
     // Report targets in the pillar's top file that a minion can match by forging its grains.
     for minion in subject.minions {
         // Errors are ignored here, because the rendering pass has already reported them.
-        let exposed = pillar::exposed(&Renderer::new(
+        let exposed = pillar::find_exposures(&Renderer::new(
             subject.pillar.clone(),
             subject.pillar_host.clone(),
             minion,
@@ -40,36 +40,39 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
         for exposure in exposed.unwrap_or_default() {
             findings.add(
                 Exposed,
-                PILLAR,
-                &exposure.place,
+                PILLAR_TREE,
+                &exposure.location,
                 format!("'{}' decides who gets {}", exposure.target, exposure.sls),
             );
         }
     }
 
     // Scan every file, except documentation and hidden top-level entries.
-    for (name, tree) in [(FILES, &subject.files), (PILLAR, &subject.pillar)] {
+    for (name, tree) in [(STATE_TREE, &subject.files), (PILLAR_TREE, &subject.pillar)] {
         for file in tree
             .list(BASE)?
             .into_iter()
             .filter(|path| !path.ends_with('/') && !path.starts_with('.'))
         {
             if file.starts_with('_') && file.ends_with(".py") {
-                python(name, &Place { file, line: 1 }, findings);
+                report_python_file(name, &SourceLocation { file, line: 1 }, findings);
             } else if !file.ends_with(".md") && !file.ends_with(".rst") {
                 let source = template::read(&**tree, BASE, &file)?.unwrap_or_default();
-                text(subject, name, &file, &source, findings);
+                scan_file(subject, name, &file, &source, findings);
             }
         }
     }
 
     // Report custom functions that have the name of a built-in function.
-    for (function, place) in
-        subject.own.functions.iter().filter(|(function, _)| subject.host.has(function))
+    for (function, place) in subject
+        .custom_python
+        .functions
+        .iter()
+        .filter(|(function, _)| subject.host.has_function(function))
     {
         findings.add(
             Differs,
-            FILES,
+            STATE_TREE,
             place,
             format!("built-in states and functions go on using the built-in {function}"),
         );
@@ -80,7 +83,7 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
 
 /// Adds a finding for a custom Python file, according to its top-level directory such as `_grains`
 /// or `_modules`.
-fn python(tree: &str, place: &Place, findings: &mut Findings) {
+fn report_python_file(tree: &str, place: &SourceLocation, findings: &mut Findings) {
     match place.file.split('/').next().unwrap_or_default() {
         "_grains" => findings.add(Bridge, tree, place, "grains in Python"),
         "_pillar" | "_tops" => findings.add(
@@ -89,10 +92,10 @@ fn python(tree: &str, place: &Place, findings: &mut Findings) {
             place,
             "a module for masters: copy it into their extension_modules",
         ),
-        dir if OwnPython::DIRS.contains(&dir) => {
+        dir if CustomModules::DIRS.contains(&dir) => {
             findings.add(Bridge, tree, place, "a module in Python")
         }
-        dir if UNLOADED.contains(&dir) => {
+        dir if UNSUPPORTED_MODULE_DIRS.contains(&dir) => {
             findings.add(Refused, tree, place, format!("{dir} are not loaded"))
         }
         _ => {}
@@ -103,32 +106,46 @@ fn python(tree: &str, place: &Place, findings: &mut Findings) {
 /// and adds them to `findings`. In pillar files, also reports logic that depends on grains.
 ///
 /// `tree` is the path prefix that identifies the state tree or the pillar tree.
-fn text(subject: &Subject<'_>, tree: &str, file: &str, source: &str, findings: &mut Findings) {
-    let at = |line| Place { file: file.into(), line };
+fn scan_file(
+    subject: &AssessmentInput<'_>,
+    tree: &str,
+    file: &str,
+    source: &str,
+    findings: &mut Findings,
+) {
+    let at = |line| SourceLocation { file: file.into(), line };
     let mut not_built_in = Vec::new();
-    let host = if tree == PILLAR { &subject.pillar_host } else { &subject.host };
+    let host = if tree == PILLAR_TREE { &subject.pillar_host } else { &subject.host };
 
     // Check the functions and filters in every Jinja tag.
     for tag in scan::tags(source) {
-        for used in
-            tag.uses().filter(|used| tree == PILLAR && pillar::HOST_FUNCTIONS.contains(&used.name))
+        for used in tag
+            .uses()
+            .filter(|used| tree == PILLAR_TREE && pillar::HOST_FUNCTIONS.contains(&used.name))
         {
             let message = format!("masters run {} only with `pillar_host_access: true`", used.name);
             findings.add(Differs, tree, &at(used.line), message);
         }
 
-        for used in tag.uses().filter(|used| !host.has(used.name)) {
+        for used in tag.uses().filter(|used| !host.has_function(used.name)) {
             let place = at(used.line);
-            let what = used.what();
+            let what = used.description();
             // The bridge cannot help with a function that needs Salt's daemons.
             if needs_daemons(used.name) {
-                let kind = if findings.withdraw(tree, &place, &what) { Refused } else { Unreached };
+                let kind = if findings.remove_bridge_finding(tree, &place, &what) {
+                    Refused
+                } else {
+                    Unreached
+                };
                 findings.add(kind, tree, &place, format!("{what} needs Salt's own daemons"));
             }
             not_built_in.push((place, what));
         }
 
-        if tree == PILLAR && decides_by_grain(&tag) && !findings.has(Exposed, tree, &at(tag.line)) {
+        if tree == PILLAR_TREE
+            && decides_by_grain(&tag)
+            && !findings.has(Exposed, tree, &at(tag.line))
+        {
             findings.add(Exposed, tree, &at(tag.line), "a grain decides what is rendered here");
         }
     }
@@ -139,10 +156,10 @@ fn text(subject: &Subject<'_>, tree: &str, file: &str, source: &str, findings: &
             .lines()
             .next()
             .and_then(|line| line.strip_prefix("#!"))
-            .filter(|renderers| !is_built_in(renderers));
+            .filter(|renderers| !are_renderers_built_in(renderers));
         not_built_in
             .extend(renderers.map(|renderers| (at(1), format!("the renderer '{renderers}'"))));
-        let states = if tree == FILES && file != "top.sls" && renderers.is_none() {
+        let states = if tree == STATE_TREE && file != "top.sls" && renderers.is_none() {
             scan::state_functions(source)
         } else {
             Vec::new()
@@ -155,7 +172,7 @@ fn text(subject: &Subject<'_>, tree: &str, file: &str, source: &str, findings: &
 
     // Whatever the rendering pass has not reported is in a branch that no minion reached.
     for (place, what) in not_built_in {
-        if !findings.names(tree, &place, &what) {
+        if !findings.mentions(tree, &place, &what) {
             findings.add(Unreached, tree, &place, what);
         }
     }
@@ -163,7 +180,7 @@ fn text(subject: &Subject<'_>, tree: &str, file: &str, source: &str, findings: &
 
 /// Returns whether every renderer in an SLS shebang such as `jinja|yaml` is built in. A shebang
 /// that starts with `/` names an interpreter instead of renderers, and is accepted.
-fn is_built_in(shebang: &str) -> bool {
+fn are_renderers_built_in(shebang: &str) -> bool {
     shebang.starts_with('/')
         || shebang
             .split(['|', '_'])
@@ -172,7 +189,7 @@ fn is_built_in(shebang: &str) -> bool {
 
 /// Returns whether a Jinja tag uses a grain for more than printing it. The grains `id` and `labels`
 /// do not count, because the masters set them and a minion cannot forge them.
-fn decides_by_grain(tag: &Tag<'_>) -> bool {
+fn decides_by_grain(tag: &JinjaTag<'_>) -> bool {
     let words: Vec<&str> = tag
         .text
         .split(|c: char| !c.is_alphanumeric() && c != '_')
@@ -181,5 +198,5 @@ fn decides_by_grain(tag: &Tag<'_>) -> bool {
     let is_forgeable_grain = |index: usize| {
         words[index] == "grains" && !matches!(words.get(index + 1), Some(&("id" | "labels")))
     };
-    !tag.word().starts_with("grains") && (0..words.len()).any(is_forgeable_grain)
+    !tag.first_word().starts_with("grains") && (0..words.len()).any(is_forgeable_grain)
 }

@@ -1,25 +1,25 @@
 //! The assessment pass that renders and compiles the state tree as each minion would, and validates
 //! every state.
 
-use super::findings::{FILES, Findings, PILLAR};
-use super::{FileTemplate, Subject};
+use super::findings::{Findings, PILLAR_TREE, STATE_TREE};
+use super::{AssessmentInput, FileTemplate};
 use saltern_sls::compile::{High, State};
 use saltern_sls::data::{Value, map_of, pairs};
-use saltern_sls::top::{self, TOP, Wanted};
-use saltern_sls::{BASE, Document, Error, Minion, Place, Renderer, Tree, pillar};
+use saltern_sls::top::{self, SlsSelection, TOP_FILE};
+use saltern_sls::{BASE, Document, Error, Minion, Renderer, SourceLocation, Tree, pillar};
 use saltern_wire::migration::FindingKind::{self, Differs, Refused, Unknown};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
 /// The state arguments that behave differently than in Salt, each with the message of its finding.
-const DIFFERENT: [(&str, &str); 2] = [
+const DIFFERING_ARGUMENTS: [(&str, &str); 2] = [
     ("parallel", "parallel: states run one after the other"),
     ("aggregate", "aggregate: only neighbouring pkg.installed are joined"),
 ];
 
 /// A minion with its rendered pillar, and the names of the SLS that were rendered for it.
-pub(super) struct Rendered {
+pub(super) struct RenderedMinion {
     pub minion: Minion,
     pub sls: BTreeSet<String>,
 }
@@ -29,17 +29,25 @@ pub(super) struct Rendered {
 ///
 /// Returns each minion with its pillar and the SLS that were rendered for it. Fails if a tree
 /// cannot be read.
-pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<Vec<Rendered>> {
+pub(super) fn render_trees(
+    subject: &AssessmentInput<'_>,
+    findings: &mut Findings,
+) -> io::Result<Vec<RenderedMinion>> {
     let mut minions = Vec::new();
     for minion in subject.minions {
-        minions.push(highstate(subject, minion, findings)?);
+        minions.push(assess_highstate(subject, minion, findings)?);
     }
 
     if minions.iter().all(|rendered| rendered.sls.is_empty())
-        && subject.files.read(BASE, TOP)?.is_some()
+        && subject.files.read(BASE, TOP_FILE)?.is_some()
     {
         let message = "no highstate was compiled: name minions that get states with --grains";
-        findings.add(Unknown, FILES, &Place { file: TOP.into(), line: 1 }, message);
+        findings.add(
+            Unknown,
+            STATE_TREE,
+            &SourceLocation { file: TOP_FILE.into(), line: 1 },
+            message,
+        );
     }
 
     let mut remaining_sls = sls_names(&subject.files)?;
@@ -58,20 +66,24 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
         // are therefore only gathered, and not ordered.
         match High::gather(
             &renderer,
-            &[Wanted { environment: BASE.into(), sls: sls.clone(), ..Wanted::default() }],
+            &[SlsSelection {
+                environment: BASE.into(),
+                sls: sls.clone(),
+                ..SlsSelection::default()
+            }],
         ) {
             Ok(high) => {
                 let own_states =
                     high.states().filter(|state| state.sls == sls && !state.function.is_empty());
                 for state in own_states {
-                    judge(subject, &renderer, &state, findings)?;
+                    assess_state(subject, &renderer, &state, findings)?;
                 }
             }
             Err(errors) => {
                 for error in &errors {
-                    findings.error(Unknown, FILES, error);
+                    findings.add_error(Unknown, STATE_TREE, error);
                 }
-                alone(subject, &renderer, &sls, findings)?;
+                validate_single_sls(subject, &renderer, &sls, findings)?;
             }
         }
 
@@ -85,17 +97,17 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
 ///
 /// The caller has already reported this SLS's rendering errors. If only stock Salt can render it,
 /// it is recorded as not yet validated.
-fn alone(
-    subject: &Subject<'_>,
+fn validate_single_sls(
+    subject: &AssessmentInput<'_>,
     renderer: &Renderer,
     sls: &str,
     findings: &mut Findings,
 ) -> io::Result<()> {
-    match renderer.sls(BASE, sls, &Value::UNDEFINED) {
-        Ok(Some(document)) => without_includes(subject, renderer, document, None, findings)?,
-        Err(error) if error.needs_bridge() => {
-            findings.unseen.extend(subject.files.sls(BASE, sls)?.map(|(path, _)| path))
-        }
+    match renderer.render_sls(BASE, sls, &Value::UNDEFINED) {
+        Ok(Some(document)) => validate_document(subject, renderer, document, None, findings)?,
+        Err(error) if error.needs_bridge() => findings
+            .unvalidated_files
+            .extend(subject.files.read_sls(BASE, sls)?.map(|(path, _)| path)),
         Ok(None) | Err(_) => {}
     }
     Ok(())
@@ -105,30 +117,30 @@ fn alone(
 ///
 /// If `place` is given, all findings are reported there. This is for documents without line
 /// numbers, such as those that stock Salt rendered.
-pub(super) fn without_includes(
-    subject: &Subject<'_>,
+pub(super) fn validate_document(
+    subject: &AssessmentInput<'_>,
     renderer: &Renderer,
     mut document: Document,
-    place: Option<&Place>,
+    place: Option<&SourceLocation>,
     findings: &mut Findings,
 ) -> io::Result<()> {
-    let reported_place = |original: &Place| place.unwrap_or(original).clone();
+    let reported_place = |original: &SourceLocation| place.unwrap_or(original).clone();
     document.data =
         map_of(pairs(&document.data).into_iter().filter(|(id, _)| id.as_str() != Some("include")));
 
-    match High::of(renderer, BASE, &document) {
+    match High::from_document(renderer, BASE, &document) {
         Ok(high) => {
             for mut state in high.states().filter(|state| !state.function.is_empty()) {
-                state.place = reported_place(&state.place);
-                judge(subject, renderer, &state, findings)?;
+                state.location = reported_place(&state.location);
+                assess_state(subject, renderer, &state, findings)?;
             }
         }
         Err(errors) => {
             for error in errors {
-                findings.error(
+                findings.add_error(
                     Unknown,
-                    FILES,
-                    &Error { place: reported_place(&error.place), ..error },
+                    STATE_TREE,
+                    &Error { location: reported_place(&error.location), ..error },
                 );
             }
         }
@@ -154,48 +166,49 @@ pub(super) fn sls_names(tree: &Arc<dyn Tree>) -> io::Result<BTreeSet<String>> {
 /// added to `findings`.
 ///
 /// Returns the minion with its pillar and the SLS that its highstate reached.
-fn highstate(
-    subject: &Subject<'_>,
+fn assess_highstate(
+    subject: &AssessmentInput<'_>,
     minion: &Minion,
     findings: &mut Findings,
-) -> io::Result<Rendered> {
-    let mut rendered = Rendered { minion: minion.clone(), sls: BTreeSet::new() };
+) -> io::Result<RenderedMinion> {
+    let mut rendered = RenderedMinion { minion: minion.clone(), sls: BTreeSet::new() };
 
     // An error normally means that a real run would be refused. But if custom Python grains or the
     // pillar are missing here, a real run may work, so the error counts as unknown.
-    let mut severity: FindingKind = if subject.own.grains().is_some() { Unknown } else { Refused };
+    let mut severity: FindingKind =
+        if subject.custom_python.grains().is_some() { Unknown } else { Refused };
     match pillar::render(
         &Renderer::new(subject.pillar.clone(), subject.pillar_host.clone(), minion),
         None,
     ) {
         Ok(pillar) => rendered.minion.pillar = pillar,
         Err(error) => {
-            findings.error(severity, PILLAR, &error);
+            findings.add_error(severity, PILLAR_TREE, &error);
             severity = Unknown;
         }
     }
 
     let renderer = Renderer::new(subject.files.clone(), subject.host.clone(), &rendered.minion);
-    let wanted = wanted(subject, &renderer, findings).unwrap_or_else(|error| {
-        findings.error(severity, FILES, &error);
+    let wanted = select_from_top(subject, &renderer, findings).unwrap_or_else(|error| {
+        findings.add_error(severity, STATE_TREE, &error);
         Vec::new()
     });
 
     match High::gather(&renderer, &wanted).and_then(High::compile) {
         Ok(low) => {
             for state in low.states() {
-                judge(subject, &renderer, state, findings)?;
+                assess_state(subject, &renderer, state, findings)?;
             }
             rendered.sls.extend(low.states().map(|state| state.sls.clone()));
         }
         Err(errors) => {
             for error in &errors {
-                findings.error(severity, FILES, error);
+                findings.add_error(severity, STATE_TREE, error);
             }
 
             // The highstate does not compile, so validate each of its SLS separately.
-            for (_, sls) in High::reached(&renderer, &wanted).0 {
-                alone(subject, &renderer, &sls, findings)?;
+            for (_, sls) in High::reachable_sls(&renderer, &wanted).0 {
+                validate_single_sls(subject, &renderer, &sls, findings)?;
                 rendered.sls.insert(sls);
             }
         }
@@ -206,55 +219,56 @@ fn highstate(
 
 /// Returns the SLS that the top file assigns to the renderer's minion in the assessed environment.
 /// SLS in other environments are reported as unknown.
-fn wanted(
-    subject: &Subject<'_>,
+fn select_from_top(
+    subject: &AssessmentInput<'_>,
     renderer: &Renderer,
     findings: &mut Findings,
-) -> Result<Vec<Wanted>, Error> {
-    let all = top::select(renderer, TOP, subject.environment)?;
+) -> Result<Vec<SlsSelection>, Error> {
+    let all = top::select(renderer, TOP_FILE, subject.environment)?;
     let (here, elsewhere): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|entry| entry.environment == subject.environment.unwrap_or(BASE));
-    for Wanted { environment, place, .. } in elsewhere {
+    for SlsSelection { environment, location: place, .. } in elsewhere {
         let message = format!(
             "the environment '{environment}': assess the directories of each one with --saltenv"
         );
-        findings.add(Unknown, FILES, &place, message);
+        findings.add(Unknown, STATE_TREE, &place, message);
     }
     Ok(here)
 }
 
 /// Validates one state and records the results in `findings`. If the state is valid and built in,
 /// its file templates are rendered too.
-fn judge(
-    subject: &Subject<'_>,
+fn assess_state(
+    subject: &AssessmentInput<'_>,
     renderer: &Renderer,
     state: &State,
     findings: &mut Findings,
 ) -> io::Result<()> {
-    let errors = (subject.judge)(state);
+    let errors = (subject.validate_state)(state);
     let function = state.full_function();
     for error in &errors {
-        findings.error(Refused, FILES, error);
+        findings.add_error(Refused, STATE_TREE, error);
     }
-    for (_, message) in DIFFERENT.iter().filter(|(argument, _)| state.flag(argument) == Some(true))
+    for (_, message) in
+        DIFFERING_ARGUMENTS.iter().filter(|(argument, _)| state.flag(argument) == Some(true))
     {
-        findings.add(Differs, FILES, &state.place, *message);
+        findings.add(Differs, STATE_TREE, &state.location, *message);
     }
 
     if errors.is_empty() {
         findings
-            .native
+            .built_in_states
             .entry(function)
             .or_default()
-            .insert((state.place.file.clone(), state.place.line));
-        for template in FileTemplate::of(&*subject.files, state)? {
+            .insert((state.location.file.clone(), state.location.line));
+        for template in FileTemplate::for_state(&*subject.files, state)? {
             // An error counts as unknown, because the template may depend on earlier states.
             if let Err(error) = template.render(renderer) {
-                findings.error(Unknown, FILES, &error);
+                findings.add_error(Unknown, STATE_TREE, &error);
             }
         }
     } else if errors.iter().all(Error::needs_bridge) {
-        findings.foreign.entry(function).or_insert_with(|| state.place.clone());
+        findings.bridged_states.entry(function).or_insert_with(|| state.location.clone());
     }
 
     Ok(())

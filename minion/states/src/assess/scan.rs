@@ -4,7 +4,7 @@
 use saltern_sls::FOREIGN_FILTERS;
 
 /// A Jinja expression or statement tag that is outside comments and `raw` blocks.
-pub(super) struct Tag<'a> {
+pub(super) struct JinjaTag<'a> {
     /// The line on which the tag starts, counted from 1.
     pub line: usize,
     /// The text between the tag's delimiters.
@@ -12,14 +12,14 @@ pub(super) struct Tag<'a> {
 }
 
 /// A use of an execution function, state function or filter in a template's text.
-pub(super) struct Use<'a> {
+pub(super) struct NameUse<'a> {
     pub line: usize,
     pub name: &'a str,
 }
 
 /// Returns the Jinja tags in `source`, skipping comments and `raw` blocks. The scan stops at a tag
 /// that is not closed.
-pub(super) fn tags(source: &str) -> Vec<Tag<'_>> {
+pub(super) fn tags(source: &str) -> Vec<JinjaTag<'_>> {
     let mut tags = Vec::new();
     let mut position = 0;
     let mut lines_counted_to = 0;
@@ -38,8 +38,8 @@ pub(super) fn tags(source: &str) -> Vec<Tag<'_>> {
         lines_counted_to = start;
         position = source.len() - rest.len();
 
-        let tag = Tag { line, text };
-        if closing == "%}" && tag.word() == "raw" {
+        let tag = JinjaTag { line, text };
+        if closing == "%}" && tag.first_word() == "raw" {
             position += rest.find("endraw").unwrap_or(rest.len());
         } else if closing != "#}" {
             tags.push(tag);
@@ -49,27 +49,27 @@ pub(super) fn tags(source: &str) -> Vec<Tag<'_>> {
     tags
 }
 
-impl<'a> Tag<'a> {
+impl<'a> JinjaTag<'a> {
     /// Returns the first word of the tag, such as `if` or `import`.
-    pub(super) fn word(&self) -> &'a str {
-        name_at(self.text.trim_start_matches(['-', '+']).trim_start())
+    pub(super) fn first_word(&self) -> &'a str {
+        leading_name(self.text.trim_start_matches(['-', '+']).trim_start())
     }
 
     /// Returns the execution functions that the tag calls through `salt`, and the Salt filters that
     /// it uses and that are not built in.
-    pub(super) fn uses(&self) -> impl Iterator<Item = Use<'a>> + use<'a> {
+    pub(super) fn uses(&self) -> impl Iterator<Item = NameUse<'a>> + use<'a> {
         let Self { line, text } = *self;
         let salt_words = text
             .match_indices("salt")
-            .filter(move |(offset, _)| !text[..*offset].ends_with(is_of_name));
+            .filter(move |(offset, _)| !text[..*offset].ends_with(is_name_char));
         let functions = salt_words.filter_map(move |(offset, word)| {
             Some((offset, function_at(&text[offset + word.len()..])?))
         });
         let filters = text
             .match_indices('|')
-            .map(move |(offset, _)| (offset, name_at(text[offset + 1..].trim_start())));
+            .map(move |(offset, _)| (offset, leading_name(text[offset + 1..].trim_start())));
         let all = functions.chain(filters.filter(|(_, name)| FOREIGN_FILTERS.contains(name)));
-        all.map(move |(offset, name)| Use {
+        all.map(move |(offset, name)| NameUse {
             line: line + text[..offset].matches('\n').count(),
             name,
         })
@@ -77,17 +77,17 @@ impl<'a> Tag<'a> {
 
     /// Returns the path of the template that this tag imports, includes or extends, or `None` for
     /// any other tag. If the path is an expression, only its last string literal is returned.
-    pub(super) fn import(&self) -> Option<&'a str> {
-        let loads = matches!(self.word(), "from" | "include" | "extends")
-            || self.word().starts_with("import");
+    pub(super) fn imported_path(&self) -> Option<&'a str> {
+        let loads = matches!(self.first_word(), "from" | "include" | "extends")
+            || self.first_word().starts_with("import");
         if loads { self.text.rsplit(['"', '\'']).nth(1) } else { None }
     }
 }
 
-impl Use<'_> {
+impl NameUse<'_> {
     /// Describes this function or filter in the same words as the engine's error messages, such as
     /// "the filter 'x'".
-    pub(super) fn what(&self) -> String {
+    pub(super) fn description(&self) -> String {
         format!(
             "the {} '{}'",
             if self.name.contains('.') { "execution function" } else { "filter" },
@@ -98,7 +98,7 @@ impl Use<'_> {
 
 /// Returns the state functions that an SLS appears to use. They are recognised by lines of the form
 /// `module.function:` directly below a state ID.
-pub(super) fn state_functions(source: &str) -> Vec<Use<'_>> {
+pub(super) fn state_functions(source: &str) -> Vec<NameUse<'_>> {
     let is_ignorable = |text: &str| {
         text.is_empty() || ["#", "{%", "{#"].iter().any(|start| text.starts_with(start))
     };
@@ -117,7 +117,7 @@ pub(super) fn state_functions(source: &str) -> Vec<Use<'_>> {
             below_id = text.ends_with(':') && text != "extend:";
             function_indentation = None;
         } else if below_id && *function_indentation.get_or_insert(indentation) == indentation {
-            let name = name_at(text);
+            let name = leading_name(text);
             let has_arguments = lines
                 .peek()
                 .is_some_and(|(next, _)| next.trim().starts_with('-') && next.contains(':'));
@@ -125,7 +125,7 @@ pub(super) fn state_functions(source: &str) -> Vec<Use<'_>> {
             if is_function(name)
                 && (rest.is_empty() || rest == ": []" || (rest == ":" && has_arguments))
             {
-                found.push(Use { line, name });
+                found.push(NameUse { line, name });
             }
         }
     }
@@ -147,15 +147,15 @@ fn function_at(text: &str) -> Option<&str> {
 
 /// Returns whether `name` has the form `module.function`.
 fn is_function(name: &str) -> bool {
-    name.chars().all(is_of_name)
+    name.chars().all(is_name_char)
         && name.split('.').map(|part| part.starts_with(char::is_alphabetic)).eq([true, true])
 }
 
 /// Returns the possibly dotted name at the start of `text`, which may be empty.
-fn name_at(text: &str) -> &str {
-    text.split(|c| !is_of_name(c)).next().unwrap_or_default()
+fn leading_name(text: &str) -> &str {
+    text.split(|c| !is_name_char(c)).next().unwrap_or_default()
 }
 
-fn is_of_name(c: char) -> bool {
+fn is_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_' || c == '.'
 }

@@ -2,15 +2,15 @@
 
 use super::scan;
 use saltern_sls::compile::State;
-use saltern_sls::data::{Value, deep_copy, map_of, pairs, text};
-use saltern_sls::{BASE, Error, Place, Renderer, Tree};
+use saltern_sls::data::{Value, deep_copy, map_of, pairs, python_str};
+use saltern_sls::{BASE, Error, Renderer, SourceLocation, Tree};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
 /// The state functions that concatenate all their sources, and that render them with Jinja by
 /// default.
-const JOINING: [&str; 3] = ["file.append", "file.prepend", "file.blockreplace"];
+const CONCATENATING_FUNCTIONS: [&str; 3] = ["file.append", "file.prepend", "file.blockreplace"];
 
 /// A Jinja template in the state tree that a state names as its source.
 pub struct FileTemplate<'a> {
@@ -28,9 +28,9 @@ impl<'a> FileTemplate<'a> {
     /// `file.recurse`. States such as `file.append` use all their sources.
     ///
     /// Fails if the tree cannot be read.
-    pub fn of(tree: &dyn Tree, state: &'a State) -> io::Result<Vec<Self>> {
+    pub fn for_state(tree: &dyn Tree, state: &'a State) -> io::Result<Vec<Self>> {
         let argument = |name: &str| state.chunk.get(name).and_then(Value::as_str);
-        let uses_all_sources = JOINING.contains(&state.full_function().as_str());
+        let uses_all_sources = CONCATENATING_FUNCTIONS.contains(&state.full_function().as_str());
         if !state
             .chunk
             .get("template")
@@ -77,7 +77,7 @@ impl<'a> FileTemplate<'a> {
     /// once.
     ///
     /// Fails if the tree cannot be read.
-    pub fn suspects(
+    pub fn unsupported_uses(
         &self,
         tree: &dyn Tree,
         is_built_in: &dyn Fn(&str) -> bool,
@@ -89,11 +89,14 @@ impl<'a> FileTemplate<'a> {
             for tag in scan::tags(&source) {
                 let unsupported = tag.uses().filter(|used| !is_built_in(used.name));
                 errors.extend(unsupported.map(|used| {
-                    Place { file: file.clone(), line: used.line }.needs_bridge(used.what())
+                    SourceLocation { file: file.clone(), line: used.line }
+                        .needs_bridge(used.description())
                 }));
 
-                for path in
-                    tag.import().into_iter().flat_map(|import_path| meanings(&file, import_path))
+                for path in tag
+                    .imported_path()
+                    .into_iter()
+                    .flat_map(|import_path| import_candidates(&file, import_path))
                 {
                     if seen.insert(format!("{}:{path}", self.environment)) {
                         to_scan.extend(
@@ -121,8 +124,8 @@ impl<'a> FileTemplate<'a> {
             .into_iter()
             .chain(chunk.clone())
             .chain([("source".into(), format!("salt://{}", self.path).into())]);
-        let names = map_of(names.chain(given.map(|(name, value)| (text(&name), value))));
-        renderer.file(&self.environment, &self.path, &self.source, &deep_copy(&names))
+        let names = map_of(names.chain(given.map(|(name, value)| (python_str(&name), value))));
+        renderer.render_file(&self.environment, &self.path, &self.source, &deep_copy(&names))
     }
 }
 
@@ -130,7 +133,7 @@ impl<'a> FileTemplate<'a> {
 ///
 /// A path that starts with `.` or `/`, such as the literal in `tplroot ~ '/map.jinja'`, may be
 /// relative to any directory above `file`.
-fn meanings(file: &str, import_path: &str) -> Vec<String> {
+fn import_candidates(file: &str, import_path: &str) -> Vec<String> {
     let import_path = import_path.trim_start_matches("salt://");
     let rest = import_path.trim_start_matches(['.', '/']);
     if rest == import_path {

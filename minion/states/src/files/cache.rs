@@ -24,28 +24,28 @@ const BLOCK_BYTES: u64 = 4096;
 
 /// One call's handle to the on-disk cache of git objects. Dropping it trims the cache to
 /// `bytes_max` if no other call is using it.
-pub(super) struct Cache {
+pub(super) struct ObjectCache {
     dir: PathBuf,
     bytes_max: u64,
     /// The open cache directory, which holds the shared lock from the first use on.
-    in_use: OnceLock<File>,
+    locked_dir: OnceLock<File>,
     /// The objects whose hash this call has already verified.
-    checked: Mutex<BTreeSet<ObjectId>>,
+    verified: Mutex<BTreeSet<ObjectId>>,
 }
 
-impl Cache {
+impl ObjectCache {
     pub(super) fn new(dir: PathBuf, bytes_max: u64) -> Self {
-        Self { dir, bytes_max, in_use: OnceLock::new(), checked: Mutex::default() }
+        Self { dir, bytes_max, locked_dir: OnceLock::new(), verified: Mutex::default() }
     }
 
     /// Creates the cache directory if necessary and takes a shared lock on it, which prevents other
     /// calls from removing objects. Call this before using the cache.
     pub(super) fn open(&self) -> io::Result<()> {
-        if self.in_use.get().is_none() {
+        if self.locked_dir.get().is_none() {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
             let dir = File::open(&self.dir)?;
             dir.lock_shared()?;
-            self.in_use.get_or_init(|| dir);
+            self.locked_dir.get_or_init(|| dir);
         }
         Ok(())
     }
@@ -57,7 +57,7 @@ impl Cache {
     /// Returns whether the object is in the cache and its content matches `id`. The first
     /// successful check also marks the object as recently used.
     pub(super) fn has(&self, kind: ObjectKind, id: ObjectId) -> bool {
-        let mut verified = self.checked.lock();
+        let mut verified = self.verified.lock();
         if !verified.contains(&id) && has_id(&self.path(id), kind, id) {
             let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
             let used = Timestamps { last_access: now, last_modification: now };
@@ -91,7 +91,7 @@ impl Cache {
             download_rest(&file, resumed_bytes)?;
             if has_id(&partial, kind, id) {
                 fs::rename(&partial, self.path(id))?;
-                self.checked.lock().insert(id);
+                self.verified.lock().insert(id);
                 break;
             }
 
@@ -143,9 +143,9 @@ impl Cache {
     }
 }
 
-impl Drop for Cache {
+impl Drop for ObjectCache {
     fn drop(&mut self) {
-        if self.in_use.get().is_some_and(|dir| dir.try_lock().is_ok())
+        if self.locked_dir.get().is_some_and(|dir| dir.try_lock().is_ok())
             && self.grown_marker().exists()
             && let Err(error) = self.trim()
         {
@@ -156,11 +156,11 @@ impl Drop for Cache {
 
 /// Returns whether the file at `path` is readable and hashes to the object `id`.
 fn has_id(path: &Path, kind: ObjectKind, id: ObjectId) -> bool {
-    File::open(path).and_then(|file| id_of(&file, kind)).is_ok_and(|found| found == id)
+    File::open(path).and_then(|file| hash_object_file(&file, kind)).is_ok_and(|found| found == id)
 }
 
 /// Computes the git object id of the content of `file`, whose read position must be at the start.
-pub(super) fn id_of(file: &File, kind: ObjectKind) -> io::Result<ObjectId> {
+pub(super) fn hash_object_file(file: &File, kind: ObjectKind) -> io::Result<ObjectId> {
     let mut hasher = ObjectHasher::new(kind, file.metadata()?.len());
     let mut reader = BufReader::with_capacity(64 * 1024, file);
     while !reader.fill_buf()?.is_empty() {

@@ -17,33 +17,33 @@ mod revision;
 mod transfer;
 mod window;
 
-pub use revision::Revision;
+pub use revision::RemoteRevision;
 pub use transfer::push;
 
 use crate::masters::Masters;
-use cache::Cache;
+use cache::ObjectCache;
 use parking_lot::Mutex;
 use saltern_modules::TreeEntry;
 use saltern_sls::BASE;
-use saltern_wire::fetch::{FileAnswer, FileCall, Revisions};
+use saltern_wire::fetch::{FileRequest, FileResponse, Revisions};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 /// The masters' state tree as one call sees it. Files are fetched on demand and cached on disk.
-pub struct Remote {
+pub struct RemoteFiles {
     /// The connection through which files are requested from the masters.
     pub masters: Arc<dyn Masters>,
     /// The commit of each environment for this call, or the reason why the commits could not be
     /// fetched.
     revisions: OnceLock<Result<Revisions, String>>,
-    cache: Arc<Cache>,
+    cache: Arc<ObjectCache>,
     /// The revisions that this call has accessed, by environment.
-    opened: Mutex<BTreeMap<String, Arc<Revision>>>,
+    opened: Mutex<BTreeMap<String, Arc<RemoteRevision>>>,
 }
 
-impl Remote {
+impl RemoteFiles {
     /// Creates a view of the masters' files that is pinned to `revisions`. With `None`, it is
     /// pinned to the revisions that are current when the first file is needed.
     ///
@@ -57,7 +57,7 @@ impl Remote {
         Self {
             masters,
             revisions: revisions.map(Ok).map(OnceLock::from).unwrap_or_default(),
-            cache: Arc::new(Cache::new(data_dir.join("objects"), cache_bytes_max)),
+            cache: Arc::new(ObjectCache::new(data_dir.join("objects"), cache_bytes_max)),
             opened: Mutex::default(),
         }
     }
@@ -67,11 +67,15 @@ impl Remote {
     ///
     /// Fails if that request fails. Later calls then return the same error.
     pub fn revisions(&self) -> io::Result<&Revisions> {
-        let current =
-            || match transfer::file_answer(transfer::send(&*self.masters, FileCall::Revisions))? {
-                FileAnswer::Revisions(revisions) => Ok(revisions),
-                FileAnswer::Parts(_) | FileAnswer::Received { .. } => Err(transfer::unfitting()),
-            };
+        let current = || match transfer::wait_for_file_response(transfer::send(
+            &*self.masters,
+            FileRequest::Revisions,
+        ))? {
+            FileResponse::Revisions(revisions) => Ok(revisions),
+            FileResponse::Parts(_) | FileResponse::Received { .. } => {
+                Err(transfer::unexpected_response())
+            }
+        };
         let revisions =
             self.revisions.get_or_init(|| current().map_err(|error: io::Error| error.to_string()));
         revisions.as_ref().map_err(|cause| io::Error::other(cause.clone()))
@@ -80,11 +84,11 @@ impl Remote {
     /// Returns the revision of `environment`, or `None` if the masters have no such environment.
     ///
     /// Fails if the current revisions cannot be fetched from a master.
-    pub fn revision(&self, environment: &str) -> io::Result<Option<Arc<Revision>>> {
+    pub fn revision(&self, environment: &str) -> io::Result<Option<Arc<RemoteRevision>>> {
         let found = self.revisions()?.files.iter().find(|(name, _)| name.as_str() == environment);
         Ok(found.map(|(_, commit)| {
             let open =
-                || Arc::new(Revision::new(*commit, self.masters.clone(), self.cache.clone()));
+                || Arc::new(RemoteRevision::new(*commit, self.masters.clone(), self.cache.clone()));
             self.opened.lock().entry(environment.into()).or_insert_with(open).clone()
         }))
     }
@@ -112,7 +116,7 @@ impl Remote {
     }
 }
 
-impl saltern_sls::Tree for Remote {
+impl saltern_sls::Tree for RemoteFiles {
     /// Returns the environment names, with `base` first. If no master responds, returns only
     /// `base`, so that the first read from it reports the error.
     fn environments(&self) -> Vec<String> {

@@ -1,8 +1,8 @@
 //! Reads the files of one environment at one git commit. Paths are resolved one directory at a
 //! time, and each directory is parsed only once.
 
-use super::cache::Cache;
-use super::transfer::{Transfer, Wanted};
+use super::cache::ObjectCache;
+use super::transfer::{Transfer, WantedObject};
 use super::window::Window;
 use crate::masters::Masters;
 use parking_lot::Mutex;
@@ -18,11 +18,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 /// The files of one git commit of the masters' state tree, fetched on demand.
-pub struct Revision {
+pub struct RemoteRevision {
     /// The id of the commit.
     pub commit: ObjectId,
     masters: Arc<dyn Masters>,
-    cache: Arc<Cache>,
+    cache: Arc<ObjectCache>,
     window: Mutex<Window>,
     root: OnceLock<Root>,
     modes: OnceLock<Modes>,
@@ -33,8 +33,12 @@ pub struct Revision {
     pub(super) failure: OnceLock<String>,
 }
 
-impl Revision {
-    pub(super) fn new(commit: ObjectId, masters: Arc<dyn Masters>, cache: Arc<Cache>) -> Self {
+impl RemoteRevision {
+    pub(super) fn new(
+        commit: ObjectId,
+        masters: Arc<dyn Masters>,
+        cache: Arc<ObjectCache>,
+    ) -> Self {
         let (root, modes, dirs, failure) = Default::default();
         Self { commit, masters, cache, window: Mutex::default(), root, modes, dirs, failure }
     }
@@ -61,7 +65,7 @@ impl Revision {
         let Some(entry) = self.entry(path)?.filter(|entry| entry.kind.is_file()) else {
             return Ok(None);
         };
-        self.fetch(vec![wanted(path, entry)])?;
+        self.fetch(vec![object_at(path, entry)])?;
         Ok(Some(self.cache.path(entry.id)))
     }
 
@@ -82,18 +86,21 @@ impl Revision {
         paths: impl IntoIterator<Item = &'a String>,
         bytes_max: u64,
     ) -> io::Result<()> {
-        let small = self.transfer().at_most(self.files_at(paths)?, bytes_max);
+        let small = self.transfer().filter_by_size(self.files_at(paths)?, bytes_max);
         self.fetch(small.map_err(|error| io::Error::other(self.note_failure(&error).clone()))?)
     }
 
     /// Resolves `paths` to the objects to fetch, skipping paths that are not files.
-    fn files_at<'a>(&self, paths: impl IntoIterator<Item = &'a String>) -> io::Result<Vec<Wanted>> {
+    fn files_at<'a>(
+        &self,
+        paths: impl IntoIterator<Item = &'a String>,
+    ) -> io::Result<Vec<WantedObject>> {
         let mut files = Vec::new();
         for path in paths {
             files.extend(
                 self.entry(path)?
                     .filter(|entry| entry.kind.is_file())
-                    .map(|entry| wanted(path, entry)),
+                    .map(|entry| object_at(path, entry)),
             );
         }
         Ok(files)
@@ -115,7 +122,7 @@ impl Revision {
             self.fetch(
                 level
                     .iter()
-                    .map(|(prefix, entry)| wanted(&format!("{dir}/{prefix}"), *entry))
+                    .map(|(prefix, entry)| object_at(&format!("{dir}/{prefix}"), *entry))
                     .collect(),
             )?;
 
@@ -143,7 +150,7 @@ impl Revision {
         let (Some(entry), Ok(names)) = (self.entry(path)?, split_path(path)) else {
             return Ok(None);
         };
-        Ok(Some(self.modes()?.of(&names.join("/"), entry.kind)))
+        Ok(Some(self.modes()?.mode_of(&names.join("/"), entry.kind)))
     }
 
     /// Returns the revision's table of file modes that git itself cannot store.
@@ -153,7 +160,7 @@ impl Revision {
         if let Some(modes) = self.modes.get() {
             return Ok(modes);
         }
-        let read = |id| self.parse(ObjectName::Modes, ObjectKind::Blob, id, Modes::parse);
+        let read = |id| self.fetch_and_parse(ObjectName::Modes, ObjectKind::Blob, id, Modes::parse);
         let modes = self.root()?.modes.map(read).transpose()?.unwrap_or_default();
         Ok(self.modes.get_or_init(|| modes))
     }
@@ -164,9 +171,14 @@ impl Revision {
         if let Some(root) = self.root.get() {
             return Ok(*root);
         }
-        let commit =
-            self.parse(ObjectName::Commit, ObjectKind::Commit, self.commit, Commit::parse)?;
-        let root = self.parse(ObjectName::Root, ObjectKind::Tree, commit.tree, Root::parse)?;
+        let commit = self.fetch_and_parse(
+            ObjectName::Commit,
+            ObjectKind::Commit,
+            self.commit,
+            Commit::parse,
+        )?;
+        let root =
+            self.fetch_and_parse(ObjectName::Root, ObjectKind::Tree, commit.tree, Root::parse)?;
         Ok(*self.root.get_or_init(|| root))
     }
 
@@ -176,7 +188,7 @@ impl Revision {
             return Ok(dir.clone());
         }
 
-        let dir = Arc::new(self.parse(
+        let dir = Arc::new(self.fetch_and_parse(
             ObjectName::Path(path.into()),
             ObjectKind::Tree,
             id,
@@ -187,20 +199,20 @@ impl Revision {
     }
 
     /// Fetches one object if it is not cached, and decodes its content with `parse`.
-    fn parse<T>(
+    fn fetch_and_parse<T>(
         &self,
         name: ObjectName,
         kind: ObjectKind,
         id: ObjectId,
         parse: fn(&[u8]) -> Result<T, FormatError>,
     ) -> io::Result<T> {
-        self.fetch(vec![Wanted { name, kind, id }])?;
+        self.fetch(vec![WantedObject { name, kind, id }])?;
         parse(&std::fs::read(self.cache.path(id))?).map_err(io::Error::other)
     }
 
     /// Ensures that all `wanted` objects are in the cache. After a transfer has failed, this
     /// succeeds only if they are already cached, and does not contact the masters again.
-    fn fetch(&self, wanted: Vec<Wanted>) -> io::Result<()> {
+    fn fetch(&self, wanted: Vec<WantedObject>) -> io::Result<()> {
         let cause = match self.failure.get() {
             Some(_) if wanted.iter().all(|object| self.cache.has(object.kind, object.id)) => {
                 return Ok(());
@@ -234,7 +246,7 @@ impl Revision {
 }
 
 /// Describes the object of the directory entry at `path`, so that it can be fetched.
-fn wanted(path: &str, entry: Entry) -> Wanted {
+fn object_at(path: &str, entry: Entry) -> WantedObject {
     let kind = if entry.kind.is_file() { ObjectKind::Blob } else { ObjectKind::Tree };
-    Wanted { name: ObjectName::Path(path.into()), kind, id: entry.id }
+    WantedObject { name: ObjectName::Path(path.into()), kind, id: entry.id }
 }

@@ -4,17 +4,19 @@
 //! A master sends only the bytes that the minion requests. The minion never has more bytes
 //! outstanding than its [`Window`] allows.
 
-use super::cache::{Cache, id_of};
+use super::cache::{ObjectCache, hash_object_file};
 use super::window::Window;
 use crate::masters::{Masters, Pending, READS_MAX};
 use parking_lot::Mutex;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::cast;
-use saltern_wire::fetch::{FileAnswer, FileCall, ObjectName, Part, Push, Read};
+use saltern_wire::fetch::{
+    FileRequest, FileResponse, FileUploadPart, ObjectName, ObjectPart, ObjectReadRequest,
+};
 use saltern_wire::files::{ObjectId, ObjectKind};
 use saltern_wire::io::Clock;
 use saltern_wire::limits::{FETCH_PART_BYTES_MAX, FILE_BYTES_MAX, OBJECTS_PER_READ_MAX};
-use saltern_wire::session::{Answer, Call};
+use saltern_wire::session::{Call, CallResponse};
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::File;
 use std::io::{self, Write};
@@ -27,7 +29,7 @@ const SETBACKS_MAX: u32 = 8;
 
 /// A git object to fetch. The master looks it up by `name`, and the minion verifies its content
 /// against `kind` and `id`.
-pub(super) struct Wanted {
+pub(super) struct WantedObject {
     pub name: ObjectName,
     pub kind: ObjectKind,
     pub id: ObjectId,
@@ -36,7 +38,7 @@ pub(super) struct Wanted {
 /// A downloader that fetches objects of one revision from the masters into the cache.
 pub(super) struct Transfer<'a> {
     pub masters: &'a dyn Masters,
-    pub cache: &'a Cache,
+    pub cache: &'a ObjectCache,
     pub revision: ObjectId,
     /// The flow-control window. All transfers of one revision share it, so that each file starts
     /// with the size that earlier files found suitable for the link.
@@ -45,7 +47,7 @@ pub(super) struct Transfer<'a> {
 }
 
 /// A read request that was sent to a master, and whose response has not been collected yet.
-struct Request<'a> {
+struct PendingRead<'a> {
     pending: Pending<'a>,
     /// The number of bytes requested.
     length: usize,
@@ -57,7 +59,7 @@ impl Transfer<'_> {
     /// Downloads those `wanted` objects that are not in the cache yet.
     ///
     /// Fails if no master responds, a response is invalid, or the cache cannot be written.
-    pub(super) fn fetch(&self, mut wanted: Vec<Wanted>) -> io::Result<()> {
+    pub(super) fn fetch(&self, mut wanted: Vec<WantedObject>) -> io::Result<()> {
         self.cache.open()?;
         let mut seen = BTreeSet::new();
         wanted.retain(|object| seen.insert(object.id) && !self.cache.has(object.kind, object.id));
@@ -67,10 +69,10 @@ impl Transfer<'_> {
         let mut missing = wanted.as_slice();
         while !missing.is_empty() {
             let batch = &missing[..missing.len().min(OBJECTS_PER_READ_MAX)];
-            let request = self.read(batch, 0, self.window().single_request_bytes());
+            let request = self.send_read(batch, 0, self.window().single_request_bytes());
             for (object, first_part) in batch.iter().zip(self.receive(request)?) {
                 self.cache.add(object.kind, object.id, |file, downloaded| {
-                    self.complete(object, &first_part, file, downloaded)
+                    self.download_rest(object, &first_part, file, downloaded)
                 })?;
                 missing = &missing[1..];
             }
@@ -81,7 +83,11 @@ impl Transfer<'_> {
 
     /// Returns those `wanted` objects that have at most `bytes_max` bytes. The sizes of objects
     /// that are not cached are requested from a master.
-    pub(super) fn at_most(&self, wanted: Vec<Wanted>, bytes_max: u64) -> io::Result<Vec<Wanted>> {
+    pub(super) fn filter_by_size(
+        &self,
+        wanted: Vec<WantedObject>,
+        bytes_max: u64,
+    ) -> io::Result<Vec<WantedObject>> {
         let mut small = Vec::new();
         let mut unknown = Vec::new();
         for object in wanted {
@@ -93,8 +99,11 @@ impl Transfer<'_> {
 
         // A read of zero bytes returns only the sizes of the objects.
         while !unknown.is_empty() {
-            let sizes =
-                self.receive(self.read(&unknown[..unknown.len().min(OBJECTS_PER_READ_MAX)], 0, 0))?;
+            let sizes = self.receive(self.send_read(
+                &unknown[..unknown.len().min(OBJECTS_PER_READ_MAX)],
+                0,
+                0,
+            ))?;
             let answered = unknown.drain(..sizes.len().min(unknown.len())).zip(sizes);
             small.extend(
                 answered.filter(|(_, part)| part.size <= bytes_max).map(|(object, _)| object),
@@ -109,10 +118,10 @@ impl Transfer<'_> {
     ///
     /// `first_part` is the master's response for offset 0, which also gives the object's total
     /// size. Further parts are requested in a pipeline, as far as the flow-control window allows.
-    fn complete(
+    fn download_rest(
         &self,
-        object: &Wanted,
-        first_part: &Part,
+        object: &WantedObject,
+        first_part: &ObjectPart,
         mut file: &File,
         mut downloaded: u64,
     ) -> io::Result<()> {
@@ -121,12 +130,12 @@ impl Transfer<'_> {
             downloaded = first_part.body.len() as u64;
         }
 
-        let mut requests: VecDeque<Request<'_>> = VecDeque::new();
+        let mut requests: VecDeque<PendingRead<'_>> = VecDeque::new();
         let mut requested_bytes = 0;
         loop {
             // Fill the window.
             let window = self.window();
-            while requests.len() < READS_MAX && window.has_room(requested_bytes) {
+            while requests.len() < READS_MAX && window.can_request_more(requested_bytes) {
                 let offset = downloaded + requested_bytes as u64;
                 let remaining = cast::saturating::<usize>(first_part.size.saturating_sub(offset));
                 if remaining == 0 {
@@ -134,7 +143,7 @@ impl Transfer<'_> {
                 }
 
                 let length = window.part_bytes().min(remaining);
-                requests.push_back(self.read(std::slice::from_ref(object), offset, length));
+                requests.push_back(self.send_read(std::slice::from_ref(object), offset, length));
                 requested_bytes += length;
             }
 
@@ -145,7 +154,7 @@ impl Transfer<'_> {
                 .receive(request)?
                 .pop()
                 .filter(|part| !part.body.is_empty())
-                .ok_or_else(unfitting)?;
+                .ok_or_else(unexpected_response)?;
             file.write_all(&part.body)?;
             downloaded += part.body.len() as u64;
             requested_bytes -= length;
@@ -162,19 +171,19 @@ impl Transfer<'_> {
 
     /// Sends a request for up to `length` bytes of `objects`, starting at `offset`. Does not wait
     /// for the response.
-    fn read(&self, objects: &[Wanted], offset: u64, length: usize) -> Request<'_> {
+    fn send_read(&self, objects: &[WantedObject], offset: u64, length: usize) -> PendingRead<'_> {
         let objects = objects.iter().map(|object| object.name.clone()).collect();
-        let read = Read { revision: self.revision, objects, offset, length };
-        Request {
+        let read = ObjectReadRequest { revision: self.revision, objects, offset, length };
+        PendingRead {
             sent: self.clock.monotonic(),
-            pending: send(self.masters, FileCall::Read(read)),
+            pending: send(self.masters, FileRequest::Read(read)),
             length,
         }
     }
 
     /// Waits for the response to `request`, and adapts the window to its latency.
-    fn receive(&self, request: Request<'_>) -> io::Result<Vec<Part>> {
-        let parts = parts(request.pending)?;
+    fn receive(&self, request: PendingRead<'_>) -> io::Result<Vec<ObjectPart>> {
+        let parts = wait_for_parts(request.pending)?;
 
         let bytes = parts.iter().map(|part| part.body.len()).sum();
         let latency = self.clock.monotonic().saturating_sub(request.sent);
@@ -194,16 +203,21 @@ impl Transfer<'_> {
 /// changes masters too often during the upload.
 pub fn push(masters: &dyn Masters, file: &File, path: &str) -> io::Result<String> {
     let size = file.metadata()?.len();
-    let id = id_of(file, ObjectKind::Blob)?;
+    let id = hash_object_file(file, ObjectKind::Blob)?;
     let mut offset = 0;
     let mut setbacks = 0;
     while setbacks < SETBACKS_MAX {
         let mut body = vec![0; cast::saturating::<usize>(size - offset).min(FETCH_PART_BYTES_MAX)];
         file.read_exact_at(&mut body, offset)?;
-        let call =
-            FileCall::Push(Push { path: path.into(), id, offset, part: Part { size, body } });
-        let FileAnswer::Received { master, bytes } = file_answer(send(masters, call))? else {
-            return Err(unfitting());
+        let call = FileRequest::Push(FileUploadPart {
+            path: path.into(),
+            id,
+            offset,
+            part: ObjectPart { size, body },
+        });
+        let FileResponse::Received { master, bytes } = wait_for_file_response(send(masters, call))?
+        else {
+            return Err(unexpected_response());
         };
         if bytes >= size {
             return Ok(master);
@@ -218,32 +232,34 @@ pub fn push(masters: &dyn Masters, file: &File, path: &str) -> io::Result<String
 }
 
 /// Sends a file request to a master without waiting for the response.
-pub(super) fn send(masters: &dyn Masters, call: FileCall) -> Pending<'_> {
+pub(super) fn send(masters: &dyn Masters, call: FileRequest) -> Pending<'_> {
     masters.send(Call::Files(call))
 }
 
 /// Waits for the response to a file request. Fails if the request failed or the response is of
 /// another type.
-pub(super) fn file_answer(pending: Pending<'_>) -> io::Result<FileAnswer> {
-    if let Answer::Files(answer) = pending().map_err(io::Error::other)? {
+pub(super) fn wait_for_file_response(pending: Pending<'_>) -> io::Result<FileResponse> {
+    if let CallResponse::Files(answer) = pending().map_err(io::Error::other)? {
         Ok(answer)
     } else {
-        Err(unfitting())
+        Err(unexpected_response())
     }
 }
 
 /// Waits for the response to a read request and returns its parts. Fails if there are none, or if
 /// an object exceeds the maximum file size.
-fn parts(pending: Pending<'_>) -> io::Result<Vec<Part>> {
-    let FileAnswer::Parts(parts) = file_answer(pending)? else { return Err(unfitting()) };
+fn wait_for_parts(pending: Pending<'_>) -> io::Result<Vec<ObjectPart>> {
+    let FileResponse::Parts(parts) = wait_for_file_response(pending)? else {
+        return Err(unexpected_response());
+    };
     if parts.is_empty() || parts.iter().any(|part| part.size > FILE_BYTES_MAX) {
-        Err(unfitting())
+        Err(unexpected_response())
     } else {
         Ok(parts)
     }
 }
 
 /// Returns the error for a response that does not match its request.
-pub(super) fn unfitting() -> io::Error {
+pub(super) fn unexpected_response() -> io::Error {
     io::Error::other("the master's answer does not fit the question")
 }

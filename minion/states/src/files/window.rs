@@ -25,7 +25,7 @@ const PART_BYTES_MIN: usize = 16 * 1024;
 const PARTS_MIN: usize = 4;
 
 /// The initial size of the window, in bytes.
-const BYTES_FIRST: usize = PARTS_MIN * PART_BYTES_MIN;
+const BYTES_INITIAL: usize = PARTS_MIN * PART_BYTES_MIN;
 
 /// The maximum size of the window, in bytes. It covers almost three round trips of 600 ms at 20
 /// Mbit/s.
@@ -43,7 +43,7 @@ pub(super) struct Window {
 
 impl Default for Window {
     fn default() -> Self {
-        Self { bytes: BYTES_FIRST }
+        Self { bytes: BYTES_INITIAL }
     }
 }
 
@@ -59,7 +59,7 @@ impl Window {
     }
 
     /// Returns whether another part may be requested while `requested_bytes` are unanswered.
-    pub(super) fn has_room(self, requested_bytes: usize) -> bool {
+    pub(super) fn can_request_more(self, requested_bytes: usize) -> bool {
         requested_bytes + self.part_bytes() <= self.bytes
     }
 
@@ -99,7 +99,7 @@ mod tests {
         let mut received = 0;
 
         while now < Duration::from_secs(60) {
-            while window.has_room(in_flight.iter().map(|(bytes, _, _)| bytes).sum()) {
+            while window.can_request_more(in_flight.iter().map(|(bytes, _, _)| bytes).sum()) {
                 let bytes = window.part_bytes();
                 let transmission =
                     Duration::from_micros((bytes * 1_000_000 / bytes_per_second) as u64);
@@ -147,8 +147,8 @@ mod tests {
     #[test]
     fn an_immediate_answer_grows_the_window_by_a_bounded_factor() {
         let mut window = Window::default();
-        window.handle_answer(BYTES_FIRST, Duration::ZERO);
+        window.handle_answer(BYTES_INITIAL, Duration::ZERO);
 
-        assert_eq!(window.bytes, BYTES_FIRST * 8);
+        assert_eq!(window.bytes, BYTES_INITIAL * 8);
     }
 }

@@ -14,14 +14,14 @@
 
 mod socket;
 
-pub use socket::{Socket, serve};
+pub use socket::{SocketMasters, serve};
 
 use futures::future::BoxFuture;
 use saltern_wire::Value;
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::codec::Encoded;
 use saltern_wire::function::Invocation;
-use saltern_wire::session::{Answer, Call};
+use saltern_wire::session::{Call, CallResponse};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,20 +29,20 @@ use tokio::runtime::Handle;
 
 /// The maximum time that one request waits for a master or for the agent. It is long enough for
 /// several failovers.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const MASTER_CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The maximum number of file reads that an agent has in flight. The master holds only a few of the
 /// responses in memory at a time.
 pub const READS_MAX: usize = 16;
 
 /// The error message for a response that does not match its request.
-const UNFITTING: &str = "the agent's answer does not fit the request";
+const UNEXPECTED_RESPONSE: &str = "the agent's answer does not fit the request";
 
 /// A master's response to a request, or the message that explains why there is none.
-pub type Answered = Result<Answer, String>;
+pub type MasterResult = Result<CallResponse, String>;
 
 /// A request in flight. Calling the closure blocks until the response arrives.
-pub type Pending<'a, T = Answer> = Box<dyn FnOnce() -> Result<T, String> + 'a>;
+pub type Pending<'a, T = CallResponse> = Box<dyn FnOnce() -> Result<T, String> + 'a>;
 
 /// A function that passes a request to the event loop of the agent in this process. Its future
 /// yields the response, or `None` if the agent has stopped.
@@ -64,7 +64,7 @@ impl Request {
     fn is_repeatable(&self) -> bool {
         let Self::Agent(call) = self else { return true };
 
-        match call.sent_to_mine() {
+        match call.mine_send_inner_call() {
             // Storing a value twice is harmless, so the function that computes the value decides.
             Some(sent) => catalog::has(&sent.function, Flag::ReadOnly),
             None => catalog::has(&call.function, Flag::Idempotent),
@@ -81,7 +81,7 @@ impl Encoded for Request {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Response {
     /// The master's response, or the reason why there is none.
-    Master(Answered),
+    Master(MasterResult),
     /// The return value of the agent's function, or its error message.
     Agent(Result<Value, String>),
 }
@@ -104,7 +104,7 @@ pub trait Masters: Send + Sync {
     fn call_agent(&self, call: Invocation) -> Result<Value, String> {
         match self.request(Request::Agent(call))()? {
             Response::Agent(result) => result,
-            Response::Master(_) => Err(UNFITTING.into()),
+            Response::Master(_) => Err(UNEXPECTED_RESPONSE.into()),
         }
     }
 
@@ -114,27 +114,27 @@ pub trait Masters: Send + Sync {
         let pending = self.request(Request::Master(call));
         Box::new(|| match pending()? {
             Response::Master(answered) => answered,
-            Response::Agent(_) => Err(UNFITTING.into()),
+            Response::Agent(_) => Err(UNEXPECTED_RESPONSE.into()),
         })
     }
 
     /// Sends `call` to a master and waits for the response.
     ///
     /// Fails if the master rejects the call, or if no master responds in time.
-    fn ask(&self, call: Call) -> Answered {
+    fn send_and_wait(&self, call: Call) -> MasterResult {
         self.send(call)()
     }
 }
 
 /// An implementation of [`Masters`] for an agent that runs in the same process.
-pub struct Direct {
+pub struct InProcessMasters {
     /// The function that passes requests to the agent's event loop.
     pub relay: Relay,
     /// The Tokio runtime on which the agent runs.
     pub runtime: Handle,
 }
 
-impl Masters for Direct {
+impl Masters for InProcessMasters {
     fn request(&self, request: Request) -> Pending<'_, Response> {
         let task = self.runtime.spawn((self.relay)(request));
         Box::new(|| {

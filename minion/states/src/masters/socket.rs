@@ -6,7 +6,7 @@
 //!
 //! Only root and the agent's own user may use the socket, because the pillar passes through it.
 
-use super::{Masters, PATIENCE, Pending, Relay, Request, Response};
+use super::{MASTER_CALL_TIMEOUT, Masters, Pending, Relay, Request, Response};
 use futures::StreamExt;
 use saltern_wire::limits::SESSION_MESSAGE_BYTES_MAX;
 use saltern_wire::{decode, encode};
@@ -25,11 +25,11 @@ const FILE: &str = "agent.sock";
 
 /// The delay before a client retries the agent, and before the agent continues after a failed
 /// connection.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The delay before the agent tries again to create its socket, for example on a full or read-only
 /// disk.
-const LISTEN_AGAIN: Duration = Duration::from_secs(5);
+const BIND_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The maximum number of connections that are served concurrently. Further connections wait in the
 /// kernel's backlog.
@@ -41,26 +41,26 @@ const CALL_BYTES_MAX: u64 = SESSION_MESSAGE_BYTES_MAX as u64 / 2;
 
 /// An implementation of [`Masters`] that reaches the agent of a data directory through the agent's
 /// Unix socket.
-pub struct Socket {
+pub struct SocketMasters {
     data_dir: PathBuf,
     /// The maximum time for which a request is retried while the agent is unreachable.
-    patience: Duration,
+    retry_timeout: Duration,
 }
 
-impl Socket {
+impl SocketMasters {
     /// Creates a client for the agent of `data_dir`. The agent need not be running yet, because
     /// requests wait for it.
-    pub fn of(data_dir: &Path) -> Self {
-        Self { data_dir: data_dir.into(), patience: PATIENCE }
+    pub fn new(data_dir: &Path) -> Self {
+        Self { data_dir: data_dir.into(), retry_timeout: MASTER_CALL_TIMEOUT }
     }
 
     /// Creates a client for interactive use. If the agent of `data_dir` is not running now,
     /// requests fail immediately instead of waiting for it.
-    pub fn of_running(data_dir: &Path) -> Self {
+    pub fn interactive(data_dir: &Path) -> Self {
         let is_running = with_address(data_dir, UnixStream::connect).is_ok();
         Self {
             data_dir: data_dir.into(),
-            patience: if is_running { PATIENCE } else { Duration::ZERO },
+            retry_timeout: if is_running { MASTER_CALL_TIMEOUT } else { Duration::ZERO },
         }
     }
 
@@ -74,7 +74,7 @@ impl Socket {
     }
 }
 
-impl Masters for Socket {
+impl Masters for SocketMasters {
     #[expect(clippy::disallowed_methods, reason = "callers are threads that may block")]
     fn request(&self, request: Request) -> Pending<'_, Response> {
         let is_repeatable = request.is_repeatable();
@@ -86,7 +86,7 @@ impl Masters for Socket {
             let mut waited = Duration::ZERO;
             loop {
                 let may_have_run = sent.is_ok();
-                match sent.and_then(read) {
+                match sent.and_then(read_response) {
                     Ok(response) => return Ok(response),
                     Err(_) if may_have_run && !is_repeatable => {
                         return Err("the minion stopped before it answered, \
@@ -94,17 +94,17 @@ impl Masters for Socket {
                                     call it again if that is safe"
                             .into());
                     }
-                    Err(error) if waited >= self.patience || !self.data_dir.is_dir() => {
+                    Err(error) if waited >= self.retry_timeout || !self.data_dir.is_dir() => {
                         return Err(format!(
                             "the minion of {} does not answer ({error}): \
                              start saltern-minion and call as its user, or pass --local",
                             self.data_dir.display()
                         ));
                     }
-                    Err(_) => std::thread::sleep(PAUSE),
+                    Err(_) => std::thread::sleep(RETRY_DELAY),
                 }
 
-                waited += PAUSE;
+                waited += RETRY_DELAY;
                 sent = self.write(&request);
             }
         })
@@ -112,7 +112,7 @@ impl Masters for Socket {
 }
 
 /// Reads the agent's response to the end of the stream and decodes it.
-fn read(mut stream: UnixStream) -> io::Result<Response> {
+fn read_response(mut stream: UnixStream) -> io::Result<Response> {
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes)?;
     decode(&bytes).map_err(io::Error::other)
@@ -140,15 +140,15 @@ pub async fn serve(data_dir: &Path, relay: Relay) {
                 tracing::error!(%error, "jobs get no files and no pillar until {FILE} can be made")
             }
         }
-        tokio::time::sleep(LISTEN_AGAIN).await;
+        tokio::time::sleep(BIND_RETRY_DELAY).await;
     };
 
     let connections = futures::stream::poll_fn(|context| listener.poll_accept(context).map(Some));
     let relay = &relay;
     let serve_one = |accepted: io::Result<(tokio::net::UnixStream, _)>| async move {
-        if let Err(error) = async { answer(accepted?.0, relay).await }.await {
+        if let Err(error) = async { serve_connection(accepted?.0, relay).await }.await {
             tracing::debug!(%error, "a call of a function was not relayed");
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     };
 
@@ -157,7 +157,7 @@ pub async fn serve(data_dir: &Path, relay: Relay) {
 
 /// Serves one connection by reading its request, relaying it and writing the response. Fails if the
 /// peer is neither root nor the agent's own user.
-async fn answer(mut stream: tokio::net::UnixStream, relay: &Relay) -> io::Result<()> {
+async fn serve_connection(mut stream: tokio::net::UnixStream, relay: &Relay) -> io::Result<()> {
     if ![0, rustix::process::geteuid().as_raw()].contains(&stream.peer_cred()?.uid()) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }

@@ -7,7 +7,7 @@
 
 use saltern_modules::{HostMut, find_state};
 use saltern_sls::compile::{State, is_requisite};
-use saltern_sls::data::text;
+use saltern_sls::data::python_str;
 use saltern_sls::run::Run;
 use saltern_wire::{Map, StateResult, Value};
 use std::collections::BTreeMap;
@@ -35,8 +35,9 @@ impl Aggregate {
         // Collect the consecutive states that can be aggregated. A group needs at least two.
         let candidates =
             run.upcoming().take_while(|state| state.flag("aggregate").unwrap_or(by_default));
-        let group: Vec<(String, Vec<String>)> =
-            candidates.map_while(|state| Some((state.tag(), packages(state)?))).collect();
+        let group: Vec<(String, Vec<String>)> = candidates
+            .map_while(|state| Some((state.tag(), aggregatable_packages(state)?)))
+            .collect();
         let [(first_tag, _), _, ..] = &group[..] else { return };
 
         // Install all their packages at once, then assign each change to its state.
@@ -63,7 +64,7 @@ impl Aggregate {
 
     /// Adds the packages that were installed for `state` in an aggregated transaction to the
     /// state's `report`.
-    pub(super) fn credit(&mut self, state: &State, report: &mut StateResult) {
+    pub(super) fn add_changes_to_report(&mut self, state: &State, report: &mut StateResult) {
         let Some(mut changes) = self.0.remove(&state.tag()).filter(|changes| !changes.is_empty())
         else {
             return;
@@ -80,7 +81,7 @@ impl Aggregate {
 
 /// Returns the package names of `state` if it can be aggregated. Returns `None` if it is not
 /// `pkg.installed`, or has versions, options or conditions.
-fn packages(state: &State) -> Option<Vec<String>> {
+fn aggregatable_packages(state: &State) -> Option<Vec<String>> {
     let is_allowed_key = |key: &String| {
         key.starts_with("__")
             || is_requisite(key)
@@ -90,5 +91,5 @@ fn packages(state: &State) -> Option<Vec<String>> {
     let can_aggregate = state.full_function() == FUNCTION
         && state.chunk.keys().all(is_allowed_key)
         && names.iter().all(|name| name.as_str().is_some());
-    can_aggregate.then(|| names.iter().map(text).collect())
+    can_aggregate.then(|| names.iter().map(python_str).collect())
 }

@@ -9,11 +9,11 @@ use super::functions::{MASK, mask};
 use super::lock::RunLock;
 use super::plan::Observer;
 use jiff::Zoned;
-use saltern_modules::{self as modules, FunctionError, Returned, find_state};
+use saltern_modules::{self as modules, FunctionError, FunctionOutput, find_state};
 use saltern_sls::Host;
 use saltern_sls::compile::{Low, State};
-use saltern_sls::data::{pairs, text, to_json};
-use saltern_sls::run::{Call, Finished, Options, Outcome, Run, StateCall};
+use saltern_sls::data::{pairs, python_str, to_json};
+use saltern_sls::run::{Call, FinishedState, Outcome, Run, StateCall, StateRunOptions};
 use saltern_wire::{Map, StateResult, Value};
 use serde_json::json;
 use std::sync::Arc;
@@ -34,15 +34,15 @@ impl Engine {
         lock: Option<&RunLock>,
         test: bool,
         observer: &mut Observer<'_>,
-    ) -> (Returned, Run) {
+    ) -> (FunctionOutput, Run) {
         let [failhard, aggregate_by_default] =
-            ["failhard", "state_aggregate"].map(|name| self.sources.option(name) == true);
+            ["failhard", "state_aggregate"].map(|name| self.run_context.option(name) == true);
         let total = low.states().count();
         let clock = &self.host.context.clock;
         let started = clock.monotonic();
-        let started_at = self.sources.templates.now();
+        let started_at = self.run_context.templates.now();
 
-        let mut run = Run::new(low, Options { test, failhard });
+        let mut run = Run::new(low, StateRunOptions { test, failhard });
         let mut last_progress = String::new();
         let mut aggregate = Aggregate::default();
         while let Some(call) = run.next(clock.monotonic().saturating_sub(started)) {
@@ -50,7 +50,7 @@ impl Engine {
                 break;
             }
 
-            self.note_for_salt(run.finished());
+            self.record_results_for_salt(run.finished());
 
             // Report progress once per state, although a state may need several calls.
             let number = run.finished().len() + 1;
@@ -59,13 +59,13 @@ impl Engine {
                     "state {number} of {}: {} '{}'",
                     total.max(number),
                     state.full_function(),
-                    self.sources.secrets.mask(&state.id)
+                    self.run_context.secrets.mask(&state.id)
                 )
             });
 
             if let Some(progress) = progress.filter(|progress| *progress != last_progress) {
                 tracing::info!("Running {progress}");
-                lock.inspect(|lock| lock.tell(&progress));
+                lock.inspect(|lock| lock.set_progress(&progress));
                 last_progress = progress;
             }
 
@@ -79,7 +79,7 @@ impl Engine {
                 .perform(call, observer)
                 .unwrap_or_else(|failure| Outcome::Failed(failure.to_string()));
             if let (Outcome::State(report), Some(state)) = (&mut outcome, run.current()) {
-                aggregate.credit(state, report);
+                aggregate.add_changes_to_report(state, report);
             }
 
             run.handle(outcome);
@@ -89,12 +89,12 @@ impl Engine {
         let entries = run.finished().iter().enumerate();
         let mut results: Map = entries
             .map(|(number, finished)| {
-                (finished.state.tag(), entry(number, finished, &started_at, test))
+                (finished.state.tag(), return_entry(number, finished, &started_at, test))
             })
             .collect();
 
-        for Finished { state, .. } in run.finished() {
-            if self.sources.settings.salt.bridge {
+        for FinishedState { state, .. } in run.finished() {
+            if self.run_context.settings.salt.bridge {
                 results[&state.tag()]["__engine__"] =
                     if self.is_bridged(state) { "salt" } else { "saltern" }.into();
             }
@@ -104,7 +104,7 @@ impl Engine {
         }
 
         // A dry run lists the commands that templates ran, in the entry of the first state.
-        let commands = self.host.kept::<TemplateCommands>().0.take();
+        let commands = self.host.run_data::<TemplateCommands>().0.take();
         if test
             && !commands.is_empty()
             && let Some(first) = results.values_mut().next()
@@ -113,17 +113,23 @@ impl Engine {
         }
 
         let failed = run.finished().iter().any(|finished| finished.report.is_failure());
-        (Returned { value: results.into(), retcode: if failed { RETCODE_FAILED } else { 0 } }, run)
+        (
+            FunctionOutput {
+                value: results.into(),
+                retcode: if failed { RETCODE_FAILED } else { 0 },
+            },
+            run,
+        )
     }
 
     /// Performs one call that the state engine requests, such as a state function, a condition or a
     /// sleep before a retry. New secrets are saved first, because the call could reveal them.
     fn perform(&self, call: Call, observer: &mut Observer<'_>) -> Result<Outcome, FunctionError> {
-        self.sources.keep_secrets()?;
+        self.run_context.save_secrets()?;
         Ok(Outcome::Value(match call {
             Call::State(call) => return observer.call(call).map(Outcome::State),
             Call::Command { line, options } => {
-                condition::succeeds(&self.host, &self.sources.secrets, line, options)?.into()
+                condition::succeeds(&self.host, &self.run_context.secrets, line, options)?.into()
             }
             Call::Function(call) => modules::call(&self.host, &call)?.value,
             Call::Condition(call) => modules::call(&self.host, &call)
@@ -133,9 +139,9 @@ impl Engine {
             Call::Sleep { interval, splay } => {
                 // Clear the cached mine results, because a retried state may be waiting for a new
                 // value.
-                self.sources.mined.take();
+                self.run_context.mine_cache.take();
                 let extra = Duration::from_secs(
-                    self.sources.templates.random() % splay.as_secs().saturating_add(1),
+                    self.run_context.templates.random() % splay.as_secs().saturating_add(1),
                 );
                 self.host.sleep(interval.saturating_add(extra))?.into()
             }
@@ -152,7 +158,7 @@ impl Engine {
             self.call_built_in(call)
         }?;
         if reloads {
-            self.sources.forget_pillar();
+            self.run_context.forget_pillar();
         }
         Ok(report)
     }
@@ -167,7 +173,7 @@ impl Engine {
     ) -> Result<StateResult, FunctionError> {
         // For a listener, `state.function` is `mod_watch`. The chunk still has the function with
         // which the state was declared.
-        let name = format!("{}.{}", state.module, text(&state.chunk["fun"]));
+        let name = format!("{}.{}", state.module, python_str(&state.chunk["fun"]));
         let cannot_react = || {
             FunctionError::Failed(format!("{name} cannot react to watch or listen; use onchanges"))
         };
@@ -176,14 +182,19 @@ impl Engine {
         // `runas` and `umask` apply to the whole call, unless the function takes them as
         // parameters.
         let [runas, umask] = ["runas", "umask"].map(|key| {
-            let value =
-                arguments.get(key).filter(|value| !value.is_null() && !function.takes(key))?;
+            let value = arguments
+                .get(key)
+                .filter(|value| !value.is_null() && !function.has_parameter(key))?;
             Some(value.as_str().map_or_else(|| value.to_string(), str::to_owned))
         });
         let mut arguments = arguments_for(function, arguments);
-        arguments.extend(relations(&state, changed.as_deref().unwrap_or_default(), &required));
+        arguments.extend(related_state_arguments(
+            &state,
+            changed.as_deref().unwrap_or_default(),
+            &required,
+        ));
 
-        self.sources.begin(&state);
+        self.run_context.begin_state(&state);
         self.host.set_login(runas, umask);
         let report = match changed {
             Some(_) => function.run_watch(&self.host, &arguments, test),
@@ -199,7 +210,7 @@ impl Engine {
 /// - `__reqs__` names the watched states that changed.
 /// - `__dependents__` names the states into which `file.accumulated` feeds its text.
 /// - `__required__` holds the required file states, whose files `clean` must keep.
-fn relations(
+fn related_state_arguments(
     state: &State,
     changed: &[Arc<State>],
     required: &[Arc<State>],
@@ -207,7 +218,7 @@ fn relations(
     let dependents = [state.list("require_in"), state.list("watch_in")].concat();
     let dependents = dependents
         .into_iter()
-        .map(|item| text(&pairs(&item).pop().map_or(item, |(_, target)| target)));
+        .map(|item| python_str(&pairs(&item).pop().map_or(item, |(_, target)| target)));
     let required_files =
         required.iter().filter(|other| other.module == "file" && state.flag("clean") == Some(true));
     let chunk = |other: &Arc<State>| {
@@ -225,8 +236,13 @@ fn relations(
 
 /// Builds the entry for one finished state in Salt's return. `run_number` is the state's position
 /// in the run, and `started_at` is the time at which the run started.
-fn entry(run_number: usize, finished: &Finished, started_at: &Zoned, test: bool) -> Value {
-    let Finished { state, report, commands, .. } = finished;
+fn return_entry(
+    run_number: usize,
+    finished: &FinishedState,
+    started_at: &Zoned,
+    test: bool,
+) -> Value {
+    let FinishedState { state, report, commands, .. } = finished;
     let start_time = started_at.time().wrapping_add(finished.started);
     let mut entry = json!({
         "name": state.name,
@@ -243,7 +259,7 @@ fn entry(run_number: usize, finished: &Finished, started_at: &Zoned, test: bool)
     // Each optional field is set only if its condition holds. `no_log` masks all details.
     let no_log = state.flag("no_log") == Some(true);
     let optional = [
-        ("__source__", !state.place.file.is_empty(), json!(state.place.to_string())),
+        ("__source__", !state.location.file.is_empty(), json!(state.location.to_string())),
         ("__state_ran__", !finished.ran, json!(false)),
         ("__may_run__", report.may_run, json!(true)),
         ("__commands__", test && !no_log && !commands.is_empty(), json!(commands)),

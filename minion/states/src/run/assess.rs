@@ -1,9 +1,9 @@
 //! Connects [`crate::assess`](mod@crate::assess) to the minion's built-in functions, and to the
 //! validation with which a real run starts.
 
-use super::engine::{Engine, Site, failed};
-use super::roots::Roots;
-use crate::assess::{Offline, Subject};
+use super::engine::{Engine, RunLocation, failed};
+use super::roots::LocalRoots;
+use crate::assess::{AssessmentInput, OfflineHost};
 use crate::masters::{Masters, Pending, Request, Response};
 use crate::settings::StateSettings;
 use saltern_bridge::Bridge;
@@ -18,9 +18,9 @@ use std::sync::Arc;
 
 /// A stand-in for the minion's agent during an assessment, so that the agent's functions count as
 /// built in. `mine.get` returns an empty result, and all other requests fail.
-struct Unreachable;
+struct StubAgent;
 
-impl Masters for Unreachable {
+impl Masters for StubAgent {
     fn request(&self, request: Request) -> Pending<'_, Response> {
         Box::new(|| match request {
             Request::Agent(call) if call.function == "mine.get" => {
@@ -50,10 +50,10 @@ pub fn assess(
     let engine = Engine::at(
         context,
         settings,
-        Site { masters: Some(Arc::new(Unreachable)), ..Site::local(data_dir) },
+        RunLocation { masters: Some(Arc::new(StubAgent)), ..RunLocation::local(data_dir) },
     );
 
-    let run_context = &engine.sources;
+    let run_context = &engine.run_context;
     let minion = |(id, grains): (&String, &Value)| {
         let mut options = run_context.options.borrow().clone();
         options.insert("id".into(), id.as_str().into());
@@ -68,19 +68,20 @@ pub fn assess(
         |function| catalog::has(function, Flag::StrictlyReadOnly)
     };
 
-    let host =
-        |for_pillar| Arc::new(Offline { host: run_context.templates.clone(), may_run, for_pillar });
-    let custom_python = run_context.own_python()?;
-    let input = Subject {
+    let host = |for_pillar| {
+        Arc::new(OfflineHost { host: run_context.templates.clone(), may_run, for_pillar })
+    };
+    let custom_python = run_context.custom_python()?;
+    let input = AssessmentInput {
         files: run_context.files(),
-        pillar: Arc::new(Roots::of_pillar(&run_context.settings)),
+        pillar: Arc::new(LocalRoots::of_pillar(&run_context.settings)),
         environment: run_context.settings.options.get("saltenv").and_then(Value::as_str),
-        own: &custom_python,
+        custom_python: &custom_python,
         minions: &minions.iter().map(minion).collect::<Vec<_>>(),
         host: host(false),
         pillar_host: host(true),
         has_state: |name| find_state(name).is_some(),
-        judge: &|state| engine.objections(&custom_python, state).into_errors(),
+        validate_state: &|state| engine.find_problems(&custom_python, state).into_errors(),
     };
 
     let new_bridge = || {

@@ -4,13 +4,13 @@
 //! or cannot help, the run is rejected with an error that names each such feature and its location.
 
 use super::engine::Engine;
-use crate::assess::{FileTemplate, Offline};
-use saltern_bridge::{OwnPython, needs_daemons};
+use crate::assess::{FileTemplate, OfflineHost};
+use saltern_bridge::{CustomModules, needs_daemons};
 use saltern_modules::{self as modules, FunctionError, find_state};
 use saltern_sls::compile::{Low, State, is_requisite};
-use saltern_sls::data::{is_binary, pairs, text, to_json};
-use saltern_sls::run::functions_of;
-use saltern_sls::{Error, Place, Renderer};
+use saltern_sls::data::{is_binary, pairs, python_str, to_json};
+use saltern_sls::run::called_functions;
+use saltern_sls::{Error, Renderer, SourceLocation};
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::{Map, Value};
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 /// The global arguments that any state may have. A state function receives one only if its
 /// signature names it.
-const GLOBAL: [&str; 21] = [
+const GLOBAL_ARGUMENTS: [&str; 21] = [
     "state",
     "fun",
     "order",
@@ -43,26 +43,26 @@ const GLOBAL: [&str; 21] = [
 ];
 
 /// The global arguments that are supported neither by the built-in engine nor through the bridge.
-const UNSUPPORTED: [&str; 2] = ["fire_event", "reload_grains"];
+const UNSUPPORTED_ARGUMENTS: [&str; 2] = ["fire_event", "reload_grains"];
 
 /// The state modules that need Salt's own master or minion daemon.
-const OF_DAEMONS: [&str; 4] = ["salt", "event", "schedule", "beacon"];
+const DAEMON_STATE_MODULES: [&str; 4] = ["salt", "event", "schedule", "beacon"];
 
 /// The reasons why a state cannot run with built-in functions alone, grouped by what the bridge to
 /// stock Salt can do about them.
 #[derive(Default)]
-pub(super) struct Objections {
+pub(super) struct StateProblems {
     /// The problems that the bridge cannot solve.
-    refusals: Vec<Error>,
+    fatal: Vec<Error>,
     /// The reasons why stock Salt must run the state itself.
-    of_state: Vec<Error>,
+    state_needs_salt: Vec<Error>,
     /// The execution functions in the state's conditions or slots that stock Salt must run.
-    of_functions: Vec<Error>,
+    functions_need_salt: Vec<Error>,
 }
 
-impl Objections {
+impl StateProblems {
     pub(super) fn into_errors(self) -> Vec<Error> {
-        [self.refusals, self.of_state, self.of_functions].concat()
+        [self.fatal, self.state_needs_salt, self.functions_need_salt].concat()
     }
 }
 
@@ -72,18 +72,18 @@ impl Engine {
     ///
     /// Fails with all errors found if a state is invalid, or needs the bridge while the bridge is
     /// off.
-    pub(super) fn check(&self, low: &Low) -> Result<(), Vec<Error>> {
+    pub(super) fn validate(&self, low: &Low) -> Result<(), Vec<Error>> {
         let without_location =
-            |failure: FunctionError| vec![Place::default().refuse(failure.to_string())];
-        let custom_python = self.sources.own_python().map_err(without_location)?;
-        let has_bridge = self.sources.settings.salt.bridge;
+            |failure: FunctionError| vec![SourceLocation::default().error(failure.to_string())];
+        let custom_python = self.run_context.custom_python().map_err(without_location)?;
+        let has_bridge = self.run_context.settings.salt.bridge;
 
         let mut errors = Vec::new();
         let mut bridged = Vec::new();
         let mut clean_imports = BTreeSet::new();
         for state in low.states() {
-            let objections = self.objections(&custom_python, state);
-            if !objections.of_state.is_empty() {
+            let objections = self.find_problems(&custom_python, state);
+            if !objections.state_needs_salt.is_empty() {
                 bridged.push(state);
             }
             errors.extend(objections.into_errors());
@@ -106,48 +106,53 @@ impl Engine {
         });
         match (errors.is_empty(), needs_salt) {
             (false, _) => Err(errors),
-            (true, true) => self.hand_to_salt(low, &bridged).map_err(without_location),
+            (true, true) => self.delegate_to_salt(low, &bridged).map_err(without_location),
             (true, false) => Ok(()),
         }
     }
 
     /// Returns the reasons why `state` cannot run with built-in functions alone. `custom_python`
     /// lists the state tree's own modules, which override built-in functions.
-    pub(super) fn objections(&self, custom_python: &OwnPython, state: &State) -> Objections {
-        let refuse = |reason: String| state.place.refuse(format!("state '{}': {reason}", state.id));
-        let needs_bridge = |what: String| state.place.needs_bridge(what);
+    pub(super) fn find_problems(
+        &self,
+        custom_python: &CustomModules,
+        state: &State,
+    ) -> StateProblems {
+        let refuse =
+            |reason: String| state.location.error(format!("state '{}': {reason}", state.id));
+        let needs_bridge = |what: String| state.location.needs_bridge(what);
         let name = state.full_function();
 
-        let mut problems = Objections::default();
+        let mut problems = StateProblems::default();
         let mut module_run_functions = Vec::new();
 
         // Check the state function itself and, if it is built in, its arguments.
         let function = find_state(&name);
         match (function, custom_python.states.get(&name)) {
             (_, Some(place)) => problems
-                .of_state
+                .state_needs_salt
                 .push(needs_bridge(format!("the state function '{name}' of {place}"))),
-            (None, None) if OF_DAEMONS.contains(&state.module.as_str()) => {
+            (None, None) if DAEMON_STATE_MODULES.contains(&state.module.as_str()) => {
                 problems
-                    .refusals
+                    .fatal
                     .push(refuse(format!("the state function '{name}' needs Salt's own daemons")));
             }
             (None, None) => {
-                problems.of_state.push(needs_bridge(format!("the state function '{name}'")))
+                problems.state_needs_salt.push(needs_bridge(format!("the state function '{name}'")))
             }
             (Some(function), None) => {
                 let chunk =
                     state.chunk.iter().map(|(key, value)| (key.clone(), to_json(value))).collect();
                 let arguments = arguments_for(function, chunk);
                 problems
-                    .of_state
-                    .extend(foreign_arguments(function, state).into_iter().map(needs_bridge));
+                    .state_needs_salt
+                    .extend(salt_only_features(function, state).into_iter().map(needs_bridge));
 
-                if problems.of_state.is_empty()
+                if problems.state_needs_salt.is_empty()
                     && let Err(error) = function.bind(&arguments)
                 {
                     let summary = Some(refuse(error.problem.clone()).message);
-                    problems.refusals.push(Error { summary, ..refuse(error.to_string()) });
+                    problems.fatal.push(Error { summary, ..refuse(error.to_string()) });
                 }
 
                 if state.module == "module" {
@@ -160,21 +165,22 @@ impl Engine {
 
         // Reject unsupported global arguments, unless the function handles them itself.
         let is_set = |key: &&&str| {
-            state.flag(key) == Some(true) && !function.is_some_and(|function| function.takes(key))
+            state.flag(key) == Some(true)
+                && !function.is_some_and(|function| function.has_parameter(key))
         };
-        let unsupported = UNSUPPORTED.iter().filter(is_set);
-        problems.refusals.extend(
+        let unsupported = UNSUPPORTED_ARGUMENTS.iter().filter(is_set);
+        problems.fatal.extend(
             unsupported.map(|key| refuse(format!("the global argument '{key}' is not built in"))),
         );
 
         // Check the execution functions that `module.run`, conditions and slots call.
         for (names, errors) in [
-            (module_run_functions, &mut problems.of_state),
-            (functions_of(state), &mut problems.of_functions),
+            (module_run_functions, &mut problems.state_needs_salt),
+            (called_functions(state), &mut problems.functions_need_salt),
         ] {
             for name in names.iter().filter(|name| !self.runs_built_in(custom_python, name)) {
                 if needs_daemons(name) {
-                    problems.refusals.push(refuse(format!(
+                    problems.fatal.push(refuse(format!(
                         "the execution function '{name}' is not available to states"
                     )));
                 } else {
@@ -188,8 +194,8 @@ impl Engine {
 
     /// Returns whether an execution function is built in and is not overridden by a custom module
     /// in the state tree.
-    fn runs_built_in(&self, custom_python: &OwnPython, function: &str) -> bool {
-        self.sources.templates.is_built_in(function)
+    fn runs_built_in(&self, custom_python: &CustomModules, function: &str) -> bool {
+        self.run_context.templates.is_built_in(function)
             && !custom_python.functions.contains_key(function)
     }
 
@@ -202,16 +208,20 @@ impl Engine {
     /// `clean_imports` caches the imported files that are known to name no such function.
     fn check_templates(
         &self,
-        custom_python: &OwnPython,
+        custom_python: &CustomModules,
         state: &State,
         clean_imports: &mut BTreeSet<String>,
     ) -> Option<Vec<Error>> {
-        let files = self.sources.files();
-        let templates = &self.sources.templates;
+        let files = self.run_context.files();
+        let templates = &self.run_context.templates;
         let mut errors = Vec::new();
-        for template in FileTemplate::of(&*files, state).ok()? {
+        for template in FileTemplate::for_state(&*files, state).ok()? {
             let unsupported = template
-                .suspects(&*files, &|name| self.runs_built_in(custom_python, name), clean_imports)
+                .unsupported_uses(
+                    &*files,
+                    &|name| self.runs_built_in(custom_python, name),
+                    clean_imports,
+                )
                 .ok()?;
             if unsupported.is_empty() {
                 continue;
@@ -219,7 +229,7 @@ impl Engine {
 
             // One of the cached imports may be the source of these names, so forget them all.
             clean_imports.clear();
-            let host = Arc::new(Offline {
+            let host = Arc::new(OfflineHost {
                 host: templates.clone(),
                 may_run: is_read_only,
                 for_pillar: false,
@@ -231,7 +241,7 @@ impl Engine {
                 errors.extend(
                     unsupported
                         .into_iter()
-                        .map(|error| Error { via: vec![state.place.clone()], ..error }),
+                        .map(|error| Error { via: vec![state.location.clone()], ..error }),
                 );
             }
         }
@@ -248,21 +258,23 @@ fn is_read_only(function: &str) -> bool {
 /// Describes each feature that the state's arguments request and that only Salt's version of
 /// `function` supports. These are binary data, `provider`, other template engines and serializers,
 /// and S3 or Swift sources.
-fn foreign_arguments(function: &modules::State, state: &State) -> Vec<String> {
-    let given = |key: &str| state.chunk.get(key).filter(|value| value.is_true()).map(text);
+fn salt_only_features(function: &modules::StateFunction, state: &State) -> Vec<String> {
+    let given = |key: &str| state.chunk.get(key).filter(|value| value.is_true()).map(python_str);
     let binary = state.chunk.iter().filter(|(_, value)| is_binary(value));
     let mut features: Vec<String> =
         binary.map(|(key, _)| format!("binary data as '{key}'")).collect();
 
     features.extend(
         given("provider")
-            .filter(|_| !function.takes("provider"))
+            .filter(|_| !function.has_parameter("provider"))
             .map(|_| "the global argument 'provider'".into()),
     );
 
     // In the `postgres_*` states, `template` names a database and not a template engine.
     let engine = given("template").filter(|engine| {
-        engine != "jinja" && function.takes("template") && !state.module.starts_with("postgres")
+        engine != "jinja"
+            && function.has_parameter("template")
+            && !state.module.starts_with("postgres")
     });
     features.extend(engine.map(|engine| format!("the template engine '{engine}'")));
 
@@ -278,7 +290,7 @@ fn foreign_arguments(function: &modules::State, state: &State) -> Vec<String> {
         .into_iter()
         .flat_map(|key| state.list(key));
     let urls = sources.flat_map(|source| {
-        pairs(&source).into_iter().map(|(_, url)| text(&url)).chain([text(&source)])
+        pairs(&source).into_iter().map(|(_, url)| python_str(&url)).chain([python_str(&source)])
     });
     let urls: Vec<String> = urls.collect();
     let scheme = ["s3://", "swift://"]
@@ -290,12 +302,13 @@ fn foreign_arguments(function: &modules::State, state: &State) -> Vec<String> {
 
 /// Converts a state's low chunk into the arguments for its function. Removes requisites and global
 /// arguments that the function does not take, and lets `saltenv` override `__env__`.
-pub(super) fn arguments_for(function: &modules::State, mut chunk: Map) -> Map {
+pub(super) fn arguments_for(function: &modules::StateFunction, mut chunk: Map) -> Map {
     if let Some(environment @ Value::String(_)) = chunk.get("saltenv").cloned() {
         chunk.insert("__env__".into(), environment);
     }
     chunk.retain(|key, _| {
-        function.takes(key) || !(GLOBAL.contains(&key.as_str()) || is_requisite(key))
+        function.has_parameter(key)
+            || !(GLOBAL_ARGUMENTS.contains(&key.as_str()) || is_requisite(key))
     });
     chunk
 }

@@ -24,7 +24,7 @@ pub(super) fn succeeds(
 ) -> Result<Option<bool>, FunctionError> {
     options.retain(|_, value| !value.is_null());
     if options.is_empty()
-        && let Some(answer) = without_shell(host, &line)
+        && let Some(answer) = evaluate_without_shell(host, &line)
     {
         return Ok(Some(answer));
     }
@@ -53,7 +53,7 @@ pub(super) fn succeeds(
 
 /// Evaluates a simple `test`, `[`, `which`, `command -v` or `grep -q` command without starting a
 /// shell. Returns whether the command would succeed, or `None` if a shell must run it.
-fn without_shell(host: &Host, line: &str) -> Option<bool> {
+fn evaluate_without_shell(host: &Host, line: &str) -> Option<bool> {
     let is_plain = |text: &str, allowed: &str| {
         text.chars().all(|c| c.is_ascii_alphanumeric() || allowed.contains(c))
     };
@@ -71,8 +71,10 @@ fn without_shell(host: &Host, line: &str) -> Option<bool> {
     }
     let words = shlex::split(&line)?;
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["test", operator, path] => test(host, operator, path),
-        ["test", "!", operator, path] => test(host, operator, path).map(|holds| !holds),
+        ["test", operator, path] => evaluate_file_test(host, operator, path),
+        ["test", "!", operator, path] => {
+            evaluate_file_test(host, operator, path).map(|holds| !holds)
+        }
         // Only a found program is a certain result. Any other name may be a shell built-in.
         ["which", name] | ["command", "-v", name] if !name.contains('/') => {
             host.which(name).map(|_| true)
@@ -96,7 +98,7 @@ fn without_shell(host: &Host, line: &str) -> Option<bool> {
 
 /// Evaluates the shell command `test OPERATOR PATH` for common file operators such as `-f`. Returns
 /// `None` for other operators, or if `path` is not a plain absolute path.
-fn test(host: &Host, operator: &str, path: &str) -> Option<bool> {
+fn evaluate_file_test(host: &Host, operator: &str, path: &str) -> Option<bool> {
     if !path.starts_with('/') || path.ends_with(['/', '.']) || path.contains("..") {
         return None;
     }

@@ -1,19 +1,20 @@
 //! Connects the state engine and the Salt functions, which depend on each other. Templates call
 //! functions, and functions render templates and read the state tree.
 
-use super::bridge::Bridged;
+use super::bridge::BridgeState;
 use super::plan::RecordingTree;
-use super::prefetch::Trial;
+use super::prefetch::TrialRendering;
 use super::push;
-use super::roots::Roots;
-use crate::files::Remote;
+use super::roots::LocalRoots;
+use crate::files::RemoteFiles;
 use crate::masters::Masters;
 use crate::secrets::KnownSecrets;
 use crate::settings::StateSettings;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use saltern_modules::{
-    self as modules, Context, FunctionError, HostMut, Invocation, Outcomes, Template, TreeEntry,
+    self as modules, Context, FunctionError, FunctionResult, HostMut, Invocation, Template,
+    TreeEntry,
 };
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_sls::compile::State;
@@ -34,12 +35,12 @@ thread_local! {
     /// that templates hold to be `Send`, and a host is not.
     pub(super) static HOST: RefCell<Weak<HostMut>> = RefCell::default();
     /// The run context of this thread's engine, which is thread-local for the same reason.
-    pub(super) static SOURCES: RefCell<Weak<Sources>> = RefCell::default();
+    pub(super) static SOURCES: RefCell<Weak<RunContext>> = RefCell::default();
 }
 
 /// The directories in which a call runs, and its connection to the masters.
 #[derive(Clone)]
-pub struct Site {
+pub struct RunLocation {
     /// The minion's data directory.
     pub data_dir: PathBuf,
     /// The directory that states treat as `/`.
@@ -51,7 +52,7 @@ pub struct Site {
     pub revisions: Option<Revisions>,
 }
 
-impl Site {
+impl RunLocation {
     /// Returns a location for a masterless run on this machine.
     pub fn local(data_dir: PathBuf) -> Self {
         Self { data_dir, root: "/".into(), masters: None, revisions: None }
@@ -62,31 +63,31 @@ impl Site {
 /// thread that created it, and a thread can have only one engine at a time.
 pub struct Engine {
     pub(super) host: Rc<HostMut>,
-    pub(super) sources: Rc<Sources>,
+    pub(super) run_context: Rc<RunContext>,
     /// The run context as the state tree that functions see, wrapped to record what they read.
     pub(super) tree: Rc<RecordingTree>,
     pub(super) data_dir: PathBuf,
 }
 
 /// The state tree, pillar, options and template renderer of one call.
-pub(super) struct Sources {
+pub(super) struct RunContext {
     pub settings: StateSettings,
     /// The local state tree, which is used if there are no masters' files.
-    roots: Arc<Roots>,
+    roots: Arc<LocalRoots>,
     /// The state of the bridge to stock Salt.
-    pub bridged: Bridged,
+    pub bridged: BridgeState,
     /// The masters' files, or `None` if the call uses the local state tree.
-    pub remote: Option<Arc<Remote>>,
+    pub remote: Option<Arc<RemoteFiles>>,
     /// The results of this run's `mine.get` calls, cached so that repeating a call gives the same
     /// result.
-    pub mined: RefCell<Vec<(Invocation, Result<Value, String>)>>,
-    pub templates: Arc<Templates>,
+    pub mine_cache: RefCell<Vec<(Invocation, Result<Value, String>)>>,
+    pub templates: Arc<TemplateHost>,
     /// The minion's options, overridden by the options of the call.
     pub options: RefCell<Map>,
     /// The pillar data given in the call's `pillar` argument.
-    pub given_pillar: RefCell<Map>,
+    pub pillar_override: RefCell<Map>,
     /// The pillar that a master has rendered for this call, once it has been fetched.
-    pub received: RefCell<Option<Rc<saltern_wire::pillar::Pillar>>>,
+    pub master_pillar: RefCell<Option<Rc<saltern_wire::pillar::Pillar>>>,
     pub secrets: Arc<KnownSecrets>,
     /// The renderer of the state tree. It is created on first use, which loads the pillar.
     pub renderer: RefCell<Option<Renderer>>,
@@ -96,7 +97,7 @@ pub(super) struct Sources {
 }
 
 /// The interface through which templates call functions on this machine.
-pub(super) struct Templates {
+pub(super) struct TemplateHost {
     pub context: Context,
     secrets: Arc<KnownSecrets>,
     /// Whether the minion has no master at all, so that its mine is empty. This is false for
@@ -112,18 +113,18 @@ pub(super) struct TemplateCommands(pub RefCell<Vec<String>>);
 impl Engine {
     /// Creates a masterless engine for this machine. Its runs take their lock in `data_dir`.
     pub fn new(context: Context, settings: StateSettings, data_dir: PathBuf) -> Self {
-        Self::at(context, settings, Site::local(data_dir))
+        Self::at(context, settings, RunLocation::local(data_dir))
     }
 
     /// Creates an engine that runs at `location`, and makes it the current engine of this thread.
-    pub fn at(context: Context, settings: StateSettings, location: Site) -> Self {
-        let Site { data_dir, root, masters, revisions } = location;
+    pub fn at(context: Context, settings: StateSettings, location: RunLocation) -> Self {
+        let RunLocation { data_dir, root, masters, revisions } = location;
         let root =
             settings.options.get("state_root").and_then(Value::as_str).map_or(root, PathBuf::from);
 
         // Use the masters' files, unless there are no masters or the settings ask for local ones.
         let remote = match &masters {
-            Some(masters) if !settings.local => Some(Arc::new(Remote::new(
+            Some(masters) if !settings.local => Some(Arc::new(RemoteFiles::new(
                 masters.clone(),
                 revisions,
                 &data_dir,
@@ -154,12 +155,12 @@ impl Engine {
 
         let options = defaults.as_object().into_iter().flatten().chain(&settings.options);
         let secrets = Arc::new(KnownSecrets::load(&data_dir));
-        let run_context = Rc::new(Sources {
+        let run_context = Rc::new(RunContext {
             remote,
-            mined: RefCell::default(),
-            bridged: Bridged::new(data_dir.clone()),
-            roots: Arc::new(Roots::of_files(&settings)),
-            templates: Arc::new(Templates {
+            mine_cache: RefCell::default(),
+            bridged: BridgeState::new(data_dir.clone()),
+            roots: Arc::new(LocalRoots::of_files(&settings)),
+            templates: Arc::new(TemplateHost {
                 secrets: Arc::clone(&secrets),
                 context: context.clone(),
                 masterless: masters.is_none() && !settings.options.contains_key("master"),
@@ -168,8 +169,8 @@ impl Engine {
             options: RefCell::new(
                 options.map(|(key, value)| (key.clone(), value.clone())).collect(),
             ),
-            given_pillar: RefCell::default(),
-            received: RefCell::default(),
+            pillar_override: RefCell::default(),
+            master_pillar: RefCell::default(),
             secrets,
             renderer: RefCell::default(),
             originals: RefCell::default(),
@@ -185,18 +186,18 @@ impl Engine {
         let host = Rc::new(HostMut::new(context, root, tree.clone()));
         HOST.set(Rc::downgrade(&host));
         SOURCES.set(Rc::downgrade(&run_context));
-        Self { host, sources: run_context, tree, data_dir }
+        Self { host, run_context, tree, data_dir }
     }
 
     /// Returns the renderer of the state tree. The first call loads the pillar.
     ///
     /// Fails if the pillar cannot be rendered or fetched.
     pub fn renderer(&self) -> Result<Renderer, FunctionError> {
-        self.sources.renderer()
+        self.run_context.renderer()
     }
 }
 
-impl Sources {
+impl RunContext {
     /// Returns the option `name`, or JSON null if it is not set.
     pub(super) fn option(&self, name: &str) -> Value {
         self.options.borrow().get(name).cloned().unwrap_or_default()
@@ -209,7 +210,7 @@ impl Sources {
 
     /// Prepares for the function of `state` to run, by remembering the original values of its
     /// `context`, `defaults` and `dataset` arguments.
-    pub(super) fn begin(&self, state: &State) {
+    pub(super) fn begin_state(&self, state: &State) {
         let variables = ["context", "defaults"]
             .into_iter()
             .filter_map(|name| state.chunk.get(name))
@@ -221,7 +222,7 @@ impl Sources {
 
     /// Converts `json` back to template data. Uses the remembered original value if there is one,
     /// because JSON loses keys that are numbers.
-    fn original(&self, json: &Value) -> data::Value {
+    fn restore_from_json(&self, json: &Value) -> data::Value {
         let originals = self.originals.borrow();
         originals
             .iter()
@@ -240,7 +241,7 @@ impl Sources {
 
     /// Returns the error message of the first failed `mine.get` call in this run, if any.
     pub(super) fn mine_failure(&self) -> Option<String> {
-        self.mined
+        self.mine_cache
             .borrow()
             .iter()
             .find_map(|(_, answer)| Some(format!("mine.get: {}", answer.as_ref().err()?)))
@@ -256,7 +257,7 @@ impl Sources {
             return None;
         }
 
-        let mut cache = self.mined.borrow_mut();
+        let mut cache = self.mine_cache.borrow_mut();
         if let Some((_, result)) = cache.iter().find(|(cached_call, _)| cached_call == call) {
             return Some(result.clone());
         }
@@ -284,7 +285,7 @@ impl Sources {
         let files = self.files();
         let [grains, pillar, options] = [
             &*self.templates.context.grains,
-            &*self.given_pillar.borrow(),
+            &*self.pillar_override.borrow(),
             &*self.options.borrow(),
         ]
         .map(|map| from_json(&map.clone().into(), false));
@@ -293,13 +294,13 @@ impl Sources {
         // With masters, the pillar is rendered by a master.
         if self.remote.is_some() {
             let renderer =
-                Renderer::new(files, self.templates.clone(), &self.with_received(minion)?);
+                Renderer::new(files, self.templates.clone(), &self.with_master_pillar(minion)?);
             return Ok(self.renderer.borrow_mut().insert(renderer).clone());
         }
 
         // Without masters, render the pillar from the local pillar tree.
         let pillar_renderer = Renderer::new(
-            Arc::new(Roots::of_pillar(&self.settings)),
+            Arc::new(LocalRoots::of_pillar(&self.settings)),
             self.templates.clone(),
             &minion,
         );
@@ -317,7 +318,7 @@ impl Sources {
     /// Converts a pillar rendering error into the call's error. In a job, the details are withheld,
     /// because they may quote a pillar value and job returns are stored and shown to other users.
     fn pillar_failure(&self, mut error: saltern_sls::Error) -> FunctionError {
-        if self.templates.context.job.is_some() && !error.place.file.is_empty() {
+        if self.templates.context.job.is_some() && !error.location.file.is_empty() {
             error.message = "`salt-call pillar.ls` on the minion tells why".into();
         }
         FunctionError::Failed(format!("Pillar failed to render: {error}"))
@@ -327,15 +328,15 @@ impl Sources {
     /// and returns its result as JSON.
     ///
     /// Fails if the function fails or returns binary data.
-    fn built_in(&self, call: &Invocation) -> Outcomes {
+    fn call_renderer_function(&self, call: &Invocation) -> FunctionResult {
         // Serialize the original data, so that numeric keys survive.
         if let ("slsutil.serialize", [Value::String(serializer), json]) =
             (call.function.as_str(), &call.arguments[..])
         {
-            let text = data::serialize(serializer, &self.original(json), &call.keywords)
+            let text = data::serialize(serializer, &self.restore_from_json(json), &call.keywords)
                 .map_err(failed)?;
             self.secrets.hide_folded(&text);
-            self.keep_secrets()?;
+            self.save_secrets()?;
             return Ok(Value::from(text).into());
         }
 
@@ -345,7 +346,7 @@ impl Sources {
             .transpose()
             .map_err(failed)?
             .unwrap_or_default();
-        self.keep_secrets()?;
+        self.save_secrets()?;
 
         if is_binary(&value) {
             return Err(FunctionError::Failed(format!(
@@ -359,7 +360,7 @@ impl Sources {
     }
 }
 
-impl modules::Tree for Sources {
+impl modules::Tree for RunContext {
     fn file(&self, saltenv: &str, path: &str) -> Result<Option<PathBuf>, FunctionError> {
         match &self.remote {
             Some(remote) => remote.file(saltenv, path).map_err(failed),
@@ -383,22 +384,20 @@ impl modules::Tree for Sources {
     }
 
     fn render(&self, template: &Template<'_>) -> Result<String, FunctionError> {
-        let names = data::map_of(
-            template
-                .context
-                .iter()
-                .map(|(name, json)| (name.as_str(), data::deep_copy(&self.original(json)))),
-        );
+        let names =
+            data::map_of(template.context.iter().map(|(name, json)| {
+                (name.as_str(), data::deep_copy(&self.restore_from_json(json)))
+            }));
 
         self.renderer()?
-            .file(template.saltenv, template.path.unwrap_or_default(), template.text, &names)
+            .render_file(template.saltenv, template.path.unwrap_or_default(), template.text, &names)
             .map_err(failed)
-            .and_then(|text| self.keep_secrets().map(|()| text))
+            .and_then(|text| self.save_secrets().map(|()| text))
     }
 
     /// Runs the functions that need the run context, the agent or stock Salt. Returns `None` for
     /// any other function, which the caller then runs itself.
-    fn call(&self, call: &Invocation) -> Option<Outcomes> {
+    fn call(&self, call: &Invocation) -> Option<FunctionResult> {
         if call.function == "mine.get" && self.templates.masterless {
             return Some(Ok(json!({}).into()));
         }
@@ -417,8 +416,8 @@ impl modules::Tree for Sources {
         if let Some(result) = self.call_agent(call) {
             return Some(result.map(Into::into).map_err(failed));
         }
-        if Renderer::has(&call.function) {
-            return Some(self.built_in(call));
+        if Renderer::has_function(&call.function) {
+            return Some(self.call_renderer_function(call));
         }
 
         match catalog::find(&call.function) {
@@ -432,10 +431,10 @@ impl modules::Tree for Sources {
     }
 }
 
-impl Templates {
+impl TemplateHost {
     /// Returns whether templates and states can call `function` without the bridge.
     pub(super) fn is_built_in(&self, function: &str) -> bool {
-        if Renderer::has(function) {
+        if Renderer::has_function(function) {
             return true;
         }
 
@@ -449,33 +448,34 @@ impl Templates {
     }
 }
 
-impl saltern_sls::Host for Templates {
-    fn has(&self, function: &str) -> bool {
+impl saltern_sls::Host for TemplateHost {
+    fn has_function(&self, function: &str) -> bool {
         self.is_built_in(function)
-            || Sources::with_bridge().is_some_and(|sources| sources.salt_has(function))
+            || RunContext::current_if_bridged()
+                .is_some_and(|sources| sources.salt_has_function(function))
     }
 
     fn render(
         &self,
         minion: &Minion,
-        sls: &saltern_sls::Foreign<'_>,
+        sls: &saltern_sls::SlsSource<'_>,
     ) -> Option<Result<Value, String>> {
         Some(
-            Sources::with_bridge()?
-                .ask_salt_for(minion, &sls.into())
+            RunContext::current_if_bridged()?
+                .request_salt_as(minion, &sls.into())
                 .map_err(|failure| failure.to_string()),
         )
     }
 
-    fn reacts(&self, module: &str) -> bool {
-        Sources::with_bridge().is_some_and(|sources| sources.may_react(module))
+    fn reacts_to_watch(&self, module: &str) -> bool {
+        RunContext::current_if_bridged().is_some_and(|sources| sources.may_react(module))
     }
 
     fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
         let host = HOST
             .with_borrow(Weak::upgrade)
             .ok_or_else(|| saltern_sls::Error::other("the run is over"))?;
-        if !Trial::admits(&host.kept(), &call.function) {
+        if !TrialRendering::allows_call(&host.run_data(), &call.function) {
             return Err(saltern_sls::Error::other("it is not run on trial"));
         }
 
@@ -489,16 +489,16 @@ impl saltern_sls::Host for Templates {
                 .or(call.keywords.get("cmd"))
                 .and_then(Value::as_str)
                 .unwrap_or_default();
-            host.kept::<TemplateCommands>()
+            host.run_data::<TemplateCommands>()
                 .0
                 .borrow_mut()
                 .push(format!("{} {first}", call.function));
         }
 
         // Save new secrets before the function can write them anywhere.
-        self.secrets.keep_new().map_err(saltern_sls::Error::other)?;
+        self.secrets.save_if_new().map_err(saltern_sls::Error::other)?;
 
-        let returned = match Sources::call_own(&call) {
+        let returned = match RunContext::call_custom_function(&call) {
             Some(result) => result?,
             None => modules::call(&host, &call).map_err(saltern_sls::Error::other)?,
         };
@@ -547,7 +547,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_engine_implements_each_of_its_rows() {
+    fn the_engine_implements_every_function_that_the_catalog_assigns_to_it() {
         for entry in catalog::all().filter(|entry| entry.runner == Runner::Engine) {
             let name = entry.name;
 
@@ -556,7 +556,7 @@ mod tests {
             let is_handled = catalog::is_in_state_module(name)
                 || name.starts_with("saltutil.sync_")
                 || matches!(name, "cp.push" | "saltutil.refresh_pillar");
-            assert!(is_handled || Renderer::has(name), "{name} has no implementation");
+            assert!(is_handled || Renderer::has_function(name), "{name} has no implementation");
         }
     }
 }

@@ -4,11 +4,11 @@
 use super::engine::{Engine, failed};
 use super::lock::RunLock;
 use saltern_modules::{
-    self as modules, Args, ArgumentError, FunctionError, Invocation, Outcomes, Returned,
+    self as modules, Args, ArgumentError, FunctionError, FunctionOutput, FunctionResult, Invocation,
 };
 use saltern_sls::compile::High;
 use saltern_sls::data::{self, from_json, to_json};
-use saltern_sls::top::{self, TOP, Wanted};
+use saltern_sls::top::{self, SlsSelection, TOP_FILE};
 use saltern_sls::{Document, Error, Renderer};
 use saltern_wire::catalog::{self, Runner};
 use saltern_wire::{Map, Value};
@@ -62,20 +62,20 @@ impl Engine {
     ///
     /// Fails if the function is unknown, its arguments are invalid, or it fails. As in Salt, a
     /// state tree that does not compile is reported in an `Ok` value with a non-zero return code.
-    pub fn call(&self, call: &Invocation) -> Outcomes {
+    pub fn call(&self, call: &Invocation) -> FunctionResult {
         // Functions that the engine does not implement go to the modules.
         let entry = catalog::find(&call.function);
         let Some(entry) = entry.filter(|entry| entry.runner == Runner::Engine) else {
             // Pass the minion's own `saltenv` as the default for a call that names none.
             let mut call = call.clone();
             if entry.is_some_and(|entry| entry.has_parameter("saltenv")) {
-                call.keywords.insert("__env__".into(), self.sources.environment().into());
+                call.keywords.insert("__env__".into(), self.run_context.environment().into());
             }
             return modules::call(&self.host, &call);
         };
 
         let args = Args::bind(entry.parameters, &call.arguments, &call.keywords)?;
-        self.take_options(&args)?;
+        self.apply_call_options(&args)?;
 
         match call.function.strip_prefix("state.") {
             Some("running") => {
@@ -83,9 +83,9 @@ impl Engine {
             }
             Some("shadow") => self.shadow(&args),
             Some("check") => self.run_checks(&args),
-            Some(verb) => self.state(verb, &args).or_else(|refusal| match refusal {
+            Some(verb) => self.run_state_function(verb, &args).or_else(|refusal| match refusal {
                 StateRunError::Messages(messages, retcode) => {
-                    Ok(Returned { value: messages.into(), retcode })
+                    Ok(FunctionOutput { value: messages.into(), retcode })
                 }
                 StateRunError::Failure(failure) => Err(failure),
             }),
@@ -102,8 +102,8 @@ impl Engine {
 
     /// Copies the call's `saltenv`, `pillarenv`, `test`, `failhard` and `pillar` arguments into the
     /// options of the run.
-    fn take_options(&self, args: &Args) -> Result<(), ArgumentError> {
-        let mut options = self.sources.options.borrow_mut();
+    fn apply_call_options(&self, args: &Args) -> Result<(), ArgumentError> {
+        let mut options = self.run_context.options.borrow_mut();
         for name in ["saltenv", "pillarenv"] {
             options.extend(args.text(name)?.map(|text| (name.to_owned(), text.into())));
         }
@@ -116,7 +116,7 @@ impl Engine {
             let pillar = pillar.as_object().ok_or_else(|| {
                 ArgumentError("pillar has to be a mapping, like '{port: 80}'".into())
             })?;
-            self.sources.given_pillar.replace(pillar.clone());
+            self.run_context.pillar_override.replace(pillar.clone());
         }
 
         Ok(())
@@ -124,7 +124,7 @@ impl Engine {
 
     /// Runs the function `state.<verb>`. Takes the run lock, renders and compiles the states, and
     /// applies them. The `show_*` verbs return an intermediate result instead.
-    fn state(&self, verb: &str, args: &Args) -> Result<Returned, StateRunError> {
+    fn run_state_function(&self, verb: &str, args: &Args) -> Result<FunctionOutput, StateRunError> {
         // The `sls` verbs must not fall back on the top file as `apply` and `test` do. A permission
         // for `state.sls` does not allow a highstate.
         for (name, needed) in [("mods", verb.contains("sls")), ("id_", verb == "sls_id")] {
@@ -134,14 +134,14 @@ impl Engine {
         }
 
         if matches!(verb, "test" | "plan") {
-            self.sources.options.borrow_mut().insert("test".into(), true.into());
+            self.run_context.options.borrow_mut().insert("test".into(), true.into());
         }
 
         // Take the run lock, unless the function only shows data or is `concurrent`.
         let exclusive = !verb.starts_with("show_") && !args.flag("concurrent", false)?;
         let queue = args.flag("queue", matches!(verb, "plan" | "apply_plan" | "deploy"))?;
         let lock = if exclusive {
-            Some(RunLock::take(&self.data_dir, &self.host, verb, queue).map_err(refuse)?)
+            Some(RunLock::acquire(&self.data_dir, &self.host, verb, queue).map_err(refuse)?)
         } else {
             None
         };
@@ -151,11 +151,11 @@ impl Engine {
             StateRunError::Messages(vec![failure.to_string()], RETCODE_PILLAR)
         })?;
         if verb == "show_top" {
-            return Ok(by_environment(&self.wanted(&renderer, args)?).into());
+            return Ok(by_environment(&self.select_sls(&renderer, args)?).into());
         }
 
         // Render the SLS into high data.
-        let mut high = self.high(verb, &renderer, args)?;
+        let mut high = self.render_high_data(verb, &renderer, args)?;
         match args.get("exclude") {
             Some(Value::String(names)) => {
                 high.exclude(&from_json(&names.split(',').map(str::trim).collect(), false))
@@ -181,7 +181,7 @@ impl Engine {
             "show_low_sls" | "show_lowstate" => Ok(to_json(&low.show()).into()),
             "show_states" => Ok(distinct(low.states().map(|state| &state.sls)).into()),
             _ => {
-                self.check(&low)?;
+                self.validate(&low)?;
                 self.prefetch(&low, &renderer)?;
                 self.run_as(verb, args, low, lock.as_ref()).map_err(refuse)
             }
@@ -190,8 +190,13 @@ impl Engine {
 
     /// Builds the high data for `state.<verb>`. `single`, `high` and `template_str` take it from
     /// their arguments. All other verbs render the named SLS or those of the top file.
-    fn high(&self, verb: &str, renderer: &Renderer, args: &Args) -> Result<High, StateRunError> {
-        let environment = self.sources.environment();
+    fn render_high_data(
+        &self,
+        verb: &str,
+        renderer: &Renderer,
+        args: &Args,
+    ) -> Result<High, StateRunError> {
+        let environment = self.run_context.environment();
         let document = match verb {
             "single" => {
                 let arguments: Value =
@@ -199,10 +204,10 @@ impl Engine {
                 let declaration = json!({
                     args.required_text("name")?: { args.required_text("fun")?: arguments }
                 });
-                Document::of(from_json(&declaration, true))
+                Document::from_data(from_json(&declaration, true))
             }
-            "high" => Document::of(from_json(args.get("data").unwrap_or_default(), true)),
-            "template_str" => renderer.document(
+            "high" => Document::from_data(from_json(args.get("data").unwrap_or_default(), true)),
+            "template_str" => renderer.render_document(
                 &environment,
                 "",
                 "",
@@ -211,7 +216,7 @@ impl Engine {
             )?,
             _ => {
                 self.require_environment(args.get("mods").is_some()).map_err(refuse)?;
-                let wanted = self.wanted(renderer, args)?;
+                let wanted = self.select_sls(renderer, args)?;
                 if wanted.is_empty() && !verb.starts_with("show_") {
                     return Err(refuse(format!(
                         "No top file gives states to {}: add it to top.sls, or name an SLS",
@@ -220,68 +225,75 @@ impl Engine {
                 }
 
                 for sls in &wanted {
-                    self.sources.load_python(&sls.environment).map_err(refuse)?;
+                    self.run_context.load_python(&sls.environment).map_err(refuse)?;
                 }
                 return Ok(High::gather(renderer, &wanted)?);
             }
         };
 
-        Ok(High::of(renderer, &environment, &document)?)
+        Ok(High::from_document(renderer, &environment, &document)?)
     }
 
     /// Returns the environment and name of every SLS that the call renders, including those that
     /// only include others.
     ///
     /// Fails with the first rendering error.
-    pub(super) fn reached(&self, args: &Args) -> Result<BTreeSet<(String, String)>, FunctionError> {
+    pub(super) fn reachable_sls(
+        &self,
+        args: &Args,
+    ) -> Result<BTreeSet<(String, String)>, FunctionError> {
         let renderer = self.renderer()?;
-        let wanted = self.wanted(&renderer, args).map_err(|refusal| match refusal {
+        let wanted = self.select_sls(&renderer, args).map_err(|refusal| match refusal {
             StateRunError::Messages(messages, _) => failed(messages.join("\n")),
             StateRunError::Failure(failure) => failure,
         })?;
         for sls in &wanted {
-            self.sources.load_python(&sls.environment)?;
+            self.run_context.load_python(&sls.environment)?;
         }
 
-        let (reached, errors) = High::reached(&renderer, &wanted);
+        let (reached, errors) = High::reachable_sls(&renderer, &wanted);
         errors.first().map_or(Ok(reached), |error| Err(failed(error)))
     }
 
     /// Returns the SLS that the call names in `mods`. Without `mods`, returns those that the top
     /// file and `master_tops` assign to this minion.
-    fn wanted(&self, renderer: &Renderer, args: &Args) -> Result<Vec<Wanted>, StateRunError> {
+    fn select_sls(
+        &self,
+        renderer: &Renderer,
+        args: &Args,
+    ) -> Result<Vec<SlsSelection>, StateRunError> {
         if args.get("mods").is_none() {
-            let path = args.text("topfn")?.unwrap_or_else(|| TOP.into());
-            let saltenv = self.sources.option("saltenv");
+            let path = args.text("topfn")?.unwrap_or_else(|| TOP_FILE.into());
+            let saltenv = self.run_context.option("saltenv");
             let mut wanted =
                 top::select(renderer, path.trim_start_matches("salt://"), saltenv.as_str())?;
 
             // Add the SLS from `master_tops`, limited to `saltenv` if that is set.
-            for (environment, names) in &self.sources.received_pillar().map_err(refuse)?.tops {
+            for (environment, names) in &self.run_context.received_pillar().map_err(refuse)?.tops {
                 if !saltenv.is_null() && saltenv != *environment {
                     continue;
                 }
-                wanted.extend(names.iter().map(|sls| Wanted {
+                wanted.extend(names.iter().map(|sls| SlsSelection {
                     environment: environment.clone(),
                     sls: sls.clone(),
-                    ..Wanted::default()
+                    ..SlsSelection::default()
                 }));
             }
 
             return Ok(wanted);
         }
 
-        let wanted = |sls: &str| Wanted {
-            environment: self.sources.environment(),
+        let wanted = |sls: &str| SlsSelection {
+            environment: self.run_context.environment(),
             sls: sls.trim().into(),
-            ..Wanted::default()
+            ..SlsSelection::default()
         };
         Ok(args.texts("mods")?.join(",").split(',').map(wanted).collect())
     }
 }
 
 /// Groups SLS names by environment, in the format of `state.show_top`.
-fn by_environment(wanted: &[Wanted]) -> Value {
+fn by_environment(wanted: &[SlsSelection]) -> Value {
     let names = |environment: &str| {
         distinct(
             wanted.iter().filter(|entry| entry.environment == environment).map(|entry| &entry.sls),

@@ -16,13 +16,13 @@ use std::time::Duration;
 const FILE: &str = "states.lock";
 
 /// The delay between attempts to take the lock.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The exclusive lock that a state run holds on this minion. Dropping it releases the lock.
 pub(super) struct RunLock {
     file: File,
     /// The description of the run, with its function, process ID and jid.
-    who: String,
+    description: String,
 }
 
 impl RunLock {
@@ -31,7 +31,7 @@ impl RunLock {
     ///
     /// Fails if the lock is held and `queue` is false, if the lock file cannot be used, or if the
     /// run is stopped while it waits.
-    pub(super) fn take(
+    pub(super) fn acquire(
         data_dir: &Path,
         host: &Host,
         verb: &str,
@@ -57,7 +57,7 @@ impl RunLock {
         // A job that queues takes a ticket, and tries the lock only when its ticket is the first.
         // If the ticket cannot be written, the job continues without one.
         let ticket = match host.context.job {
-            Some(jid) if queue => Ticket::draw(data_dir, jid).ok(),
+            Some(jid) if queue => Ticket::create(data_dir, jid).ok(),
             Some(_) | None => None,
         };
         while !ticket.as_ref().is_none_or(Ticket::is_first)
@@ -69,20 +69,20 @@ impl RunLock {
                         "{holder}; pass queue=True to wait for it"
                     )));
                 }
-                Some(_) | None => host.sleep(PAUSE)?,
+                Some(_) | None => host.sleep(RETRY_DELAY)?,
             }
         }
 
         let job = host.context.job.map(|jid| format!(" with jid {jid}")).unwrap_or_default();
         let lock = Self {
             file,
-            who: format!(
+            description: format!(
                 "The function \"state.{verb}\" is running as PID {}{job}",
                 std::process::id()
             ),
         };
 
-        lock.tell("rendering");
+        lock.set_progress("rendering");
         Ok(lock)
     }
 
@@ -107,8 +107,9 @@ impl RunLock {
     }
 
     /// Writes the run's `progress` to the first line of the lock file. Write errors are ignored.
-    pub(super) fn tell(&self, progress: &str) {
-        let _ = self.file.write_all_at(format!("{}, at {progress}\n", self.who).as_bytes(), 0);
+    pub(super) fn set_progress(&self, progress: &str) {
+        let _ =
+            self.file.write_all_at(format!("{}, at {progress}\n", self.description).as_bytes(), 0);
     }
 }
 
@@ -123,7 +124,7 @@ struct Ticket {
 
 impl Ticket {
     /// Adds the job `jid` to the queue by creating and locking its ticket file.
-    fn draw(data_dir: &Path, jid: JobId) -> io::Result<Self> {
+    fn create(data_dir: &Path, jid: JobId) -> io::Result<Self> {
         let dir = data_dir.join("states.queue");
         std::fs::create_dir_all(&dir)?;
         let path = dir.join(jid.to_string());
@@ -175,10 +176,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jobs_wait_for_earlier_ones_that_live() {
+    fn jobs_wait_only_for_earlier_jobs_that_are_alive() {
         let dir = tempfile::tempdir().unwrap();
         let draw = |last: u8| {
-            Ticket::draw(dir.path(), format!("2026010100000000000{last}").parse().unwrap()).unwrap()
+            Ticket::create(dir.path(), format!("2026010100000000000{last}").parse().unwrap())
+                .unwrap()
         };
         let later = draw(3);
         let earlier = draw(2);

@@ -33,7 +33,7 @@ mod shadow;
 pub mod testing;
 
 pub use assess::assess;
-pub use engine::{Engine, Site};
+pub use engine::{Engine, RunLocation};
 pub use lock::progress;
 
 use crate::policy;
@@ -56,7 +56,7 @@ pub const STACK_BYTES: usize = 64 << 20;
 pub async fn run(
     context: Context,
     settings: StateSettings,
-    location: Site,
+    location: RunLocation,
     call: Invocation,
 ) -> Outcome {
     if let Some(reason) = policy::shadow_refusal(&settings.salt, &call) {
@@ -86,7 +86,7 @@ pub async fn run(
         let engine = Engine::with_tree_grains(context, settings, location, &call, |stopper| {
             drop(stopper_sender.send(stopper))
         })?;
-        engine.sources.without_secrets(engine.call(&call))
+        engine.run_context.mask_secrets(engine.call(&call))
     };
 
     // Join the thread in a blocking task. The runtime waits for such tasks at shutdown, so a

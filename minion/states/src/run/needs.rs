@@ -2,7 +2,7 @@
 //! listings are fetched for this.
 
 use super::check::arguments_for;
-use crate::files::Remote;
+use crate::files::RemoteFiles;
 use saltern_modules::host::Source;
 use saltern_modules::{self as modules, Args, Host, find_state, trial};
 use saltern_sls::compile::State;
@@ -39,7 +39,7 @@ pub(super) struct TreeFile {
 }
 
 /// The files that one state needs from the masters' state tree, as far as its arguments show.
-pub(super) struct Needs<'a> {
+pub(super) struct RequiredFiles<'a> {
     pub state: &'a State,
     /// The state's arguments, in which a list of alternative sources is replaced by the chosen one.
     pub args: Args,
@@ -52,16 +52,20 @@ pub(super) struct Needs<'a> {
     pub missing: Vec<String>,
     /// Whether an argument is a slot, which gets its value only when the state runs.
     pub has_slot: bool,
-    remote: &'a Remote,
+    remote: &'a RemoteFiles,
     /// The built-in state function, or `None` if the state is not built in.
-    function: Option<&'static modules::State>,
+    function: Option<&'static modules::StateFunction>,
 }
 
-impl<'a> Needs<'a> {
+impl<'a> RequiredFiles<'a> {
     /// Determines the files that `state` needs from the masters.
     ///
     /// Fails if a directory listing cannot be fetched.
-    pub(super) fn of(host: &Host, remote: &'a Remote, state: &'a State) -> io::Result<Self> {
+    pub(super) fn for_state(
+        host: &Host,
+        remote: &'a RemoteFiles,
+        state: &'a State,
+    ) -> io::Result<Self> {
         let function = find_state(&state.full_function());
 
         // Bind the arguments to the function's signature, or else accept them as they are.
@@ -73,19 +77,21 @@ impl<'a> Needs<'a> {
             None => Args::bind(ANYTHING, &[], &chunk).map_err(io::Error::other)?,
         };
 
-        let has_slot = texts_in(chunk.values()).iter().any(|text| text.starts_with("__slot__:"));
+        let has_slot = strings_in(chunk.values()).iter().any(|text| text.starts_with("__slot__:"));
         let (files, mentioned, missing) = Default::default();
         let mut needs = Self { state, args, files, mentioned, missing, has_slot, remote, function };
 
         // Find the required files. Alternative sources that were not chosen are not even mentioned.
         let is_source_in_tree = needs.choose_source(host)?;
-        needs.require_others(is_source_in_tree)?;
+        needs.add_other_files(is_source_in_tree)?;
         if is_source_in_tree {
             chunk.remove("source");
         }
 
-        needs.mentioned =
-            texts_in(chunk.values()).into_iter().filter_map(|text| needs.in_tree(text)).collect();
+        needs.mentioned = strings_in(chunk.values())
+            .into_iter()
+            .filter_map(|text| needs.parse_tree_url(text))
+            .collect();
         Ok(needs)
     }
 
@@ -97,7 +103,7 @@ impl<'a> Needs<'a> {
 
     /// Returns whether the state is certain to read its files, given the current contents of the
     /// host.
-    pub(super) fn is_due(&self, host: &Host) -> bool {
+    pub(super) fn will_read_files(&self, host: &Host) -> bool {
         let paths = self.guarding_paths();
         !self.has_condition()
             && (paths.is_empty()
@@ -106,7 +112,7 @@ impl<'a> Needs<'a> {
 
     /// Returns whether the state renders its source as a template.
     pub(super) fn has_template(&self) -> bool {
-        self.args.filled("template").is_some() || self.joins_sources()
+        self.args.non_empty("template").is_some() || self.reads_all_sources()
     }
 
     /// Returns whether a condition, a requisite, `create: False` or `cmd.wait_script` can prevent
@@ -144,7 +150,7 @@ impl<'a> Needs<'a> {
     fn choose_source(&mut self, host: &Host) -> io::Result<bool> {
         let urls = self.alternatives();
         for url in &urls {
-            let Some(file) = self.in_tree(url) else { return Ok(false) };
+            let Some(file) = self.parse_tree_url(url) else { return Ok(false) };
             if !self.exists(&file)? {
                 continue;
             }
@@ -153,7 +159,7 @@ impl<'a> Needs<'a> {
                 // Ignore invalid patterns here, because the state reports them when it runs.
                 let managed = trial::managed_files(host, &self.args).into_iter().flatten();
                 self.files = managed
-                    .filter_map(|args| self.in_tree(args.get("source")?.as_str()?))
+                    .filter_map(|args| self.parse_tree_url(args.get("source")?.as_str()?))
                     .collect();
             } else {
                 self.files.push(file);
@@ -163,7 +169,7 @@ impl<'a> Needs<'a> {
             return Ok(true);
         }
 
-        if let Some(first) = urls.first().and_then(|url| self.in_tree(url)) {
+        if let Some(first) = urls.first().and_then(|url| self.parse_tree_url(url)) {
             self.missing.push(not_found(&urls.join(", "), &first));
         }
 
@@ -173,7 +179,9 @@ impl<'a> Needs<'a> {
     /// Returns the URLs in `source` from which the state picks one. The list is empty if the state
     /// has no such parameter or reads all its sources.
     fn alternatives(&self) -> Vec<String> {
-        if self.joins_sources() || self.function.is_some_and(|function| !function.takes("source")) {
+        if self.reads_all_sources()
+            || self.function.is_some_and(|function| !function.has_parameter("source"))
+        {
             return Vec::new();
         }
         if self.state.module == "cmd" && self.args.get("source").is_none() {
@@ -189,30 +197,30 @@ impl<'a> Needs<'a> {
     }
 
     /// Returns whether the state reads every item of `source`, as `file.append` does.
-    fn joins_sources(&self) -> bool {
+    fn reads_all_sources(&self) -> bool {
         self.takes("source") && self.takes("sources")
     }
 
     /// Records the files named by parameters other than the chosen `source`, such as signatures and
     /// checksum files, as either required or missing.
-    fn require_others(&mut self, is_source_in_tree: bool) -> io::Result<()> {
+    fn add_other_files(&mut self, is_source_in_tree: bool) -> io::Result<()> {
         // Checksum files are read only for downloads and archives, and not with `skip_verify`.
         let sources =
-            texts_in(["source", "sources"].into_iter().filter_map(|name| self.args.get(name)));
+            strings_in(["source", "sources"].into_iter().filter_map(|name| self.args.get(name)));
         let downloads = !is_source_in_tree
             && sources.iter().any(|url| matches!(Source::parse(url, ""), Ok(Source::Remote)));
         let checks_hash = (downloads || self.state.module == "archive")
-            && self.args.filled("skip_verify").is_none();
+            && self.args.non_empty("skip_verify").is_none();
         let parameters = FILE_PARAMETERS
             .into_iter()
             .chain(HASH_PARAMETERS.into_iter().filter(|_| checks_hash))
-            .chain(self.joins_sources().then_some("source"));
+            .chain(self.reads_all_sources().then_some("source"));
 
-        let urls = texts_in(
+        let urls = strings_in(
             parameters.filter(|name| self.takes(name)).filter_map(|name| self.args.get(name)),
         );
         for url in urls {
-            match self.in_tree(url) {
+            match self.parse_tree_url(url) {
                 Some(file) if self.exists(&file)? => self.files.push(file),
                 Some(file) => self.missing.push(not_found(url, &file)),
                 None => {}
@@ -224,7 +232,7 @@ impl<'a> Needs<'a> {
 
     /// Returns whether the state's function is built in and has a parameter named `parameter`.
     fn takes(&self, parameter: &str) -> bool {
-        self.function.is_some_and(|function| function.takes(parameter))
+        self.function.is_some_and(|function| function.has_parameter(parameter))
     }
 
     /// Returns whether the state tree has `file` with the type that the state needs. `file.recurse`
@@ -239,7 +247,7 @@ impl<'a> Needs<'a> {
     }
 
     /// Parses a `salt://` URL into its environment and path. Returns `None` for any other text.
-    fn in_tree(&self, url: &str) -> Option<TreeFile> {
+    fn parse_tree_url(&self, url: &str) -> Option<TreeFile> {
         let source = url.starts_with("salt://").then(|| Source::parse(url, self.args.saltenv()))?;
         let Ok(Source::Tree { saltenv, path }) = source else { return None };
         Some(TreeFile { environment: saltenv.into(), path: path.into() })
@@ -256,7 +264,7 @@ fn not_found(url: &str, file: &TreeFile) -> String {
 }
 
 /// Returns all strings and object keys in `values`, at any depth.
-fn texts_in<'v>(values: impl Iterator<Item = &'v Value>) -> Vec<&'v str> {
+fn strings_in<'v>(values: impl Iterator<Item = &'v Value>) -> Vec<&'v str> {
     let mut strings = Vec::new();
     let mut stack = Vec::from_iter(values);
     while let Some(value) = stack.pop() {

@@ -4,34 +4,34 @@
 //! memory. Neither a failover nor a restart of the agent can therefore change it. It is fetched
 //! again only after a state with `reload_pillar`.
 
-use super::engine::{Sources, failed};
+use super::engine::{RunContext, failed};
 use crate::masters::Masters;
-use saltern_modules::{ArgumentError, FunctionError, Outcomes};
+use saltern_modules::{ArgumentError, FunctionError, FunctionResult};
 use saltern_sls::data::{from_json, unpack};
 use saltern_sls::{Minion, pillar};
 use saltern_wire::files::Environment;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use saltern_wire::pillar::{Pillar, PillarPart, PillarRequest, set_labels};
-use saltern_wire::session::{Answer, Call};
+use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{Map, decode};
 use std::rc::Rc;
 
 /// The maximum number of attempts to transfer the pillar. After a failover during a transfer, the
 /// new master may have rendered a different pillar.
-const ATTEMPTS: usize = 8;
+const TRANSFER_ATTEMPTS_MAX: usize = 8;
 
 /// The maximum number of "still rendering" responses to accept from a master. A master sends one
 /// every 3 s, so this is ten minutes.
 const PENDING_MAX: usize = 200;
 
-impl Sources {
+impl RunContext {
     /// Returns the pillar that a master has rendered for this minion, fetching it on first use and
     /// recording its secrets. Returns an empty pillar if the run uses local roots.
     ///
     /// Fails if the pillar cannot be rendered or fetched, or its secrets cannot be saved.
     pub(super) fn received_pillar(&self) -> Result<Rc<Pillar>, FunctionError> {
         let Some(remote) = &self.remote else { return Ok(Rc::default()) };
-        if let Some(received) = &*self.received.borrow() {
+        if let Some(received) = &*self.master_pillar.borrow() {
             return Ok(Rc::clone(received));
         }
 
@@ -48,27 +48,27 @@ impl Sources {
         let pillar = fetch(&*remote.masters, &request)
             .map_err(|cause| failed(format!("Pillar failed to render: {cause}")))?;
         self.secrets.hide(pillar.derived.iter().cloned());
-        self.secrets.give(pillar.secrets.clone());
-        self.keep_secrets()?;
-        Ok(Rc::clone(self.received.borrow_mut().insert(Rc::new(pillar))))
+        self.secrets.set_named(pillar.secrets.clone());
+        self.save_secrets()?;
+        Ok(Rc::clone(self.master_pillar.borrow_mut().insert(Rc::new(pillar))))
     }
 
     /// Saves any new secrets to the data directory.
     ///
     /// Call this after rendering a template and before using its result. Other jobs and the mine
     /// mask only the secrets that are saved there.
-    pub(super) fn keep_secrets(&self) -> Result<(), FunctionError> {
-        self.secrets.keep_new().map_err(failed)
+    pub(super) fn save_secrets(&self) -> Result<(), FunctionError> {
+        self.secrets.save_if_new().map_err(failed)
     }
 
     /// Completes the template data in `minion` with the pillar and labels from a master. The pillar
     /// already in `minion` comes from the call's arguments, and is merged on top.
-    pub(super) fn with_received(&self, minion: Minion) -> Result<Minion, FunctionError> {
+    pub(super) fn with_master_pillar(&self, minion: Minion) -> Result<Minion, FunctionError> {
         let received = self.received_pillar()?;
         let mut grains: Map =
             saltern_sls::data::to_json(&minion.grains).as_object().cloned().unwrap_or_default();
         set_labels(&mut grains, &received.labels);
-        let pillar = pillar::with_given(
+        let pillar = pillar::with_overrides(
             &unpack(&received.data),
             &minion.pillar,
             self.option("pillar_merge_lists") == true,
@@ -78,8 +78,8 @@ impl Sources {
 
     /// Masks all known secrets in the result of a call, so that it may leave this host. Also saves
     /// the strings that the call derived from secrets, so that later calls mask them too.
-    pub(super) fn without_secrets(&self, mut result: Outcomes) -> Outcomes {
-        if let Err(error) = self.secrets.keep() {
+    pub(super) fn mask_secrets(&self, mut result: FunctionResult) -> FunctionResult {
+        if let Err(error) = self.secrets.save() {
             tracing::warn!(
                 %error,
                 "what this run made of secrets will not be masked in later jobs"
@@ -97,15 +97,15 @@ impl Sources {
 
     /// Discards the pillar, so that it is rendered again when it is next needed.
     pub(super) fn forget_pillar(&self) {
-        self.received.take();
+        self.master_pillar.take();
         self.renderer.take();
     }
 }
 
 /// Fetches and decodes the pillar from a master, starting again if it changes during the transfer.
 fn fetch(masters: &dyn Masters, request: &PillarRequest) -> Result<Pillar, String> {
-    for _ in 0..ATTEMPTS {
-        if let Some(bytes) = transfer(masters, request)? {
+    for _ in 0..TRANSFER_ATTEMPTS_MAX {
+        if let Some(bytes) = download_parts(masters, request)? {
             return decode(&bytes).map_err(|error| error.to_string());
         }
     }
@@ -114,10 +114,16 @@ fn fetch(masters: &dyn Masters, request: &PillarRequest) -> Result<Pillar, Strin
 
 /// Downloads the encoded pillar part by part. Returns `None` if the parts do not match the digest,
 /// which means that they come from different renderings, or if they exceed the size limit.
-fn transfer(masters: &dyn Masters, request: &PillarRequest) -> Result<Option<Vec<u8>>, String> {
+fn download_parts(
+    masters: &dyn Masters,
+    request: &PillarRequest,
+) -> Result<Option<Vec<u8>>, String> {
     let mut bytes = Vec::new();
     while bytes.len() < PILLAR_BYTES_MAX {
-        let part = part(masters, &PillarRequest { offset: bytes.len() as u64, ..request.clone() })?;
+        let part = request_part(
+            masters,
+            &PillarRequest { offset: bytes.len() as u64, ..request.clone() },
+        )?;
         bytes.extend_from_slice(&part.bytes);
         if part.bytes.is_empty() || bytes.len() as u64 >= part.len {
             return Ok((blake3::hash(&bytes) == part.digest).then_some(bytes));
@@ -127,9 +133,10 @@ fn transfer(masters: &dyn Masters, request: &PillarRequest) -> Result<Option<Vec
 }
 
 /// Requests one part of the pillar, repeating the request while the master is still rendering.
-fn part(masters: &dyn Masters, request: &PillarRequest) -> Result<PillarPart, String> {
+fn request_part(masters: &dyn Masters, request: &PillarRequest) -> Result<PillarPart, String> {
     for _ in 0..PENDING_MAX {
-        let Answer::Pillar(part) = masters.ask(Call::Pillar(request.clone()))? else {
+        let CallResponse::Pillar(part) = masters.send_and_wait(Call::Pillar(request.clone()))?
+        else {
             return Err("the master's answer is no pillar".into());
         };
         if part != PillarPart::PENDING {

@@ -11,13 +11,13 @@
 
 use super::check::arguments_for;
 use super::engine::Engine;
-use super::needs::{Needs, TreeFile, json_chunk};
+use super::needs::{RequiredFiles, TreeFile, json_chunk};
 use crate::assess::FileTemplate;
-use crate::files::Remote;
+use crate::files::RemoteFiles;
 use saltern_modules::{self as modules, Args, FunctionError, Host, Invocation, find_state, trial};
 use saltern_sls::compile::{Low, State};
-use saltern_sls::data::text;
-use saltern_sls::{BASE, Error, Place, Renderer};
+use saltern_sls::data::python_str;
+use saltern_sls::{BASE, Error, Renderer, SourceLocation};
 use saltern_wire::catalog::{self, Flag, Runner};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -29,25 +29,25 @@ const SPECULATIVE_BYTES_MAX: u64 = 1 << 20;
 
 /// The status of a trial rendering, which renders a template before the run to fetch what it needs.
 #[derive(Clone, Copy, Default, PartialEq)]
-pub(super) enum Trial {
+pub(super) enum TrialRendering {
     /// No trial is in progress, so templates may call any function.
     #[default]
     Off,
     /// A trial is in progress.
     On,
     /// The trial was aborted, because the template called a function that depends on the host.
-    Ended,
+    Aborted,
 }
 
-impl Trial {
+impl TrialRendering {
     /// Returns whether a template may call `function` now. During a trial rendering, only constant
     /// functions and `mine.get` are allowed, and any other function aborts the trial.
-    pub(super) fn admits(trial: &Cell<Self>, function: &str) -> bool {
+    pub(super) fn allows_call(trial: &Cell<Self>, function: &str) -> bool {
         let is_constant = catalog::has(function, Flag::Constant);
         if trial.get() == Self::On && function != "mine.get" && !is_constant {
-            trial.set(Self::Ended);
+            trial.set(Self::Aborted);
         }
-        trial.get() != Self::Ended
+        trial.get() != Self::Aborted
     }
 }
 
@@ -58,16 +58,18 @@ impl Engine {
     /// Fails if something cannot be fetched, or if a state is certain to fail because a file is
     /// missing or its content cannot be generated.
     pub(super) fn prefetch(&self, low: &Low, renderer: &Renderer) -> Result<(), Vec<Error>> {
-        let Some(remote) = &self.sources.remote else { return Ok(()) };
-        let without_location = |error: io::Error| vec![Place::default().refuse(error.to_string())];
-        let required = low.states().map(|state| Needs::of(&self.host, remote, state));
+        let Some(remote) = &self.run_context.remote else { return Ok(()) };
+        let without_location =
+            |error: io::Error| vec![SourceLocation::default().error(error.to_string())];
+        let required =
+            low.states().map(|state| RequiredFiles::for_state(&self.host, remote, state));
         let required = required.collect::<io::Result<Vec<_>>>().map_err(without_location)?;
-        fetch(&self.host, remote, &required).map_err(without_location)?;
+        fetch_required_files(&self.host, remote, &required).map_err(without_location)?;
 
         // Templates can modify the pillar, so the trial uses its own copy of the renderer.
-        let run_renderer = self.sources.renderer.replace(Some(renderer.fork()));
-        let errors = self.try_states(remote, &required);
-        self.sources.renderer.replace(run_renderer);
+        let run_renderer = self.run_context.renderer.replace(Some(renderer.fork()));
+        let errors = self.find_certain_failures(remote, &required);
+        self.run_context.renderer.replace(run_renderer);
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
 
@@ -75,13 +77,17 @@ impl Engine {
     /// certain to fail.
     ///
     /// If a file transfer or a mine request fails, returns only that error.
-    fn try_states(&self, remote: &Remote, required: &[Needs<'_>]) -> Vec<Error> {
+    fn find_certain_failures(
+        &self,
+        remote: &RemoteFiles,
+        required: &[RequiredFiles<'_>],
+    ) -> Vec<Error> {
         let mut errors = Vec::new();
         let mut pillar_unchanged = true;
         let mut inputs_unchanged = true;
         for needs in required {
             let refuse = |reason: String| {
-                needs.state.place.refuse(format!("state '{}': {reason}", needs.state.id))
+                needs.state.location.error(format!("state '{}': {reason}", needs.state.id))
             };
 
             let mut problems = needs.missing.clone();
@@ -99,7 +105,7 @@ impl Engine {
 
             // A failed request to the masters always rejects the run. Other problems do so only if
             // the state is certain to run.
-            if let Some(reason) = remote.failure().or_else(|| self.sources.mine_failure()) {
+            if let Some(reason) = remote.failure().or_else(|| self.run_context.mine_failure()) {
                 return vec![refuse(reason)];
             }
             if !needs.is_conditional() {
@@ -116,18 +122,22 @@ impl Engine {
 
     /// Generates the file content of one state as a trial, and returns the error if that fails.
     /// Returns `None` if it succeeds or the trial is inconclusive.
-    fn try_content(&self, remote: &Remote, needs: &Needs<'_>) -> Option<FunctionError> {
+    fn try_content(
+        &self,
+        remote: &RemoteFiles,
+        needs: &RequiredFiles<'_>,
+    ) -> Option<FunctionError> {
         let make = |function: &str, args: &Args| {
-            self.on_trial(|| trial::make_content(&self.host, function, args))?.err()
+            self.run_as_trial(|| trial::check_content(&self.host, function, args))?.err()
         };
-        self.sources.begin(needs.state);
+        self.run_context.begin_state(needs.state);
 
         if self.is_bridged(needs.state) {
             // Stock Salt renders these templates with its own variables. The trial only fetches
             // their imports, and its result is ignored.
             let renderer = self.renderer().ok()?;
-            for template in FileTemplate::of(remote, needs.state).ok()? {
-                self.on_trial(|| drop(template.render(&renderer)));
+            for template in FileTemplate::for_state(remote, needs.state).ok()? {
+                self.run_as_trial(|| drop(template.render(&renderer)));
             }
             None
         } else if needs.is_recurse() && needs.has_template() {
@@ -145,11 +155,11 @@ impl Engine {
 
     /// Runs `work` as a trial rendering and returns its result. Returns `None` if the trial was
     /// aborted because a template called a function that depends on the host.
-    fn on_trial<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
-        let trial = self.host.kept::<Cell<Trial>>();
-        trial.set(Trial::On);
+    fn run_as_trial<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
+        let trial = self.host.run_data::<Cell<TrialRendering>>();
+        trial.set(TrialRendering::On);
         let result = work();
-        (trial.take() == Trial::On).then_some(result)
+        (trial.take() == TrialRendering::On).then_some(result)
     }
 
     /// Checks that the masters have the call's environment. Does nothing if the run uses local
@@ -160,11 +170,13 @@ impl Engine {
     ///
     /// Fails if there is no suitable environment, or the masters do not respond.
     pub(super) fn require_environment(&self, names_sls: bool) -> io::Result<()> {
-        let (Some(remote), environment) = (&self.sources.remote, self.sources.environment()) else {
+        let (Some(remote), environment) =
+            (&self.run_context.remote, self.run_context.environment())
+        else {
             return Ok(());
         };
 
-        let any_will_do = !names_sls && self.sources.option("saltenv").is_null();
+        let any_will_do = !names_sls && self.run_context.option("saltenv").is_null();
         if remote.revisions()?.files.keys().any(|name| any_will_do || name.as_str() == environment)
         {
             return Ok(());
@@ -179,16 +191,20 @@ impl Engine {
     /// Returns the commit id of the masters' files from which `state` comes, or `None` if the run
     /// uses local files.
     pub(super) fn revision_of(&self, state: &State) -> Option<String> {
-        let environment = state.chunk.get("__env__").map_or_else(|| BASE.into(), text);
-        Some(self.sources.remote.as_ref()?.revision(&environment).ok()??.commit.to_string())
+        let environment = state.chunk.get("__env__").map_or_else(|| BASE.into(), python_str);
+        Some(self.run_context.remote.as_ref()?.revision(&environment).ok()??.commit.to_string())
     }
 }
 
 /// Fetches the files of all states in as few requests as possible. Files that a state may never
 /// read are fetched only if they are small.
-fn fetch(host: &Host, remote: &Remote, required: &[Needs<'_>]) -> io::Result<()> {
-    let (certain, conditional): (Vec<&Needs<'_>>, Vec<_>) =
-        required.iter().partition(|needs| needs.is_due(host));
+fn fetch_required_files(
+    host: &Host,
+    remote: &RemoteFiles,
+    required: &[RequiredFiles<'_>],
+) -> io::Result<()> {
+    let (certain, conditional): (Vec<&RequiredFiles<'_>>, Vec<_>) =
+        required.iter().partition(|needs| needs.will_read_files(host));
     fetch_files(remote, certain.iter().flat_map(|needs| &needs.files), None)?;
     let mentioned = required.iter().flat_map(|needs| &needs.mentioned);
     fetch_files(
@@ -201,7 +217,7 @@ fn fetch(host: &Host, remote: &Remote, required: &[Needs<'_>]) -> io::Result<()>
 /// Fetches `files` and the file modes of their environments into the cache. If `bytes_max` is
 /// given, larger files are skipped.
 fn fetch_files<'a>(
-    remote: &Remote,
+    remote: &RemoteFiles,
     files: impl Iterator<Item = &'a TreeFile>,
     bytes_max: Option<u64>,
 ) -> io::Result<()> {

@@ -3,7 +3,7 @@
 use super::engine::failed;
 use crate::files;
 use crate::masters::Masters;
-use saltern_modules::{Args, ArgumentError, HostMut, Invocation, Outcomes};
+use saltern_modules::{Args, ArgumentError, FunctionResult, HostMut, Invocation};
 use saltern_wire::catalog;
 use serde_json::json;
 
@@ -12,7 +12,11 @@ use serde_json::json;
 ///
 /// Fails if there is no master, the path is invalid or the upload fails. With `remove_source`, also
 /// fails if the file changed during the upload.
-pub(super) fn push(host: &HostMut, masters: Option<&dyn Masters>, call: &Invocation) -> Outcomes {
+pub(super) fn push(
+    host: &HostMut,
+    masters: Option<&dyn Masters>,
+    call: &Invocation,
+) -> FunctionResult {
     let args = Args::bind(
         catalog::parameters_of(&call.function).unwrap_or_default(),
         &call.arguments,

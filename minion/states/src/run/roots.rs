@@ -5,9 +5,9 @@
 //! links are followed only as far as [`saltern_repository::boundary`] allows. A file that cannot be
 //! read causes an error, and is not treated as missing.
 
-use crate::settings::{Directories, StateSettings};
+use crate::settings::{EnvironmentRoots, StateSettings};
 use saltern_modules::TreeEntry;
-use saltern_repository::boundary::{Boundary, Links};
+use saltern_repository::boundary::{Boundary, LinkPolicy};
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
 use std::io::{self, ErrorKind, Read};
@@ -15,23 +15,23 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// A state tree or pillar tree that consists of local root directories.
-pub(super) struct Roots {
-    dirs: Directories,
+pub(super) struct LocalRoots {
+    dirs: EnvironmentRoots,
     /// The locations to which symbolic links in the tree may point.
-    links: Links,
+    links: LinkPolicy,
 }
 
 /// A path inside one root directory of a local tree.
-struct Place<'a> {
+struct RootedPath<'a> {
     /// The root directory.
     dir: &'a Path,
     /// The guard that keeps symbolic links within the allowed locations.
     boundary: Boundary<'a>,
     /// The path relative to the root directory.
-    inside: PathBuf,
+    relative: PathBuf,
 }
 
-impl Roots {
+impl LocalRoots {
     /// Returns the local state tree (`file_roots`).
     pub(super) fn of_files(settings: &StateSettings) -> Self {
         Self::new(&settings.file_roots, &settings.file_link_targets, "file_link_targets")
@@ -44,16 +44,16 @@ impl Roots {
 
     /// Creates a tree from root directories. `targets` are further locations to which links may
     /// point, and `option` is the name of that setting for error messages.
-    fn new(dirs: &Directories, targets: &[PathBuf], option: &'static str) -> Self {
+    fn new(dirs: &EnvironmentRoots, targets: &[PathBuf], option: &'static str) -> Self {
         let roots = dirs.iter().flat_map(|(_, dirs)| dirs).cloned().collect();
-        Self { dirs: dirs.clone(), links: Links { roots, targets: targets.to_vec(), option } }
+        Self { dirs: dirs.clone(), links: LinkPolicy { roots, targets: targets.to_vec(), option } }
     }
 
     /// Returns the local path of the file `path` in the first root that has it, or `None` if no
     /// root does.
     pub(super) fn file(&self, environment: &str, path: &str) -> io::Result<Option<PathBuf>> {
-        let place = self.places(environment, path, Metadata::is_file).next().transpose()?;
-        Ok(place.map(|place| place.dir.join(place.inside)))
+        let place = self.find_in_roots(environment, path, Metadata::is_file).next().transpose()?;
+        Ok(place.map(|place| place.dir.join(place.relative)))
     }
 
     /// Lists all files and directories under `dir` recursively, merged from all roots of
@@ -64,63 +64,67 @@ impl Roots {
         dir: &str,
     ) -> io::Result<Option<Vec<TreeEntry>>> {
         let mut entries = None;
-        for place in self.places(environment, dir, Metadata::is_dir) {
+        for place in self.find_in_roots(environment, dir, Metadata::is_dir) {
             let place = place?;
-            let ancestors = Vec::from_iter(place.directory_at(&place.inside)?);
-            place.walk(&place.inside, "", &ancestors, entries.get_or_insert_default())?;
+            let ancestors = Vec::from_iter(place.directory_identity(&place.relative)?);
+            place.walk(&place.relative, "", &ancestors, entries.get_or_insert_default())?;
         }
         Ok(entries.map(|entries| entries.into_values().collect()))
     }
 
     /// Looks up `path` in each root of `environment`, in order, and yields the matches whose
     /// metadata satisfies `is_wanted`. A path that contains `..` matches nothing.
-    fn places(
+    fn find_in_roots(
         &self,
         environment: &str,
         path: &str,
         is_wanted: fn(&Metadata) -> bool,
-    ) -> impl Iterator<Item = io::Result<Place<'_>>> {
+    ) -> impl Iterator<Item = io::Result<RootedPath<'_>>> {
         let leads_out = path.split('/').any(|part| part == "..");
         let relative = Path::new(path.trim_start_matches('/'));
         let dirs = self.dirs.iter().filter(move |(name, _)| name == environment && !leads_out);
         let dirs = dirs.flat_map(|(_, dirs)| dirs);
-        dirs.filter_map(move |dir| self.place(dir, relative, is_wanted).transpose())
+        dirs.filter_map(move |dir| self.find_in_root(dir, relative, is_wanted).transpose())
     }
 
     /// Looks up the path `relative` in the root `dir`. Returns `None` if it is missing or does not
     /// satisfy `is_wanted`. Fails if it leads through a link to a forbidden location.
-    fn place<'a>(
+    fn find_in_root<'a>(
         &'a self,
         dir: &'a Path,
         relative: &Path,
         is_wanted: fn(&Metadata) -> bool,
-    ) -> io::Result<Option<Place<'a>>> {
+    ) -> io::Result<Option<RootedPath<'a>>> {
         let path = dir.join(relative);
         if !metadata(&path)?.is_some_and(|entry| is_wanted(&entry)) {
             return Ok(None);
         }
 
-        let boundary = Boundary::new(dir, &self.links, &[]).map_err(|error| naming(dir, &error))?;
-        boundary.resolve(relative).map_err(|error| naming(dir, &error))?;
-        Ok(Some(Place { dir, boundary, inside: relative.into() }))
+        let boundary =
+            Boundary::new(dir, &self.links, &[]).map_err(|error| error_with_path(dir, &error))?;
+        boundary.resolve(relative).map_err(|error| error_with_path(dir, &error))?;
+        Ok(Some(RootedPath { dir, boundary, relative: relative.into() }))
     }
 }
 
-impl saltern_sls::Tree for Roots {
+impl saltern_sls::Tree for LocalRoots {
     fn environments(&self) -> Vec<String> {
         self.dirs.iter().map(|(name, _)| name.clone()).collect()
     }
 
     fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
-        let Some(place) = self.places(environment, path, Metadata::is_file).next().transpose()?
+        let Some(place) =
+            self.find_in_roots(environment, path, Metadata::is_file).next().transpose()?
         else {
             return Ok(None);
         };
 
         let mut content = Vec::new();
-        let read =
-            place.boundary.open(&place.inside).and_then(|mut file| file.read_to_end(&mut content));
-        read.map_err(|error| naming(&place.dir.join(&place.inside), &error))?;
+        let read = place
+            .boundary
+            .open(&place.relative)
+            .and_then(|mut file| file.read_to_end(&mut content));
+        read.map_err(|error| error_with_path(&place.dir.join(&place.relative), &error))?;
         Ok(Some(content))
     }
 
@@ -130,7 +134,7 @@ impl saltern_sls::Tree for Roots {
     }
 }
 
-impl Place<'_> {
+impl RootedPath<'_> {
     /// Adds everything under `directory` to `entries` recursively, with `prefix` before each path.
     /// Existing entries are kept, so an earlier root wins.
     ///
@@ -146,7 +150,7 @@ impl Place<'_> {
         let names = self
             .boundary
             .names(directory)
-            .map_err(|error| naming(&self.dir.join(directory), &error))?;
+            .map_err(|error| error_with_path(&self.dir.join(directory), &error))?;
 
         for name in names {
             let child = directory.join(&name);
@@ -154,7 +158,7 @@ impl Place<'_> {
             let link = fs::read_link(self.dir.join(&child))
                 .ok()
                 .map(|target| target.to_string_lossy().into_owned());
-            let identity = self.directory_at(&child)?;
+            let identity = self.directory_identity(&child)?;
             if let Some(identity) = identity.filter(|identity| !ancestors.contains(identity)) {
                 self.walk(
                     &child,
@@ -179,7 +183,7 @@ impl Place<'_> {
     ///
     /// A link that leads out of the tree does not count as a directory. It can be copied as a link,
     /// but reading through it fails.
-    fn directory_at(&self, relative: &Path) -> io::Result<Option<(u64, u64)>> {
+    fn directory_identity(&self, relative: &Path) -> io::Result<Option<(u64, u64)>> {
         let entry = metadata(&self.dir.join(relative))?.filter(Metadata::is_dir);
         Ok(entry
             .filter(|_| self.boundary.resolve(relative).is_ok())
@@ -199,11 +203,11 @@ fn metadata(path: &Path) -> io::Result<Option<Metadata>> {
         {
             Ok(None)
         }
-        entry => entry.map(Some).map_err(|error| naming(path, &error)),
+        entry => entry.map(Some).map_err(|error| error_with_path(path, &error)),
     }
 }
 
 /// Returns `error` with `path` added to the start of its message.
-fn naming(path: &Path, error: &io::Error) -> io::Error {
+fn error_with_path(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }

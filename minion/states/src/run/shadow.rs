@@ -11,7 +11,7 @@
 //! it.
 
 use super::engine::{Engine, failed};
-use saltern_modules::{Args, FunctionError, Invocation, Outcomes, Program, Returned};
+use saltern_modules::{Args, FunctionError, FunctionOutput, FunctionResult, Invocation, Program};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ impl Engine {
     /// there are any.
     ///
     /// Fails if Saltern's run fails or Salt returns no states.
-    pub(super) fn shadow(&self, args: &Args) -> Outcomes {
+    pub(super) fn shadow(&self, args: &Args) -> FunctionResult {
         let given = |name: &str| Some((name.into(), args.get(name)?.clone()));
         let keywords: Map =
             ["mods", "queue", "saltenv", "pillarenv"].into_iter().filter_map(given).collect();
@@ -43,28 +43,30 @@ impl Engine {
         let mut differences = Vec::new();
         let only_in_salt = salt.iter().filter(|(tag, _)| !ours.contains_key(*tag));
         for (tag, state) in ours.iter().chain(only_in_salt) {
-            if let Some(description) = difference(salt.get(tag), ours.get(tag)) {
-                differences.push(format!("{}: {description}", name(tag, state)));
+            if let Some(description) = describe_difference(salt.get(tag), ours.get(tag)) {
+                differences.push(format!("{}: {description}", describe_state(tag, state)));
             }
         }
 
         let same = ours
             .iter()
-            .filter(|(tag, state)| difference(salt.get(*tag), Some(state)).is_none())
+            .filter(|(tag, state)| describe_difference(salt.get(*tag), Some(state)).is_none())
             .count();
 
         // Report the first position at which the two sides run their states in a different order.
-        if let Some((salt_tag, tag)) =
-            order(&salt, ours).into_iter().zip(order(ours, &salt)).find(|(a, b)| a != b)
+        if let Some((salt_tag, tag)) = common_tags_in_run_order(&salt, ours)
+            .into_iter()
+            .zip(common_tags_in_run_order(ours, &salt))
+            .find(|(a, b)| a != b)
         {
             differences.push(format!(
                 "{}: Salt runs {} before it",
-                name(tag, &ours[tag]),
-                name(salt_tag, &ours[salt_tag])
+                describe_state(tag, &ours[tag]),
+                describe_state(salt_tag, &ours[salt_tag])
             ));
         }
 
-        Ok(Returned {
+        Ok(FunctionOutput {
             retcode: (!differences.is_empty()).into(),
             value: json!({"same": same, "differences": differences}),
         })
@@ -73,7 +75,7 @@ impl Engine {
     /// Runs stock `salt-call state.apply test=True` with `keywords` as arguments, and returns its
     /// state results by tag.
     fn test_with_salt(&self, keywords: &Map) -> Result<Map, FunctionError> {
-        let salt = &self.sources.settings.salt;
+        let salt = &self.run_context.settings.salt;
         let python = salt.process.python().to_string_lossy();
         let program = Program::new(&*python)
             .args(["-I", "-c", SALT_CALL, "--out=json", "--out-indent=-1", "--log-level=quiet"])
@@ -99,7 +101,7 @@ impl Engine {
 
 /// Describes a state by its source location, function and ID. `tag` is its key in Salt's return,
 /// and `state` is its result.
-fn name(tag: &str, state: &Value) -> String {
+fn describe_state(tag: &str, state: &Value) -> String {
     let parts: Vec<&str> = tag.split("_|-").collect();
     let place = state["__source__"].as_str().or(state["__sls__"].as_str()).unwrap_or("(no SLS)");
     format!("{place} {}.{} '{}'", parts[0], parts[parts.len() - 1], parts.get(1).unwrap_or(&""))
@@ -107,7 +109,7 @@ fn name(tag: &str, state: &Value) -> String {
 
 /// Describes how Salt's and Saltern's dry-run results for one state differ, or returns `None` if
 /// they agree. An argument is `None` if that side does not have the state.
-fn difference(salt: Option<&Value>, ours: Option<&Value>) -> Option<String> {
+fn describe_difference(salt: Option<&Value>, ours: Option<&Value>) -> Option<String> {
     let [salt_verdict, our_verdict] =
         [salt, ours].map(|state| match state.map(|state| &state["result"]) {
             None => "does not have it",
@@ -148,14 +150,14 @@ fn differing_aspects(salt: &Value, ours: &Value) -> impl Iterator<Item = &'stati
     aspects
         .iter()
         .copied()
-        .filter(move |key| essence(key, &salt[*key]) != essence(key, &ours[*key]))
+        .filter(move |key| normalize_change(key, &salt[*key]) != normalize_change(key, &ours[*key]))
 }
 
 /// Reduces one entry of a state's changes to a form that can be compared between Salt and Saltern.
 ///
 /// A diff becomes the net number of times that each line is added, because two programs may find
 /// different diffs between the same texts. Any other value is compared as text.
-fn essence<'a>(key: &str, change: &'a Value) -> BTreeMap<&'a str, i64> {
+fn normalize_change<'a>(key: &str, change: &'a Value) -> BTreeMap<&'a str, i64> {
     let text = change.as_str().unwrap_or_default();
     let mut counts = BTreeMap::new();
     if key != "diff" || !text.starts_with("---") {
@@ -172,7 +174,7 @@ fn essence<'a>(key: &str, change: &'a Value) -> BTreeMap<&'a str, i64> {
 
 /// Returns the tags of the states that are in both `states` and `others`, in the order in which
 /// they ran in `states`.
-fn order<'a>(states: &'a Map, others: &Map) -> Vec<&'a String> {
+fn common_tags_in_run_order<'a>(states: &'a Map, others: &Map) -> Vec<&'a String> {
     let mut tags: Vec<&String> = states.keys().filter(|tag| others.contains_key(*tag)).collect();
     tags.sort_by_key(|tag| states[*tag]["__run_num__"].as_u64());
     tags

@@ -13,19 +13,21 @@ use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::memory::MemoryNetwork;
 use saltern_pubsub::publisher::Publisher;
-use saltern_pubsub::serve::{Caller, MasterCredentials};
+use saltern_pubsub::serve::{MasterCredentials, UnauthenticatedPeer};
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fanout::{Broadcast, Keepalive, Offer};
-use saltern_wire::freshness::{FreshnessProof, Newest, NonceTree};
+use saltern_wire::freshness::{FreshnessProof, FreshnessStatement, NonceTree};
 use saltern_wire::handshake::slot::Slot;
 use saltern_wire::id::{LogIndex, Ordinal};
 use saltern_wire::io::{Address, Disk, Io, Link, Transport};
-use saltern_wire::job::{Job, Outcome, Recorded};
+use saltern_wire::job::{Job, Outcome, ReturnVerdict};
 use saltern_wire::limits::{RETURN_PART_OVERHEAD_BYTES, RETURN_WINDOW_BYTES};
 use saltern_wire::master::{Certificate, Endpoints, MasterList, MasterRecord, MasterState};
 use saltern_wire::mine::{MineEntry, MineStamp};
-use saltern_wire::session::{Answer, Call, CallError, Grant, KeyStatus, ToMaster, ToMinion};
+use saltern_wire::session::{
+    Call, CallError, CallResponse, FanoutGrant, KeyStatus, ToMaster, ToMinion,
+};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Value, decode};
 use std::collections::BTreeMap;
@@ -33,36 +35,36 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{broadcast, watch};
 use tokio_util::sync::CancellationToken;
-pub use truth::{Lame, Truth};
+pub use truth::{FakeClusterState, MasterFault};
 
 pub const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);
 pub const ORDINAL: Ordinal = Ordinal(5);
 
 /// A fake cluster of scripted masters, which share one in-memory state instead of running Raft.
-pub struct Cluster {
+pub struct FakeCluster {
     pub network: MemoryNetwork,
-    pub truth: Arc<Mutex<Truth>>,
+    pub state: Arc<Mutex<FakeClusterState>>,
     /// The status of the minion's key. Masters send every change to the minion.
-    pub standing: watch::Sender<KeyStatus>,
+    pub key_status: watch::Sender<KeyStatus>,
     pub master_list: watch::Sender<Signed<MasterList>>,
     ca: Identity,
     token: CancellationToken,
     clock: SystemClock,
     /// The number of jobs created so far, which makes each job id unique.
-    counter: u64,
-    wiring: Wiring,
+    job_count: u64,
+    wiring: TestNetwork,
 }
 
 /// The kind of network that connects the minion to the fake masters.
 #[derive(Clone)]
-enum Wiring {
+enum TestNetwork {
     Memory(MemoryNetwork),
     /// ZeroMQ on the loopback interface. The map holds the session port and the broadcast port of
     /// each master.
     Loopback(ZmqTransport, BTreeMap<u64, (u16, u16)>),
 }
 
-impl Wiring {
+impl TestNetwork {
     fn transport(&self, host: &str) -> Arc<dyn Transport> {
         match self {
             Self::Memory(network) => Arc::new(network.host(host)),
@@ -86,13 +88,13 @@ impl Wiring {
 pub struct Master {
     pub id: MasterId,
     pub identity: Identity,
-    say: broadcast::Sender<Said>,
+    outgoing: broadcast::Sender<Outgoing>,
     token: CancellationToken,
 }
 
 /// A message that a test wants a fake master to send, and the channel to send it on.
 #[derive(Clone)]
-enum Said {
+enum Outgoing {
     /// A message for every primary session.
     Session(ToMinion),
     /// A message for every standby session.
@@ -101,7 +103,7 @@ enum Said {
     Fanout(Broadcast),
 }
 
-impl Drop for Cluster {
+impl Drop for FakeCluster {
     fn drop(&mut self) {
         self.token.cancel();
     }
@@ -115,12 +117,12 @@ fn host(id: u64) -> String {
     format!("m{id}")
 }
 
-impl Cluster {
+impl FakeCluster {
     /// Creates a cluster on an in-memory network, with `masters` in its master list. No master is
     /// started yet.
     pub fn new(masters: &[u64]) -> Self {
         let network = MemoryNetwork::new();
-        Self::on(Wiring::Memory(network.clone()), network, masters)
+        Self::with_network(TestNetwork::Memory(network.clone()), network, masters)
     }
 
     /// Creates a cluster on loopback TCP ports, so that real minion processes can attach to it.
@@ -135,28 +137,28 @@ impl Cluster {
 
         let ports = masters.iter().map(|id| (*id, (free_port(), free_port()))).collect();
         let transport = ZmqTransport::new(ConnectionLimits::default()).expect("a transport");
-        Self::on(Wiring::Loopback(transport, ports), MemoryNetwork::new(), masters)
+        Self::with_network(TestNetwork::Loopback(transport, ports), MemoryNetwork::new(), masters)
     }
 
-    fn on(wiring: Wiring, network: MemoryNetwork, masters: &[u64]) -> Self {
+    fn with_network(wiring: TestNetwork, network: MemoryNetwork, masters: &[u64]) -> Self {
         let ca = Identity::from_seed([1; 32]);
         let master_list = signed_master_list(&ca, 1, 1, masters, &wiring);
         Self {
             wiring,
             network,
-            truth: Arc::default(),
-            standing: watch::channel(KeyStatus::Accepted { ordinal: ORDINAL }).0,
+            state: Arc::default(),
+            key_status: watch::channel(KeyStatus::Accepted { ordinal: ORDINAL }).0,
             master_list: watch::channel(master_list).0,
             ca,
             token: CancellationToken::new(),
             clock: SystemClock::new(),
-            counter: 0,
+            job_count: 0,
         }
     }
 
     /// Locks and returns the state that the fake masters share.
-    pub fn truth(&self) -> MutexGuard<'_, Truth> {
-        self.truth.lock()
+    pub fn state(&self) -> MutexGuard<'_, FakeClusterState> {
+        self.state.lock()
     }
 
     /// Replaces the master list with one that contains `masters`. Running masters send it to the
@@ -209,9 +211,9 @@ impl Cluster {
         let (outgoing, _) = broadcast::channel(1000);
         let token = self.token.child_token();
 
-        let context = World {
-            truth: self.truth.clone(),
-            standing: self.standing.subscribe(),
+        let context = MasterContext {
+            state: self.state.clone(),
+            key_status: self.key_status.subscribe(),
             master_list: self.master_list.subscribe(),
             ca: self.ca.clone(),
             publisher: publisher.clone(),
@@ -239,7 +241,7 @@ impl Cluster {
         });
 
         tokio::spawn(run_fanout(
-            (self.truth.clone(), master),
+            (self.state.clone(), master),
             publisher,
             outgoing.subscribe(),
             self.master_list.subscribe(),
@@ -247,13 +249,13 @@ impl Cluster {
             token.clone(),
         ));
 
-        Master { id: master, identity, say: outgoing, token }
+        Master { id: master, identity, outgoing, token }
     }
 
     /// Builds an unsigned job from master 1 that targets the test minion and has a new job id.
     pub fn job(&mut self, function: &str, arguments: Vec<Value>) -> Job {
-        self.counter += 1;
-        let opened = LogicalTime::from_unix_micros(1_795_392_390_000_000 + self.counter * 1000);
+        self.job_count += 1;
+        let opened = LogicalTime::from_unix_micros(1_795_392_390_000_000 + self.job_count * 1000);
         let job = Job {
             cluster: CLUSTER,
             generation: 1,
@@ -289,10 +291,10 @@ impl Cluster {
     }
 
     pub fn io(&self) -> Io {
-        self.io_on(Arc::new(SystemDisk))
+        self.io_with_disk(Arc::new(SystemDisk))
     }
 
-    pub fn io_on(&self, disk: Arc<dyn Disk>) -> Io {
+    pub fn io_with_disk(&self, disk: Arc<dyn Disk>) -> Io {
         Io {
             transport: self.wiring.transport("web-1"),
             clock: Arc::new(self.clock.clone()),
@@ -303,28 +305,28 @@ impl Cluster {
 
     /// Starts a minion that runs its jobs in this process.
     pub fn minion(&self, config: Config) -> AgentHandle {
-        self.minion_on(config, Arc::new(SystemDisk))
+        self.minion_with_disk(config, Arc::new(SystemDisk))
     }
 
     /// Starts a minion that runs its jobs in this process and whose agent uses `disk`. The job
     /// executor still uses the real disk.
-    pub fn minion_on(&self, config: Config, disk: Arc<dyn Disk>) -> AgentHandle {
+    pub fn minion_with_disk(&self, config: Config, disk: Arc<dyn Disk>) -> AgentHandle {
         let facts = serde_json::json!({"os": "Debian"}).as_object().expect("a mapping").clone();
         let executor: Arc<dyn Executor> =
             Arc::new(InProcess::new(Arc::new(SystemDisk), config.data_dir.join("outbox"), facts));
-        Agent::start(config, self.io_on(disk), executor).expect("starts")
+        Agent::start(config, self.io_with_disk(disk), executor).expect("starts")
     }
 
     /// Polls the masters' shared state until `probe` returns `Some`, and returns that value. Panics
     /// with `description` after two minutes.
-    pub async fn until<T>(
+    pub async fn wait_for<T>(
         &self,
         description: &str,
-        mut probe: impl FnMut(&Truth) -> Option<T>,
+        mut probe: impl FnMut(&FakeClusterState) -> Option<T>,
     ) -> T {
         let wait = async {
             loop {
-                if let Some(found) = probe(&self.truth()) {
+                if let Some(found) = probe(&self.state()) {
                     return found;
                 }
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -338,7 +340,8 @@ impl Cluster {
 
     /// Waits until the masters have an outcome of job `jid`, and returns the first one.
     pub async fn outcome(&self, jid: JobId) -> Outcome {
-        self.until("the outcome", |state| Some(state.returns.get(&jid)?.first()?.0.clone())).await
+        self.wait_for("the outcome", |state| Some(state.returns.get(&jid)?.first()?.0.clone()))
+            .await
     }
 }
 
@@ -348,7 +351,7 @@ fn signed_master_list(
     generation: u64,
     version: u64,
     masters: &[u64],
-    wiring: &Wiring,
+    wiring: &TestNetwork,
 ) -> Signed<MasterList> {
     let record = |id: &u64| {
         let master = MasterId(*id);
@@ -396,32 +399,32 @@ impl Master {
     /// Signs `job` with `signer` and offers it in every primary session of this master.
     pub fn offer(&self, job: &Job, signer: &Identity) {
         let offer = Offer { job: Signed::new(job, signer), remaining_ms: 60_000 };
-        self.tell(ToMinion::Offer(offer));
+        self.send(ToMinion::Offer(offer));
     }
 
     /// Offers a tampered job, which has the body of `shown` but the signature of `signed`.
-    pub fn offer_changed(&self, shown: &Job, signed: &Job, signer: &Identity) {
+    pub fn offer_tampered(&self, shown: &Job, signed: &Job, signer: &Identity) {
         let mut offered = serde_json::to_value(Signed::new(signed, signer)).expect("encodes");
         offered["body"] =
             serde_json::to_value(Signed::new(shown, signer)).expect("encodes")["body"].clone();
         let job = serde_json::from_value(offered).expect("still signed");
-        self.tell(ToMinion::Offer(Offer { job, remaining_ms: 60_000 }));
+        self.send(ToMinion::Offer(Offer { job, remaining_ms: 60_000 }));
     }
 
     /// Signs `job` with `signer` and broadcasts it on this master's PUB socket.
     pub fn publish(&self, job: &Job, signer: &Identity) {
         let offer = Offer { job: Signed::new(job, signer), remaining_ms: 60_000 };
-        let _ = self.say.send(Said::Fanout(Broadcast::Job(offer)));
+        let _ = self.outgoing.send(Outgoing::Fanout(Broadcast::Job(offer)));
     }
 
     /// Sends `message` in every primary session of this master.
-    pub fn tell(&self, message: ToMinion) {
-        let _ = self.say.send(Said::Session(message));
+    pub fn send(&self, message: ToMinion) {
+        let _ = self.outgoing.send(Outgoing::Session(message));
     }
 
     /// Sends `message` in every standby session of this master.
-    pub fn tell_standbys(&self, message: ToMinion) {
-        let _ = self.say.send(Said::Standby(message));
+    pub fn send_to_standbys(&self, message: ToMinion) {
+        let _ = self.outgoing.send(Outgoing::Standby(message));
     }
 
     /// Kills the master, which closes its listeners and sessions.
@@ -432,9 +435,9 @@ impl Master {
 
 /// The data that a fake master needs to serve a session.
 #[derive(Clone)]
-struct World {
-    truth: Arc<Mutex<Truth>>,
-    standing: watch::Receiver<KeyStatus>,
+struct MasterContext {
+    state: Arc<Mutex<FakeClusterState>>,
+    key_status: watch::Receiver<KeyStatus>,
     master_list: watch::Receiver<Signed<MasterList>>,
     ca: Identity,
     publisher: Arc<Mutex<Publisher>>,
@@ -443,25 +446,25 @@ struct World {
     id: MasterId,
 }
 
-impl World {
+impl MasterContext {
     /// Returns the fault that the test has set for this master, if any.
-    fn lame(&self) -> Option<Lame> {
-        self.truth.lock().lame.get(&self.id).copied()
+    fn fault(&self) -> Option<MasterFault> {
+        self.state.lock().faults.get(&self.id).copied()
     }
 
     /// Removes and returns the next queue slot that the test has prepared for this master. A
     /// connecting minion is turned away with that slot. `None` lets the minion in.
-    fn slot(&self) -> Option<Slot> {
-        let slots = &mut self.truth.lock().slots;
+    fn take_queue_slot(&self) -> Option<Slot> {
+        let slots = &mut self.state.lock().slots;
         let index = slots.iter().position(|(master, _)| *master == self.id)?;
         Some(slots.remove(index).1)
     }
 }
 
 async fn run_session(
-    context: World,
+    context: MasterContext,
     link: Link,
-    outgoing: broadcast::Receiver<Said>,
+    outgoing: broadcast::Receiver<Outgoing>,
     token: CancellationToken,
 ) {
     tokio::select! {
@@ -472,11 +475,15 @@ async fn run_session(
 
 /// Serves one minion session with a minimal implementation of the master's side of the protocol.
 /// Returns on any error.
-async fn serve_session(mut context: World, link: Link, mut outgoing: broadcast::Receiver<Said>) {
+async fn serve_session(
+    mut context: MasterContext,
+    link: Link,
+    mut outgoing: broadcast::Receiver<Outgoing>,
+) {
     // Turn the minion away if the test has prepared a queue slot for it.
     let timeout = Duration::from_secs(5);
-    let Ok(caller) = Caller::listen(link, timeout).await else { return };
-    if let Some(slot) = context.slot() {
+    let Ok(caller) = UnauthenticatedPeer::listen(link, timeout).await else { return };
+    if let Some(slot) = context.take_queue_slot() {
         let _ = caller.turn_away(slot, timeout).await;
         return;
     }
@@ -488,7 +495,7 @@ async fn serve_session(mut context: World, link: Link, mut outgoing: broadcast::
     let Ok(ToMaster::Attach(attach)) = session.receiver.recv().await else { return };
     let mut is_primary = !attach.role.is_standby();
     {
-        let mut state = context.truth.lock();
+        let mut state = context.state.lock();
         state.attaches += u32::from(is_primary);
         state.roles.push((context.id, attach.role));
     }
@@ -496,7 +503,7 @@ async fn serve_session(mut context: World, link: Link, mut outgoing: broadcast::
     let mut to_send = Vec::new();
 
     // Make the loop begin by sending the key status and the master list.
-    context.standing.mark_changed();
+    context.key_status.mark_changed();
     context.master_list.mark_changed();
 
     let mut granted = false;
@@ -512,19 +519,19 @@ async fn serve_session(mut context: World, link: Link, mut outgoing: broadcast::
             Ok(()) = context.master_list.changed() => {
                 to_send.push(ToMinion::MasterList(context.master_list.borrow_and_update().clone()));
             }
-            Ok(()) = context.standing.changed(), if context.lame() != Some(Lame::Mute) => {
-                let key_status = *context.standing.borrow_and_update();
+            Ok(()) = context.key_status.changed(), if context.fault() != Some(MasterFault::NoKeyStatus) => {
+                let key_status = *context.key_status.borrow_and_update();
                 to_send.push(ToMinion::KeyStatus(key_status));
 
                 // Grant an accepted minion access to the broadcasts, once per session.
                 if matches!(key_status, KeyStatus::Accepted { .. })
                     && is_primary
                     && !granted
-                    && context.lame() != Some(Lame::NoGrant)
+                    && context.fault() != Some(MasterFault::NoGrant)
                 {
                     granted = true;
                     let publisher = context.publisher.lock();
-                    let grant = Grant {
+                    let grant = FanoutGrant {
                         address: context.grant_address.clone(),
                         capability: publisher.admit(),
                         key: publisher.key(),
@@ -535,15 +542,15 @@ async fn serve_session(mut context: World, link: Link, mut outgoing: broadcast::
 
             // Forward the test's messages that are meant for this kind of session.
             message = outgoing.recv() => match message {
-                Ok(Said::Session(message)) if is_primary => {
+                Ok(Outgoing::Session(message)) if is_primary => {
                     if let ToMinion::Credit { bytes } = &message {
                         credit = Some(usize::try_from(*bytes).expect("fits"));
                     }
                     to_send.push(message);
                 }
-                Ok(Said::Standby(message)) if !is_primary => to_send.push(message),
-                Ok(Said::Session(_) | Said::Standby(_)) => {}
-                Ok(Said::Fanout(_)) => {}
+                Ok(Outgoing::Standby(message)) if !is_primary => to_send.push(message),
+                Ok(Outgoing::Session(_) | Outgoing::Standby(_)) => {}
+                Ok(Outgoing::Fanout(_)) => {}
                 Err(_) => return,
             },
 
@@ -551,18 +558,18 @@ async fn serve_session(mut context: World, link: Link, mut outgoing: broadcast::
             message = session.receiver.recv() => match message {
                 Ok(ToMaster::Ping { sequence, round_trip_us }) => {
                     let sample = round_trip_us.map(|micros| (context.id, is_primary, micros));
-                    context.truth.lock().round_trips.extend(sample);
-                    let quorum = context.lame() != Some(Lame::NoQuorum);
+                    context.state.lock().round_trips.extend(sample);
+                    let quorum = context.fault() != Some(MasterFault::NoQuorum);
                     to_send.push(ToMinion::Pong { sequence, quorum });
                 }
                 Ok(ToMaster::Call { .. }) if !is_primary => {
                     panic!("a session that waits makes no calls")
                 }
-                Ok(ToMaster::Call { .. }) if context.lame() == Some(Lame::Deaf) => {}
+                Ok(ToMaster::Call { .. }) if context.fault() == Some(MasterFault::NoReplies) => {}
                 Ok(ToMaster::Call { sequence, call, .. }) => {
                     // The test may hold back the replies to slot claims.
                     if let Call::ClaimSlot(_) = call
-                        && let Some(unanswered) = &mut context.truth.lock().unanswered_claims
+                        && let Some(unanswered) = &mut context.state.lock().unanswered_claims
                     {
                         unanswered.push(sequence);
                         continue;
@@ -575,7 +582,7 @@ async fn serve_session(mut context: World, link: Link, mut outgoing: broadcast::
                             .map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES)
                             .sum();
                         if bytes > RETURN_WINDOW_BYTES {
-                            context.truth.lock().overdrawn += u32::from(bytes > *left);
+                            context.state.lock().overdrawn += u32::from(bytes > *left);
                             *left = left.saturating_sub(bytes);
                         }
                     }
@@ -585,19 +592,19 @@ async fn serve_session(mut context: World, link: Link, mut outgoing: broadcast::
                 }
                 Ok(ToMaster::Want { bytes }) => {
                     // Grant at most 1 MiB of credit at a time.
-                    context.truth.lock().wants.push(bytes);
+                    context.state.lock().credit_requests.push(bytes);
                     let bytes = bytes.min(1 << 20);
                     credit = Some(usize::try_from(bytes).expect("fits"));
                     to_send.push(ToMinion::Credit { bytes });
                 }
                 Ok(ToMaster::Role(role)) => {
                     is_primary = !role.is_standby();
-                    context.truth.lock().roles.push((context.id, role));
-                    context.standing.mark_changed();
+                    context.state.lock().roles.push((context.id, role));
+                    context.key_status.mark_changed();
                 }
                 Ok(ToMaster::Report(report)) => {
                     // A minion that cannot reach the broadcasts gets a keepalive in its session.
-                    let mut state = context.truth.lock();
+                    let mut state = context.state.lock();
                     if report.fanout_error.is_some() {
                         to_send.push(ToMinion::Keepalive(Keepalive {
                             cluster: CLUSTER,
@@ -616,15 +623,15 @@ async fn serve_session(mut context: World, link: Link, mut outgoing: broadcast::
                 Ok(ToMaster::Enrol(_)) => {}
                 Ok(ToMaster::AskNewest { nonce }) => {
                     // Prove with the CA's signature that this master's list is the newest.
-                    let current = context.master_list.borrow().peek().expect("whole");
-                    let newest = Newest {
+                    let current = context.master_list.borrow().decode_unverified().expect("whole");
+                    let newest = FreshnessStatement {
                         cluster: current.cluster,
                         master_list: (current.generation, current.version),
                         nonces: NonceTree::new(&[nonce]).root(),
                         age_seconds_max: 24 * 3600,
                     };
                     let newest = Signed::new(&newest, &context.ca);
-                    to_send.append(&mut context.truth.lock().before_proof);
+                    to_send.append(&mut context.state.lock().before_proof);
                     let proof = FreshnessProof { newest, leaf: 0, beside: Vec::new() };
                     to_send.push(ToMinion::Newest(proof));
                 }
@@ -636,16 +643,16 @@ async fn serve_session(mut context: World, link: Link, mut outgoing: broadcast::
 
 /// Applies a minion's call to the masters' shared state and returns the reply. Fails if the test
 /// has set an error for all calls or a fault for this master.
-fn handle_call(context: &World, call: Call) -> Result<Answer, CallError> {
-    let mut state = context.truth.lock();
-    if let Some(refusal) = &state.refuse {
+fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, CallError> {
+    let mut state = context.state.lock();
+    if let Some(refusal) = &state.call_error {
         return Err(refusal.clone());
     }
 
-    match state.lame.get(&context.id) {
-        Some(Lame::NoQuorum) => return Err(CallError::NoQuorum),
-        Some(Lame::Busy) => return Err(CallError::Busy { retry_after_ms: 500 }),
-        Some(Lame::Mute | Lame::NoGrant | Lame::Deaf) | None => {}
+    match state.faults.get(&context.id) {
+        Some(MasterFault::NoQuorum) => return Err(CallError::NoQuorum),
+        Some(MasterFault::Busy) => return Err(CallError::Busy { retry_after_ms: 500 }),
+        Some(MasterFault::NoKeyStatus | MasterFault::NoGrant | MasterFault::NoReplies) | None => {}
     }
 
     match call {
@@ -656,7 +663,7 @@ fn handle_call(context: &World, call: Call) -> Result<Answer, CallError> {
                 .slot_verdicts
                 .get(&jid)
                 .cloned()
-                .map(Answer::Slot)
+                .map(CallResponse::Slot)
                 .ok_or(CallError::Unknown);
         }
         Call::Facts(facts) => state.facts = Some(facts),
@@ -667,7 +674,7 @@ fn handle_call(context: &World, call: Call) -> Result<Answer, CallError> {
                 let received = state.parts.entry((part.jid, part.digest)).or_default();
                 received.insert(part.part, part.body);
                 if received.len() < usize::from(part.parts) {
-                    verdicts.push(Recorded::Part);
+                    verdicts.push(ReturnVerdict::Part);
                     continue;
                 }
 
@@ -675,13 +682,17 @@ fn handle_call(context: &World, call: Call) -> Result<Answer, CallError> {
                 let outcome: Outcome = decode(&body).expect("an outcome");
                 let outcomes = state.returns.entry(part.jid).or_default();
                 let duplicate = outcomes.iter().any(|(received, _)| *received == outcome);
-                verdicts.push(if duplicate { Recorded::Duplicate } else { Recorded::Committed });
+                verdicts.push(if duplicate {
+                    ReturnVerdict::Duplicate
+                } else {
+                    ReturnVerdict::Committed
+                });
                 if !duplicate {
                     outcomes.push((outcome, context.id));
                 }
             }
 
-            return Ok(Answer::Recorded(verdicts));
+            return Ok(CallResponse::Recorded(verdicts));
         }
         Call::MineReport(reports) => {
             for report in reports {
@@ -700,18 +711,18 @@ fn handle_call(context: &World, call: Call) -> Result<Answer, CallError> {
             let entry = |(stamp, value): (MineStamp, Option<Value>)| {
                 Some(MineEntry { minion, function, value: value?, stamp, readers: None })
             };
-            return Ok(Answer::Mine(found.and_then(entry).into_iter().collect()));
+            return Ok(CallResponse::Mine(found.and_then(entry).into_iter().collect()));
         }
     }
 
-    Ok(Answer::Done)
+    Ok(CallResponse::Done)
 }
 
 /// Publishes a keepalive every 500 ms, and the test's broadcasts, until `token` is cancelled.
 async fn run_fanout(
-    (truth, id): (Arc<Mutex<Truth>>, MasterId),
+    (truth, id): (Arc<Mutex<FakeClusterState>>, MasterId),
     publisher: Arc<Mutex<Publisher>>,
-    mut outgoing: broadcast::Receiver<Said>,
+    mut outgoing: broadcast::Receiver<Outgoing>,
     master_list: watch::Receiver<Signed<MasterList>>,
     clock: SystemClock,
     token: CancellationToken,
@@ -724,10 +735,10 @@ async fn run_fanout(
             () = token.cancelled() => return,
             () = tokio::time::sleep(Duration::from_millis(500)) => {
                 sequence += 1;
-                let newest = master_list.borrow().peek().expect("a directory");
+                let newest = master_list.borrow().decode_unverified().expect("a directory");
                 let (quorum, level) = {
                     let truth = truth.lock();
-                    (truth.lame.get(&id) != Some(&Lame::NoQuorum), truth.level)
+                    (truth.faults.get(&id) != Some(&MasterFault::NoQuorum), truth.level)
                 };
                 Broadcast::Keepalive(Keepalive {
                     cluster: CLUSTER,
@@ -743,8 +754,8 @@ async fn run_fanout(
                 })
             }
             message = outgoing.recv() => match message {
-                Ok(Said::Fanout(broadcast)) => broadcast,
-                Ok(Said::Session(_) | Said::Standby(_)) => continue,
+                Ok(Outgoing::Fanout(broadcast)) => broadcast,
+                Ok(Outgoing::Session(_) | Outgoing::Standby(_)) => continue,
                 Err(_) => return,
             },
         };

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The state that the fake masters share. Tests read it to see what the minion has sent, and change
 /// it to script the masters.
-pub struct Truth {
+pub struct FakeClusterState {
     /// The distinct outcomes of each job in order of arrival, each with the master that received
     /// it.
     pub returns: BTreeMap<JobId, Vec<(Outcome, MasterId)>>,
@@ -30,11 +30,11 @@ pub struct Truth {
     pub facts: Option<Map>,
     pub mine: BTreeMap<String, (MineStamp, Option<Value>)>,
     /// The error with which the masters fail every call, if set.
-    pub refuse: Option<CallError>,
+    pub call_error: Option<CallError>,
     /// The number of primary sessions that the minion has opened.
     pub attaches: u32,
     /// The sizes of the minion's requests for credit to send large returns, in bytes.
-    pub wants: Vec<u64>,
+    pub credit_requests: Vec<u64>,
     /// The number of calls whose returns exceeded both the free window and the session's remaining
     /// credit. Only sessions that were given credit are counted.
     pub overdrawn: u32,
@@ -47,7 +47,7 @@ pub struct Truth {
     /// The cluster's feature level.
     pub level: u32,
     /// The masters that stay connected but are unusable, each with its fault.
-    pub lame: BTreeMap<MasterId, Lame>,
+    pub faults: BTreeMap<MasterId, MasterFault>,
     /// The queue slots with which masters turn away connecting minions. Each entry is used for one
     /// connection.
     pub slots: Vec<(MasterId, Slot)>,
@@ -57,7 +57,7 @@ pub struct Truth {
     pub fanout_error: Option<String>,
 }
 
-impl Default for Truth {
+impl Default for FakeClusterState {
     fn default() -> Self {
         Self {
             returns: BTreeMap::new(),
@@ -68,14 +68,14 @@ impl Default for Truth {
             unanswered_claims: None,
             facts: None,
             mine: BTreeMap::new(),
-            refuse: None,
+            call_error: None,
             attaches: 0,
-            wants: Vec::new(),
+            credit_requests: Vec::new(),
             overdrawn: 0,
             roles: Vec::new(),
             round_trips: Vec::new(),
             level: saltern_wire::level::LEVEL,
-            lame: BTreeMap::new(),
+            faults: BTreeMap::new(),
             slots: Vec::new(),
             before_proof: Vec::new(),
             fanout_error: None,
@@ -85,9 +85,9 @@ impl Default for Truth {
 
 /// A fault of a fake master that still responds to every ping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lame {
+pub enum MasterFault {
     /// The master never sends the status of the minion's key.
-    Mute,
+    NoKeyStatus,
     /// The master never grants access to its broadcasts.
     NoGrant,
     /// The master reports that it has no quorum.
@@ -95,5 +95,5 @@ pub enum Lame {
     /// The master fails every call with `CallError::Busy`.
     Busy,
     /// The master never replies to a call.
-    Deaf,
+    NoReplies,
 }

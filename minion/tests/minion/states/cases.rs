@@ -4,15 +4,15 @@
 //! The file `known.txt` in that directory lists the known differences and their reasons. The test
 //! fails on a new difference, and also on a listed difference that no longer exists.
 
-use super::side::{answer, difference, list, reference, text};
+use super::side::{answer, difference, list, salt_reference_path, text};
 use saltern_wire::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 #[test]
-fn the_recorded_answers_of_salt_are_ours() {
-    let root = reference("cases");
+fn results_match_the_recorded_results_of_salt() {
+    let root = salt_reference_path("cases");
     let mut differing = BTreeMap::new();
     let mut case_count = 0;
     let mut answer_count = 0;
@@ -21,8 +21,8 @@ fn the_recorded_answers_of_salt_are_ours() {
     for path in children(&root).iter().flat_map(|group| children(group)) {
         let name =
             path.strip_prefix(&root).expect("below").with_extension("").display().to_string();
-        let (question, salt) = parse(&fs::read_to_string(&path).expect("a case"));
-        let pairs = paired(salt, answer(&question));
+        let (question, salt) = parse_case(&fs::read_to_string(&path).expect("a case"));
+        let pairs = pair_items(salt, answer(&question));
         case_count += 1;
         answer_count += pairs.len();
         for (number, (salt, ours)) in (1..).zip(pairs) {
@@ -41,7 +41,8 @@ fn the_recorded_answers_of_salt_are_ours() {
     assert!(case_count >= 199, "cases are missing");
 
     // The differences must be exactly those in known.txt.
-    let known = known(&fs::read_to_string(root.join("known.txt")).expect("known.txt"));
+    let known =
+        parse_known_differences(&fs::read_to_string(root.join("known.txt")).expect("known.txt"));
     let new: String = differing
         .iter()
         .filter(|(name, _)| !known.contains(*name))
@@ -60,7 +61,7 @@ fn children(dir: &Path) -> Vec<PathBuf> {
 
 /// Parses the text of `known.txt`. Returns the key `"<case> <answer number>"` of each known
 /// difference.
-fn known(file: &str) -> BTreeSet<String> {
+fn parse_known_differences(file: &str) -> BTreeSet<String> {
     let lines = file.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let answers = lines
         .map(|line| line.split_once(": ").expect("a reason").0.split_once(' ').expect("numbers"));
@@ -73,7 +74,7 @@ fn known(file: &str) -> BTreeSet<String> {
 
 /// Parses a case file into the input for the engine and Salt's recorded result. The README.md of
 /// the cases describes the sections.
-fn parse(case: &str) -> (Value, Value) {
+fn parse_case(case: &str) -> (Value, Value) {
     let mut question = Value::Null;
     let mut answer = Value::Null;
     let mut items = Vec::new();
@@ -107,7 +108,7 @@ fn parse(case: &str) -> (Value, Value) {
 
 /// Pairs up the items of Salt's result and our result for comparison. If they have no list of the
 /// same length, returns the two complete results as a single pair.
-fn paired(salt: Value, ours: Value) -> Vec<(Value, Value)> {
+fn pair_items(salt: Value, ours: Value) -> Vec<(Value, Value)> {
     let comparable = |key: &&str| {
         !list(&salt[*key]).is_empty() && list(&salt[*key]).len() == list(&ours[*key]).len()
     };

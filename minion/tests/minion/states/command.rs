@@ -19,9 +19,9 @@ third: {cmd.run: [{name: 'echo third >> TMP/log'}]}
 ";
 
 /// A temporary directory with a minion configuration, a state tree and a pillar tree.
-pub(super) struct Site(tempfile::TempDir);
+pub(super) struct StateSandbox(tempfile::TempDir);
 
-impl Site {
+impl StateSandbox {
     /// Creates the directory with a `minion.yaml` and `files`, given as relative path and content.
     /// `TMP` in the content is replaced by the directory's path.
     pub(super) fn new(files: &[(&str, &str)]) -> Self {
@@ -81,14 +81,14 @@ impl Site {
     /// Runs `saltern-minion call` with `line`, asserts that it succeeds, and returns the function's
     /// value.
     pub(super) fn call(&self, line: &str) -> Value {
-        let (code, value, stderr) = ended(self.start(line));
+        let (code, value, stderr) = wait_for_exit(self.start(line));
         assert_eq!(code, Some(0), "{line}: {value} {stderr}");
         value
     }
 
     /// Asserts that the call `line` exits with `code` and that its output contains all `parts`.
-    fn refuses(&self, line: &str, code: i32, parts: &[&str]) {
-        let (actual_code, value, stderr) = ended(self.start(line));
+    fn assert_fails(&self, line: &str, code: i32, parts: &[&str]) {
+        let (actual_code, value, stderr) = wait_for_exit(self.start(line));
         let output = format!("{value} {stderr}");
         assert!(
             actual_code == Some(code) && parts.iter().all(|part| output.contains(part)),
@@ -98,7 +98,7 @@ impl Site {
 }
 
 /// Waits for `child` to exit. Returns its exit code, the function's value and its standard error.
-fn ended(child: Child) -> (Option<i32>, Value, String) {
+fn wait_for_exit(child: Child) -> (Option<i32>, Value, String) {
     let output = child.wait_with_output().expect("ended");
     let value = serde_json::from_slice::<Value>(&output.stdout).unwrap_or_default()["local"].take();
     (output.status.code(), value, String::from_utf8_lossy(&output.stderr).into_owned())
@@ -110,14 +110,14 @@ fn column(run: &Value, key: &str) -> Value {
 }
 
 #[test]
-fn a_tree_is_foretold_applied_and_then_left_alone() {
+fn a_dry_run_predicts_changes_and_a_second_apply_changes_nothing() {
     let sls = "{% set who = salt['cmd.run']('echo me') %}
 TMP/conf:
   file.managed: [{source: 'salt://web/conf'}, {template: jinja}, {context: {ports: {80: {{ who }} } } }]
 reload: {cmd.run: [{name: 'echo reloaded >> TMP/log'}, {onchanges: [{file: TMP/conf}]}, {onlyif: test -e TMP/conf}]}
 ";
 
-    let sandbox = Site::new(&[
+    let sandbox = StateSandbox::new(&[
         ("salt/top.sls", "base: {'I@role:web': [web]}"),
         ("salt/web/init.sls", sls),
         ("salt/web/conf", "{{ ports[80] }} {{ pillar.role }} {{ pillar.get('more', 0) }}\n"),
@@ -136,7 +136,7 @@ reload: {cmd.run: [{name: 'echo reloaded >> TMP/log'}, {onchanges: [{file: TMP/c
     );
 
     // The first real run makes the changes, and the second has nothing to do.
-    let (_, applied, progress) = ended(sandbox.start("-l info state.apply"));
+    let (_, applied, progress) = wait_for_exit(sandbox.start("-l info state.apply"));
     assert_eq!(column(&applied, "__source__"), json!(["web/init.sls:3", "web/init.sls:4"]));
     assert!(progress.contains("Running state 2 of 2: cmd.run 'reload'"), "{progress}");
     assert_eq!(column(&sandbox.call("state.highstate"), "changes"), json!([{}, {}]));
@@ -149,7 +149,7 @@ reload: {cmd.run: [{name: 'echo reloaded >> TMP/log'}, {onchanges: [{file: TMP/c
 
 #[test]
 fn each_function_selects_its_states() {
-    let sandbox = Site::new(&[
+    let sandbox = StateSandbox::new(&[
         ("salt/top.sls", "base: {'*': [a]}"),
         ("salt/other.sls", "base: {'*': [b]}"),
         ("salt/a.sls", "include: [b]\none: test.nop\ntwo: {test.nop: [{require: [three]}]}"),
@@ -205,7 +205,7 @@ fn each_function_selects_its_states() {
 }
 
 #[test]
-fn what_is_not_built_in_is_refused_with_its_place_before_anything_runs() {
+fn unsupported_features_are_reported_with_their_location_before_any_state_runs() {
     let sls = "touch TMP/ran: cmd.run
 a: lvm.vg_present
 b: {test.nop: [{unless: [{fun: lvm.version}]}]}
@@ -216,7 +216,7 @@ f: {file.managed: [{contents: !!binary /w==}]}
 g: {file.managed: [{template: mako}]}
 h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
 ";
-    let sandbox = Site::new(&[("salt/a.sls", sls), ("salt/_grains/rack.py", "")]);
+    let sandbox = StateSandbox::new(&[("salt/a.sls", sls), ("salt/_grains/rack.py", "")]);
 
     let parts = [
         "a.sls:2: the state function 'lvm.vg_present' is not built in",
@@ -230,13 +230,13 @@ h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
         "_grains/rack.py:1: a module of grains is not built in",
     ];
 
-    sandbox.refuses("state.apply a", 1, &parts);
+    sandbox.assert_fails("state.apply a", 1, &parts);
     assert!(!sandbox.path("ran").exists());
 }
 
 #[test]
-fn mistakes_are_named_with_their_remedy() {
-    let sandbox = Site::new(&[
+fn errors_name_the_mistake_and_the_remedy() {
+    let sandbox = StateSandbox::new(&[
         ("salt/a.sls", "a: test.succeed_with_changes\nTMP/x: {file.absent: [{listen: [a]}]}"),
         ("salt/escape.sls", "{% include 'x/../../minion.yaml' %}"),
         ("salt/x/mine.sls", "{% do salt['mine.get']('*', 'test.ping') %}"),
@@ -245,33 +245,37 @@ fn mistakes_are_named_with_their_remedy() {
     ]);
 
     // Mistakes in the state tree.
-    sandbox.refuses("state.apply", 1, &["No top file gives states to web-1"]);
-    sandbox.refuses(
+    sandbox.assert_fails("state.apply", 1, &["No top file gives states to web-1"]);
+    sandbox.assert_fails(
         "state.apply a",
         2,
         &["file.absent cannot react to watch or listen; use onchanges"],
     );
-    sandbox.refuses("state.apply escape", 1, &["non-existing template"]);
-    sandbox.refuses(
+    sandbox.assert_fails("state.apply escape", 1, &["non-existing template"]);
+    sandbox.assert_fails(
         "state.template_str '{% macro f() %}{{ f() }}{% endmacro %}{{ f() }}'",
         1,
         &["recursion limit"],
     );
     sandbox.write("salt/again.sls", "{% do salt['slsutil.renderer']('salt://again.sls') %}");
-    sandbox.refuses(
+    sandbox.assert_fails(
         "state.apply again",
         1,
         &["again.sls:1: templates render each other more than"],
     );
 
     // Mistakes in the arguments, and a pillar value that cannot be returned.
-    sandbox.refuses("state.sls mods=None", 1, &["mods is missing"]);
-    sandbox.refuses("state.apply a pillarenv=typo", 5, &["the pillar has no environment 'typo'"]);
-    sandbox.refuses("state.sls_id b a", 1, &["No matches for ID 'b'"]);
-    sandbox.refuses("state.apply a pillar=5", 1, &["pillar has to be a mapping, like"]);
-    sandbox.refuses("pillar.get key", 1, &["gave binary data"]);
-    sandbox.refuses("--pillar-root /nowhere state.apply a", 64, &["/nowhere"]);
-    sandbox.refuses(
+    sandbox.assert_fails("state.sls mods=None", 1, &["mods is missing"]);
+    sandbox.assert_fails(
+        "state.apply a pillarenv=typo",
+        5,
+        &["the pillar has no environment 'typo'"],
+    );
+    sandbox.assert_fails("state.sls_id b a", 1, &["No matches for ID 'b'"]);
+    sandbox.assert_fails("state.apply a pillar=5", 1, &["pillar has to be a mapping, like"]);
+    sandbox.assert_fails("pillar.get key", 1, &["gave binary data"]);
+    sandbox.assert_fails("--pillar-root /nowhere state.apply a", 64, &["/nowhere"]);
+    sandbox.assert_fails(
         "--data-dir /dev/null/x state.apply a",
         1,
         &["cannot be locked", "run as root, or set data_dir"],
@@ -280,30 +284,36 @@ fn mistakes_are_named_with_their_remedy() {
     // `mine.get` works without masters, but fails if masters are configured and `--local` bypasses
     // them.
     sandbox.call("state.apply x.mine");
-    sandbox.refuses("--master m1 --local state.apply x.mine", 1, &["x/mine.sls:1: mine.get"]);
+    sandbox.assert_fails("--master m1 --local state.apply x.mine", 1, &["x/mine.sls:1: mine.get"]);
 
     // Mistakes in the pillar and in the configuration.
     sandbox.write("pillar/a.sls", "a: 1\nb: {{ nothing }}");
-    sandbox.refuses("state.apply a", 5, &["Pillar failed to render: a.sls:2: "]);
+    sandbox.assert_fails("state.apply a", 5, &["Pillar failed to render: a.sls:2: "]);
     sandbox.write("minion.yaml", "file_roots: {base: [srv]}");
-    sandbox.refuses("state.apply", 78, &["file_roots: base", "is not a list of absolute paths"]);
+    sandbox.assert_fails(
+        "state.apply",
+        78,
+        &["file_roots: base", "is not a list of absolute paths"],
+    );
     sandbox.write("minion.yaml", "file_client: near");
-    sandbox.refuses("state.apply", 78, &["neither local nor remote"]);
+    sandbox.assert_fails("state.apply", 78, &["neither local nor remote"]);
 }
 
 #[test]
 fn a_second_run_is_refused_or_waits() {
-    let sandbox =
-        Site::new(&[("salt/gated.sls", GATED), ("salt/next.sls", "echo next >> TMP/log: cmd.run")]);
+    let sandbox = StateSandbox::new(&[
+        ("salt/gated.sls", GATED),
+        ("salt/next.sls", "echo next >> TMP/log: cmd.run"),
+    ]);
     let first = sandbox.start_gated();
     let queued = sandbox.start("state.apply next queue=True");
     let holder = format!("is running as PID {}, at state 2 of 3: cmd.run 'second'", first.id());
     assert!(sandbox.call("state.running")[0].to_string().contains(&holder));
 
-    sandbox.refuses("state.apply next", 1, &[&holder, "pass queue=True to wait for it"]);
+    sandbox.assert_fails("state.apply next", 1, &[&holder, "pass queue=True to wait for it"]);
     sandbox.call("state.single test.nop x concurrent=True");
     sandbox.write("gate", "");
-    assert_eq!([ended(first).0, ended(queued).0], [Some(0); 2]);
+    assert_eq!([wait_for_exit(first).0, wait_for_exit(queued).0], [Some(0); 2]);
     assert_eq!(
         (sandbox.read("log").as_str(), sandbox.call("state.running")),
         ("first\nthird\nnext\n", json!([]))
@@ -311,12 +321,12 @@ fn a_second_run_is_refused_or_waits() {
 }
 
 #[test]
-fn a_killed_run_starts_no_further_state_and_the_next_one_goes_on() {
+fn a_killed_run_starts_no_further_state_and_the_next_run_completes() {
     for (signal, code) in [(Signal::KILL, None), (Signal::INT, Some(130))] {
-        let sandbox = Site::new(&[("salt/gated.sls", GATED)]);
+        let sandbox = StateSandbox::new(&[("salt/gated.sls", GATED)]);
         let run = sandbox.start_gated();
         kill_process(Pid::from_child(&run), signal).expect("ours");
-        assert_eq!((ended(run).0, sandbox.read("log").as_str()), (code, "first\n"));
+        assert_eq!((wait_for_exit(run).0, sandbox.read("log").as_str()), (code, "first\n"));
         sandbox.write("gate", "");
         sandbox.call("state.apply gated");
         assert_eq!(sandbox.read("log"), "first\nthird\n");
@@ -324,20 +334,20 @@ fn a_killed_run_starts_no_further_state_and_the_next_one_goes_on() {
 }
 
 #[test]
-fn a_signal_ends_a_run_that_is_busy_in_a_template() {
+fn a_signal_stops_a_run_that_is_busy_in_a_template() {
     // Each iteration does its work in a built-in filter, so the template stays far below its step
     // limit.
     let sls = "{% do salt['file.touch']('TMP/waits') %}{% for _ in range(9999) %}{% do \
                range(99999)|list|unique %}{% endfor %}";
-    let sandbox = Site::new(&[("salt/gated.sls", sls)]);
+    let sandbox = StateSandbox::new(&[("salt/gated.sls", sls)]);
     let run = sandbox.start_gated();
     kill_process(Pid::from_child(&run), Signal::TERM).expect("ours");
-    assert_eq!((ended(run).0, sandbox.call("state.running")), (Some(143), json!([])));
+    assert_eq!((wait_for_exit(run).0, sandbox.call("state.running")), (Some(143), json!([])));
 }
 
 #[test]
 fn a_link_in_a_local_tree_leads_outside_only_to_a_named_target() {
-    let sandbox = Site::new(&[
+    let sandbox = StateSandbox::new(&[
         ("salt/top.sls", "{}"),
         ("shared/motd", "hello"),
         ("shared/web.sls", "a: test.nop"),
@@ -345,7 +355,7 @@ fn a_link_in_a_local_tree_leads_outside_only_to_a_named_target() {
     std::os::unix::fs::symlink("../shared", sandbox.path("salt/linked")).expect("linked");
 
     for line in ["cp.get_file_str salt://linked/motd", "state.show_sls linked.web"] {
-        let (_, value, stderr) = ended(sandbox.start(line));
+        let (_, value, stderr) = wait_for_exit(sandbox.start(line));
         assert!(
             format!("{value} {stderr}").contains("allow its target with file_link_targets"),
             "{line}: {value} {stderr}"
@@ -359,8 +369,8 @@ fn a_link_in_a_local_tree_leads_outside_only_to_a_named_target() {
 }
 
 #[test]
-fn conditions_that_need_no_shell_are_answered_as_a_shell_does() {
-    let sandbox = Site::new(&[("file", "a b\n"), ("empty", ""), ("directory/x", "")]);
+fn conditions_evaluated_without_a_shell_agree_with_the_shell() {
+    let sandbox = StateSandbox::new(&[("file", "a b\n"), ("empty", ""), ("directory/x", "")]);
     std::os::unix::fs::symlink("file", sandbox.path("link")).expect("linked");
     std::os::unix::fs::symlink("none", sandbox.path("broken")).expect("linked");
 
@@ -397,7 +407,7 @@ fn conditions_that_need_no_shell_are_answered_as_a_shell_does() {
 }
 
 #[test]
-fn states_and_pillar_in_arguments_need_the_grant_of_any_command() {
+fn arguments_that_can_inject_code_require_permission_for_cmd_run() {
     for (line, can_inject_code) in [
         ("state.apply web test=True", false),
         ("state.apply web pillar={}", true),

@@ -1,6 +1,6 @@
 //! Tests that a secret is masked in the result of every state that writes text into a file.
 
-use super::command::Site;
+use super::command::StateSandbox;
 use proptest::prelude::*;
 use saltern_minion::modules::all_states;
 use saltern_sls::data::SERIALIZERS;
@@ -14,7 +14,7 @@ const TEXT_PARAMETERS: [&str; 7] =
 
 /// Returns argument sets that make the state `function` write `secret` into an existing file, one
 /// set for each way of writing.
-fn writing(function: &str, secret: &str) -> Vec<Value> {
+fn arguments_that_write(function: &str, secret: &str) -> Vec<Value> {
     match function {
         "file.managed" => {
             vec![json!({"contents": secret}), json!({"contents": secret, "encoding": "utf-8"})]
@@ -64,13 +64,13 @@ proptest! {
                 + "Final9Word";
 
         // Build an SLS in which every state that takes text writes the secret to its own file.
-        let sandbox = Site::new(&[]);
+        let sandbox = StateSandbox::new(&[]);
         let mut states = serde_json::Map::new();
-        let takes_text = |state: &&saltern_minion::modules::State| {
+        let takes_text = |state: &&saltern_minion::modules::StateFunction| {
             state.parameters.iter().any(|parameter| TEXT_PARAMETERS.contains(&parameter.name))
         };
         for state in all_states().filter(takes_text) {
-            for arguments in writing(state.name, &secret) {
+            for arguments in arguments_that_write(state.name, &secret) {
                 let file = format!("out/{}", states.len());
                 sandbox.write(&file, "[main]\nkey=old\n");
                 let arguments: Value = arguments

@@ -6,10 +6,10 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use saltern_minion::modules::{Context, Invocation};
 use saltern_pubsub::clock::SystemClock;
 use saltern_sls::compile::High;
-use saltern_sls::data::{self, Style, ValueKind, from_json, pairs, to_json};
-use saltern_sls::top::{self, TOP, Wanted};
+use saltern_sls::data::{self, ValueKind, YamlStyle, from_json, pairs, to_json};
+use saltern_sls::top::{self, SlsSelection, TOP_FILE};
 use saltern_sls::{BASE, Error};
-use saltern_states::{Directories, Engine, StateSettings};
+use saltern_states::{Engine, EnvironmentRoots, StateSettings};
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
 use std::fs;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 type Answer = Result<Value, String>;
 
 /// Returns the path of the file `name` in `jepsen/salt`.
-pub fn reference(name: &str) -> PathBuf {
+pub fn salt_reference_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../jepsen/salt").join(name)
 }
 
@@ -31,7 +31,7 @@ pub fn answer(question: &Value) -> Value {
     let replaced = |value: &Value, old, new| {
         serde_json::from_str(&value.to_string().replace(old, new)).expect("JSON")
     };
-    let side = Side::new(replaced(question, "{tmp}", tmp), dir.path());
+    let side = ComparisonCase::new(replaced(question, "{tmp}", tmp), dir.path());
     replaced(&side.answer().unwrap_or_else(refusal), tmp, "{tmp}")
 }
 
@@ -71,25 +71,25 @@ fn refusal(message: String) -> Value {
     json!({ "refused": message })
 }
 
-fn said(error: impl ToString) -> String {
+fn error_text(error: impl ToString) -> String {
     error.to_string()
 }
 
 /// Merges JSON objects, with later keys overriding earlier ones. Values that are not objects are
 /// skipped.
-fn joined(maps: &[&Value]) -> Map {
+fn merge_objects(maps: &[&Value]) -> Map {
     maps.iter().filter_map(|map| map.as_object().cloned()).flatten().collect()
 }
 
 /// One JSON question, with the setup that our state engine needs to answer it.
-struct Side {
+struct ComparisonCase {
     question: Value,
     context: Context,
     settings: StateSettings,
     dir: PathBuf,
 }
 
-impl Side {
+impl ComparisonCase {
     /// Writes the state files and pillar files of `question` into `dir`, and prepares a minion with
     /// the reference grains.
     fn new(mut question: Value, dir: &Path) -> Self {
@@ -98,25 +98,26 @@ impl Side {
                 json!({"top.sls": "base: {'*': [data]}", "data.sls": pillar.to_string()});
         }
 
-        let grains = serde_json::from_slice(&fs::read(reference("grains.json")).expect("grains"))
-            .expect("JSON");
+        let grains =
+            serde_json::from_slice(&fs::read(salt_reference_path("grains.json")).expect("grains"))
+                .expect("JSON");
         let context = Context {
             id: MinionId::new("web1.example.org").expect("an id"),
             job: None,
-            grains: Arc::new(joined(&[&grains, &question["grains"]])),
+            grains: Arc::new(merge_objects(&[&grains, &question["grains"]])),
             clock: Arc::new(SystemClock::new()),
             output_bytes_max: 1 << 20,
         };
 
         let settings = StateSettings {
             local: true,
-            file_roots: roots(dir.join("files"), &question["files"], &question["roots"]),
-            pillar_roots: roots(
+            file_roots: write_roots(dir.join("files"), &question["files"], &question["roots"]),
+            pillar_roots: write_roots(
                 dir.join("pillar"),
                 &question["pillar_files"],
                 &question["pillar_roots"],
             ),
-            options: joined(&[&json!({"saltenv": BASE}), &question["options"]]),
+            options: merge_objects(&[&json!({"saltenv": BASE}), &question["options"]]),
             ..StateSettings::default()
         };
 
@@ -132,7 +133,7 @@ impl Side {
     fn answer(&self) -> Answer {
         let question = &self.question;
         let engine = self.engine();
-        let renderer = engine.renderer().map_err(said)?;
+        let renderer = engine.renderer().map_err(error_text)?;
 
         // Applies `answer_item` to each item of the question's list `input_key`. The answers go
         // under `output_key`, with a refusal for each item that fails.
@@ -146,12 +147,12 @@ impl Side {
 
         match text(&question["do"]) {
             "load" => each("texts", "data", &|item| {
-                Ok(plain(&data::load(text(item), true).map_err(said)?))
+                Ok(to_answer_json(&data::load(text(item), true).map_err(error_text)?))
             }),
             "dump" => each("data", "texts", &|item| {
-                let style = Style::from_options(&joined(&[&question["options"]]))
+                let style = YamlStyle::from_options(&merge_objects(&[&question["options"]]))
                     .map_err(|error| error.to_string())?;
-                Ok(data::dump(&exact(text(item)), style).map_err(said)?.into())
+                Ok(data::dump(&parse_exact(text(item)), style).map_err(error_text)?.into())
             }),
             "jinja" => each("expressions", "texts", &|item| {
                 let item = text(item);
@@ -161,15 +162,15 @@ impl Side {
                     format!("{{{{ {item} }}}}")
                 };
                 Ok(renderer
-                    .text(BASE, &source, &from_json(&question["context"], false))
-                    .map_err(said)?
+                    .render_text(BASE, &source, &from_json(&question["context"], false))
+                    .map_err(error_text)?
                     .into())
             }),
             "template" => each("sources", "texts", &|item| {
                 let path = text(item);
                 let name = question["name"].as_str().unwrap_or("/etc/example");
                 let source =
-                    renderer.tree().read(BASE, path).map_err(said)?.ok_or("no such file")?;
+                    renderer.tree().read(BASE, path).map_err(error_text)?.ok_or("no such file")?;
 
                 // Provide the variables that `file.managed` gives to a template.
                 let builtins = json!({
@@ -180,27 +181,28 @@ impl Side {
                     "mode": null,
                 });
                 let names = from_json(
-                    &joined(&[&builtins, &question["defaults"], &question["context"]]).into(),
+                    &merge_objects(&[&builtins, &question["defaults"], &question["context"]])
+                        .into(),
                     false,
                 );
                 Ok(renderer
-                    .file(BASE, path, &String::from_utf8_lossy(&source), &names)
-                    .map_err(said)?
+                    .render_file(BASE, path, &String::from_utf8_lossy(&source), &names)
+                    .map_err(error_text)?
                     .into())
             }),
             "render" => each("sls", "data", &|item| {
-                Ok(plain(
+                Ok(to_answer_json(
                     &renderer
-                        .sls(BASE, text(item), &data::Value::UNDEFINED)
-                        .map_err(said)?
+                        .render_sls(BASE, text(item), &data::Value::UNDEFINED)
+                        .map_err(error_text)?
                         .ok_or("no such SLS")?
                         .data,
                 ))
             }),
             "lowstate" if question["runs"].is_array() => {
-                each("runs", "lows", &|names| self.low(list(names)))
+                each("runs", "lows", &|names| self.low_state(list(names)))
             }
-            "lowstate" => Ok(json!({"low": self.low(list(&question["sls"]))?})),
+            "lowstate" => Ok(json!({"low": self.low_state(list(&question["sls"]))?})),
             "apply" => self.apply(&engine),
             other => panic!("{other} is no question"),
         }
@@ -208,24 +210,24 @@ impl Side {
 
     /// Compiles the SLS files `names` to low state. Without names, uses the SLS files that the top
     /// file selects.
-    fn low(&self, names: &[Value]) -> Answer {
+    fn low_state(&self, names: &[Value]) -> Answer {
         let engine = self.engine();
-        let renderer = engine.renderer().map_err(said)?;
+        let renderer = engine.renderer().map_err(error_text)?;
         let wanted = match names {
-            [] => top::select(&renderer, TOP, self.settings.options["saltenv"].as_str())
-                .map_err(said)?,
+            [] => top::select(&renderer, TOP_FILE, self.settings.options["saltenv"].as_str())
+                .map_err(error_text)?,
             _ => names
                 .iter()
-                .map(|sls| Wanted {
+                .map(|sls| SlsSelection {
                     environment: BASE.into(),
                     sls: text(sls).into(),
-                    ..Wanted::default()
+                    ..SlsSelection::default()
                 })
                 .collect(),
         };
 
         let low = High::gather(&renderer, &wanted).and_then(High::compile);
-        Ok(plain(
+        Ok(to_answer_json(
             &low.map_err(|errors| {
                 errors.iter().map(Error::to_string).collect::<Vec<_>>().join("\n")
             })?
@@ -236,12 +238,12 @@ impl Side {
     /// Runs `state.apply` on the question's SLS files, as a dry run unless its `test` field is
     /// `false`. Returns a summary of each state's result.
     fn apply(&self, engine: &Engine) -> Answer {
-        let keywords = joined(&[
+        let keywords = merge_objects(&[
             &json!({"mods": self.question["sls"], "test": self.question["test"] != false}),
         ]);
         let returned = engine
             .call(&Invocation { function: "state.apply".into(), arguments: Vec::new(), keywords })
-            .map_err(said)?;
+            .map_err(error_text)?;
         let results = returned.value.as_object().ok_or_else(|| returned.value.to_string())?;
 
         let mut states = Vec::new();
@@ -269,7 +271,7 @@ impl Side {
 
 /// Parses JSON text without rounding the large integers in a top-level list. `serde_json` turns
 /// them into floats, so they are taken from the YAML loader instead.
-fn exact(json: &str) -> data::Value {
+fn parse_exact(json: &str) -> data::Value {
     let rounded = from_json(&serde_json::from_str(json).expect("JSON"), false);
     let (ValueKind::Seq, Ok(as_yaml)) = (rounded.kind(), data::load(json, false)) else {
         return rounded;
@@ -280,8 +282,8 @@ fn exact(json: &str) -> data::Value {
 
 /// Writes `files` into `dir`, and returns the root directories of each environment. `more` is
 /// either a list of further roots for `base`, or a mapping from other environments to their roots.
-fn roots(dir: PathBuf, files: &Value, more: &Value) -> Directories {
-    for (path, content) in joined(&[files]) {
+fn write_roots(dir: PathBuf, files: &Value, more: &Value) -> EnvironmentRoots {
+    for (path, content) in merge_objects(&[files]) {
         fs::create_dir_all(dir.join(&path).parent().expect("below the root")).expect("made");
         fs::write(dir.join(path), text(&content)).expect("written");
     }
@@ -289,7 +291,7 @@ fn roots(dir: PathBuf, files: &Value, more: &Value) -> Directories {
     let paths = |paths: &Value| {
         list(paths).iter().map(|path| PathBuf::from(text(path))).collect::<Vec<_>>()
     };
-    let others = joined(&[more]).into_iter().map(|(name, dirs)| (name, paths(&dirs)));
+    let others = merge_objects(&[more]).into_iter().map(|(name, dirs)| (name, paths(&dirs)));
     others.chain([(BASE.into(), [vec![dir], paths(more)].concat())]).collect()
 }
 
@@ -299,21 +301,26 @@ fn roots(dir: PathBuf, files: &Value, more: &Value) -> Directories {
     clippy::wildcard_enum_match_arm,
     reason = "the kinds of values are an open enum of minijinja"
 )]
-fn plain(value: &data::Value) -> Value {
+fn to_answer_json(value: &data::Value) -> Value {
     let entries = pairs(value);
     match value.kind() {
-        ValueKind::Number => serde_json::from_str(&data::text(value))
-            .unwrap_or_else(|_| json!({"<float>": data::text(value)})),
+        ValueKind::Number => serde_json::from_str(&data::python_str(value))
+            .unwrap_or_else(|_| json!({"<float>": data::python_str(value)})),
         ValueKind::Bytes => {
             json!({"<bytes>": BASE64_STANDARD.encode(value.as_bytes().expect("bytes"))})
         }
-        ValueKind::Seq => value.try_iter().expect("a list").map(|item| plain(&item)).collect(),
-        ValueKind::Map if entries.iter().all(|(key, _)| key.as_str().is_some()) => {
-            entries.iter().map(|(key, value)| (data::text(key), plain(value))).collect()
+        ValueKind::Seq => {
+            value.try_iter().expect("a list").map(|item| to_answer_json(&item)).collect()
         }
+        ValueKind::Map if entries.iter().all(|(key, _)| key.as_str().is_some()) => entries
+            .iter()
+            .map(|(key, value)| (data::python_str(key), to_answer_json(value)))
+            .collect(),
         ValueKind::Map => {
-            let pairs: Value =
-                entries.iter().map(|(key, value)| json!([plain(key), plain(value)])).collect();
+            let pairs: Value = entries
+                .iter()
+                .map(|(key, value)| json!([to_answer_json(key), to_answer_json(value)]))
+                .collect();
             json!({"<map>": pairs})
         }
         _ => to_json(value),

@@ -2,10 +2,10 @@
 
 use super::{CliError, Session};
 use crate::output::table::Table;
-use crate::output::{Page, document, nested};
+use crate::output::{Printable, document, nested};
 use saltern_client::query;
 use saltern_wire::api::{AuditPage, ClusterStatus};
-use saltern_wire::audit::{AuditEntry, AuditHead, Chain};
+use saltern_wire::audit::{AuditEntry, AuditHead, ChainVerifier};
 use saltern_wire::cast;
 use saltern_wire::{Map, MasterId, Value};
 use schemars::JsonSchema;
@@ -14,7 +14,7 @@ use serde_json::json;
 use std::time::Duration;
 
 /// The number of entries requested per page when verifying the audit log.
-const PAGE: &str = "1000";
+const VERIFY_PAGE_SIZE: &str = "1000";
 
 /// The exit code when the audit log fails verification.
 const EXIT_BROKEN: u8 = super::EXIT_DATA;
@@ -66,7 +66,7 @@ pub async fn run(arguments: AuditArguments, session: &mut Session) -> Result<u8,
     }
 
     let via = match arguments.via {
-        Some(master) => Some(number_of(&master, session).await?),
+        Some(master) => Some(resolve_master_id(&master, session).await?),
         None => None,
     };
 
@@ -77,7 +77,7 @@ pub async fn run(arguments: AuditArguments, session: &mut Session) -> Result<u8,
     filters.extend(via.map(|master| ("via", master.to_string())));
     filters.extend(arguments.since.map(|since| ("within_ms", cast::millis(since).to_string())));
 
-    let entries = read(&filters, arguments.before, arguments.limit, session).await?;
+    let entries = fetch_entries(&filters, arguments.before, arguments.limit, session).await?;
     session.screen.show(&Entries(entries))?;
     Ok(0)
 }
@@ -90,20 +90,20 @@ pub(super) async fn show_via(
     session: &mut Session,
 ) -> Result<(), CliError> {
     let filters = [("via", master.to_string()), ("within_ms", cast::millis(since).to_string())];
-    let mut entries = read(&filters, None, u64::MAX, session).await?;
+    let mut entries = fetch_entries(&filters, None, u64::MAX, session).await?;
     entries.retain(|entry| !entry.action.starts_with("job."));
     Ok(session.screen.show(&Entries(entries))?)
 }
 
 /// Resolves `master`, which is a master's number or name, to its id. Fails if no current member has
 /// that name.
-async fn number_of(master: &str, session: &mut Session) -> Result<MasterId, CliError> {
+async fn resolve_master_id(master: &str, session: &mut Session) -> Result<MasterId, CliError> {
     if let Ok(number) = master.parse() {
         return Ok(MasterId(number));
     }
 
     let answer = session.client.get("/v1/cluster/status", "").await?;
-    let status: ClusterStatus = session.fresh(answer)?;
+    let status: ClusterStatus = session.unwrap_response(answer)?;
     status.members.iter().find(|member| member.name == master).map(|member| member.id).ok_or_else(
         || {
             CliError::Usage(format!(
@@ -116,7 +116,7 @@ async fn number_of(master: &str, session: &mut Session) -> Result<MasterId, CliE
 
 /// Fetches up to `limit` audit entries that match all `filters`, newest first. If `before` is set,
 /// only entries with a smaller number are fetched.
-async fn read(
+async fn fetch_entries(
     filters: &[(&str, String)],
     mut before: Option<u64>,
     limit: u64,
@@ -131,7 +131,7 @@ async fn read(
             parameters.iter().chain(filters).map(|(name, value)| (*name, value.as_str()));
         let answer =
             session.client.get("/v1/audit", &query(&parameters.collect::<Vec<_>>())).await?;
-        let page: AuditPage = session.fresh(answer)?;
+        let page: AuditPage = session.unwrap_response(answer)?;
         entries.extend(page.entries);
         before = page.next;
         if before.is_none() || entries.len() as u64 >= limit {
@@ -145,7 +145,7 @@ async fn read(
 /// The chain is checked against the head that came with the first page. Entries that are added
 /// during the check are ignored.
 async fn verify(session: &mut Session) -> Result<u8, CliError> {
-    let mut chain = Chain::default();
+    let mut chain = ChainVerifier::default();
     let mut after = 0;
     let mut read = 0_u64;
     let mut head: Option<AuditHead> = None;
@@ -153,9 +153,11 @@ async fn verify(session: &mut Session) -> Result<u8, CliError> {
     // Feed the entries into the chain page by page, until it breaks or reaches the head.
     let verdict = loop {
         let number = after.to_string();
-        let answer =
-            session.client.get("/v1/audit", &query(&[("after", &number), ("limit", PAGE)])).await?;
-        let page: AuditPage = session.fresh(answer)?;
+        let answer = session
+            .client
+            .get("/v1/audit", &query(&[("after", &number), ("limit", VERIFY_PAGE_SIZE)]))
+            .await?;
+        let page: AuditPage = session.unwrap_response(answer)?;
         let head = *head.get_or_insert(page.head);
 
         let covered = page.entries.iter().take_while(|entry| entry.number <= head.last);
@@ -173,7 +175,7 @@ async fn verify(session: &mut Session) -> Result<u8, CliError> {
 
     let head = head.unwrap_or_default();
     let intact = verdict.is_ok();
-    session.screen.show(&Verdict { intact: intact, read, head })?;
+    session.screen.show(&Verdict { intact, read, head })?;
 
     match verdict {
         Ok(()) => Ok(0),
@@ -187,7 +189,7 @@ async fn verify(session: &mut Session) -> Result<u8, CliError> {
 /// A list of audit entries, for printing.
 struct Entries(Vec<AuditEntry>);
 
-impl Page for Entries {
+impl Printable for Entries {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -245,7 +247,7 @@ pub(in crate::cli) struct Verdict {
     head: AuditHead,
 }
 
-impl Page for Verdict {
+impl Printable for Verdict {
     fn document(&self) -> Value {
         document(self)
     }

@@ -4,7 +4,7 @@
 use super::job::state_word;
 use super::{CliError, Session};
 use crate::output::table::Table;
-use crate::output::{Page, document};
+use crate::output::{Printable, document};
 use saltern_wire::api::{JobState, JobSummary};
 use saltern_wire::batch::{BatchView, EndReason};
 use saltern_wire::{JobId, Value};
@@ -12,16 +12,20 @@ use serde_json::json;
 
 /// Pauses or resumes the batched job `jid` and prints its progress. `verb` is `"pause"` or
 /// `"resume"`.
-pub(super) async fn hold(jid: JobId, verb: &str, session: &mut Session) -> Result<u8, CliError> {
+pub(super) async fn pause_or_resume(
+    jid: JobId,
+    verb: &str,
+    session: &mut Session,
+) -> Result<u8, CliError> {
     let answer = session.client.post(&format!("/v1/jobs/{jid}/{verb}"), &json!({})).await?;
-    let batch: BatchView = session.fresh(answer)?;
-    session.screen.show(&Held { jid, batch })?;
+    let batch: BatchView = session.unwrap_response(answer)?;
+    session.screen.show(&BatchProgressPage { jid, batch })?;
     Ok(0)
 }
 
 /// Formats the progress of a batched job as one line, such as
 /// `10% (30 at a time): 30 at work, 270 to come`.
-pub(crate) fn line(batch: &BatchView) -> String {
+pub(crate) fn progress_line(batch: &BatchView) -> String {
     let suffix = match (batch.status.end_reason, batch.status.paused) {
         (Some(EndReason::Failhard), _) => ", ended: a minion failed",
         (Some(EndReason::Killed), _) => ", ended by an operator",
@@ -42,24 +46,24 @@ pub(crate) fn line(batch: &BatchView) -> String {
 }
 
 /// Returns the state of `job` for a job list: `open`, `done`, or `paused` for a paused batch.
-pub(super) fn state(job: &JobSummary) -> &'static str {
+pub(super) fn state_label(job: &JobSummary) -> &'static str {
     let paused = job.batch.is_some_and(|batch| batch.status.paused);
     if job.state == JobState::Open && paused { "paused" } else { state_word(job.state) }
 }
 
 /// The progress of a batched job that was just paused or resumed, for printing.
-struct Held {
+struct BatchProgressPage {
     jid: JobId,
     batch: BatchView,
 }
 
-impl Page for Held {
+impl Printable for BatchProgressPage {
     fn document(&self) -> Value {
         json!({ "jid": self.jid, "batch": document(&self.batch) })
     }
 
     fn nested(&self) -> String {
-        format!("{}: {}\n", self.jid, line(&self.batch))
+        format!("{}: {}\n", self.jid, progress_line(&self.batch))
     }
 
     fn table(&self) -> Table {
@@ -83,9 +87,9 @@ mod tests {
     use saltern_wire::batch::{BatchPolicy, BatchSize, JobStatus};
 
     #[test]
-    fn a_line_says_how_far_a_batch_is_and_what_stops_it() {
+    fn the_progress_line_shows_counts_and_why_a_batch_stopped() {
         let policy = BatchPolicy {
-            size: BatchSize::Share(1000),
+            size: BatchSize::Percentage(1000),
             wait_ms: 0,
             failhard: true,
             slot_timeout_ms: 60_000,
@@ -100,15 +104,15 @@ mod tests {
             status: JobStatus::default(),
         };
 
-        assert_eq!(line(&batch), "10% (30 at a time): 30 at work, 270 to come");
+        assert_eq!(progress_line(&batch), "10% (30 at a time): 30 at work, 270 to come");
         batch.status.paused = true;
         batch.cooling_down = 2;
         assert_eq!(
-            line(&batch),
+            progress_line(&batch),
             "10% (30 at a time): 30 at work, 270 to come, 2 slots cooling down, paused"
         );
 
         batch.status.end_reason = Some(EndReason::Failhard);
-        assert!(line(&batch).ends_with("ended: a minion failed"));
+        assert!(progress_line(&batch).ends_with("ended: a minion failed"));
     }
 }

@@ -3,7 +3,7 @@
 
 use super::{CliError, EXIT_USAGE, Session};
 use crate::output::table::Table;
-use crate::output::{Page, nested};
+use crate::output::{Printable, nested};
 use saltern_client::segment;
 use saltern_wire::value::from_word;
 use saltern_wire::{Map, Value};
@@ -34,14 +34,14 @@ pub async fn run(command: ConfigCommand, session: &mut Session) -> Result<u8, Cl
     match command {
         ConfigCommand::Get { name } => {
             let answer = session.client.get("/v1/config", "").await?;
-            let settings: Map = session.fresh(answer)?;
+            let settings: Map = session.unwrap_response(answer)?;
 
             match name {
-                None => session.screen.show(&Shown(settings))?,
+                None => session.screen.show(&SettingsPage(settings))?,
                 Some(name) => match settings.get(&name) {
-                    Some(value) => {
-                        session.screen.show(&Shown(Map::from_iter([(name, value.clone())])))?
-                    }
+                    Some(value) => session
+                        .screen
+                        .show(&SettingsPage(Map::from_iter([(name, value.clone())])))?,
                     None => {
                         let known = settings.keys().cloned().collect::<Vec<_>>().join(", ");
                         session
@@ -58,9 +58,9 @@ pub async fn run(command: ConfigCommand, session: &mut Session) -> Result<u8, Cl
             let answer = session.client.put(&path, &value).await?;
 
             // The response holds all settings. Print only the one that was changed.
-            let mut settings: Map = session.fresh(answer)?;
+            let mut settings: Map = session.unwrap_response(answer)?;
             settings.retain(|known, _| *known == name);
-            session.screen.show(&Shown(settings))?;
+            session.screen.show(&SettingsPage(settings))?;
         }
     }
 
@@ -69,9 +69,9 @@ pub async fn run(command: ConfigCommand, session: &mut Session) -> Result<u8, Cl
 
 /// Replicated settings by name, for printing. They are untyped, because the masters may have
 /// settings that this build does not.
-struct Shown(Map);
+struct SettingsPage(Map);
 
-impl Page for Shown {
+impl Printable for SettingsPage {
     fn document(&self) -> Value {
         Value::Object(self.0.clone())
     }

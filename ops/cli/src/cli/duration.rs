@@ -14,10 +14,10 @@ pub enum DurationError {
         "{0:?} is not a span of time: write a number and ms, s, m, h, d or w, \
          for example 90s or 7d"
     )]
-    Form(String),
+    Malformed(String),
     /// The duration is longer than 366 days.
     #[error("{0:?} is longer than {DAYS_MAX} days")]
-    Long(String),
+    TooLong(String),
 }
 
 /// Parses a duration such as `90s` or `7d`. A number without a unit means seconds.
@@ -34,11 +34,11 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
         "h" => 3_600_000,
         "d" => 86_400_000,
         "w" => 7 * 86_400_000,
-        _ => return Err(DurationError::Form(text.into())),
+        _ => return Err(DurationError::Malformed(text.into())),
     };
 
     if number.is_empty() {
-        return Err(DurationError::Form(text.into()));
+        return Err(DurationError::Malformed(text.into()));
     }
 
     let milliseconds = number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit_ms));
@@ -46,7 +46,7 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
         Some(milliseconds) if milliseconds <= DAYS_MAX * 86_400_000 => {
             Ok(Duration::from_millis(milliseconds))
         }
-        _ => Err(DurationError::Long(text.into())),
+        _ => Err(DurationError::TooLong(text.into())),
     }
 }
 
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_read_as_written() {
+    fn durations_parse_in_every_unit_and_invalid_ones_fail() {
         for (text, ms) in [
             ("0", 0),
             ("90", 90_000),
@@ -70,11 +70,11 @@ mod tests {
         }
 
         for bad in ["", "s", "-5s", "5x", "1.5h", "5 m", "ten"] {
-            assert_eq!(parse(bad), Err(DurationError::Form(bad.into())));
+            assert_eq!(parse(bad), Err(DurationError::Malformed(bad.into())));
         }
 
         for long in ["367d", "99999999999999999999", "18446744073709551615w"] {
-            assert_eq!(parse(long), Err(DurationError::Long(long.into())));
+            assert_eq!(parse(long), Err(DurationError::TooLong(long.into())));
         }
     }
 }

@@ -4,12 +4,12 @@
 use super::duration::parse as parse_duration;
 use super::{CliError, Session};
 use crate::output::table::Table;
-use crate::output::{Page, document};
+use crate::output::{Printable, document};
 use saltern_wire::Value;
 use saltern_wire::access::TokenId;
 use saltern_wire::cast;
 use saltern_wire::enrolment::{
-    Enrolment, EnrolmentRequest, SECRETS_PER_REQUEST_MAX, Secret, id_of,
+    Enrolment, EnrolmentRequest, EnrolmentSecret, SECRETS_PER_REQUEST_MAX, secret_id_of,
 };
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -69,13 +69,13 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
     match command {
         EnrolmentCommand::Token { minions, uses, ttl } => {
             // Generate the secret here, and register only its public key with the masters.
-            let token = Secret::from_random(session.client.draw());
+            let token = EnrolmentSecret::from_random(session.client.random_bytes());
             let keys = vec![token.public_key()];
             let ttl_ms = Some(cast::millis(ttl));
             let request = EnrolmentRequest { keys, grain: None, minions, uses: Some(uses), ttl_ms };
             session.client.post::<_, Vec<TokenId>>(PATH, &request).await?;
 
-            session.screen.show(&Token(token))?;
+            session.screen.show(&EnrolmentTokenPage(token))?;
             session.screen.note(
                 "It is shown once. Give it to the minion as enrolment_token, \
                  or SALTERN_MINION_ENROLMENT_TOKEN.",
@@ -83,9 +83,9 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
         }
         EnrolmentCommand::Autosign { minions, grain, file, uses, ttl } => {
             // Each allowed value of the grain acts as a secret with its own public key.
-            let keys: Vec<_> = values_in(&file)?
+            let keys: Vec<_> = read_grain_values(&file)?
                 .iter()
-                .map(|value| Secret::of_grain(&grain, value).public_key())
+                .map(|value| EnrolmentSecret::from_grain(&grain, value).public_key())
                 .collect();
 
             let template = EnrolmentRequest {
@@ -122,12 +122,12 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
 
 async fn list(session: &mut Session) -> Result<Enrolments, CliError> {
     let answer = session.client.get(PATH, "").await?;
-    session.fresh(answer).map(Enrolments)
+    session.unwrap_response(answer).map(Enrolments)
 }
 
 /// Reads grain values from `file`, one per line, skipping blank lines and `#` comments. Fails if
 /// the file is unreadable or has no values.
-fn values_in(file: &Path) -> Result<Vec<String>, CliError> {
+fn read_grain_values(file: &Path) -> Result<Vec<String>, CliError> {
     let input_error = |cause: String| CliError::Input { path: file.into(), cause };
     let text = std::fs::read_to_string(file).map_err(|error| input_error(error.to_string()))?;
     let values =
@@ -142,11 +142,11 @@ fn values_in(file: &Path) -> Result<Vec<String>, CliError> {
 
 /// A newly created enrolment token, for printing. The default format prints only the token, so that
 /// it can be piped.
-struct Token(Secret);
+struct EnrolmentTokenPage(EnrolmentSecret);
 
-impl Page for Token {
+impl Printable for EnrolmentTokenPage {
     fn document(&self) -> Value {
-        json!({ "id": id_of(&self.0.public_key()), "token": self.0.text() })
+        json!({ "id": secret_id_of(&self.0.public_key()), "token": self.0.text() })
     }
 
     fn nested(&self) -> String {
@@ -155,14 +155,14 @@ impl Page for Token {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["ID", "TOKEN"]);
-        table.row([id_of(&self.0.public_key()).to_string(), self.0.text().into()]);
+        table.row([secret_id_of(&self.0.public_key()).to_string(), self.0.text().into()]);
         table
     }
 }
 
 struct Enrolments(Vec<Enrolment>);
 
-impl Page for Enrolments {
+impl Printable for Enrolments {
     fn document(&self) -> Value {
         document(&self.0)
     }

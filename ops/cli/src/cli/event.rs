@@ -8,7 +8,7 @@
 //! Events that are not in the log, such as presence events, may be repeated or missed.
 
 use super::{CliError, EXIT_UNREACHABLE, Session};
-use crate::ending::asked_to_end;
+use crate::ending::termination_signal;
 use crate::output::style::{self, KEY};
 use crate::output::{Format, document, json as json_format, ndjson, yaml};
 use saltern_client::ClientError;
@@ -27,7 +27,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 const ATTEMPTS_MAX: u32 = 60;
 
 /// The tag of the event that a master sends if it no longer has the events after the requested one.
-const GAP: &str = "salt/gap";
+const GAP_TAG: &str = "salt/gap";
 
 /// The subcommands of `saltern event`.
 #[derive(Debug, clap::Subcommand)]
@@ -56,8 +56,8 @@ pub enum EventCommand {
 /// Fails if the masters refuse the stream or if the output cannot be written.
 pub async fn run(command: EventCommand, session: &mut Session) -> Result<u8, CliError> {
     let EventCommand::Watch { from, tag, count } = command;
-    let mut watch = Watch { tag: Glob::new(&tag), left: count, last: None, from };
-    let mut interrupt = asked_to_end();
+    let mut watch = EventWatcher { tag: Glob::new(&tag), remaining: count, last: None, from };
+    let mut interrupt = termination_signal();
     tokio::select! {
         end = watch.run(session) => end,
         _ = &mut interrupt => Ok(0),
@@ -65,10 +65,10 @@ pub async fn run(command: EventCommand, session: &mut Session) -> Result<u8, Cli
 }
 
 /// The filter and the stream position of a running `saltern event watch`.
-struct Watch {
+struct EventWatcher {
     tag: Glob,
     /// The number of events still to print, or `None` for no limit.
-    left: Option<u64>,
+    remaining: Option<u64>,
     /// The log index and position within that entry of the newest log event received, whether
     /// printed or filtered out.
     last: Option<(LogIndex, u32)>,
@@ -76,7 +76,7 @@ struct Watch {
     from: Option<String>,
 }
 
-impl Watch {
+impl EventWatcher {
     /// Prints events until the requested number is reached, reopening the stream at the next master
     /// whenever it breaks. Returns the exit code.
     async fn run(&mut self, session: &mut Session) -> Result<u8, CliError> {
@@ -100,13 +100,13 @@ impl Watch {
                     // The master may be lagging behind the last event. Try the next master while it
                     // catches up.
                     Err(ClientError::Refused { failure })
-                        if was_opened && is_passing(failure.code) =>
+                        if was_opened && is_transient(failure.code) =>
                     {
                         failures += 1;
                         if failures == ATTEMPTS_MAX {
                             return Err(ClientError::Refused { failure }.into());
                         }
-                        session.client.move_on();
+                        session.client.skip_current_server();
                         None
                     }
                     Err(error) => return Err(error.into()),
@@ -121,8 +121,8 @@ impl Watch {
                         match serde_json::from_str::<Event>(&event.data) {
                             // This master lacks some events. Try the others before accepting the gap.
                             Ok(decoded)
-                                if decoded.tag == GAP
-                                    && masters_with_gap + 1 < session.client.servers() =>
+                                if decoded.tag == GAP_TAG
+                                    && masters_with_gap + 1 < session.client.server_count() =>
                             {
                                 masters_with_gap += 1;
                                 break Some("it no longer holds what followed".into());
@@ -153,7 +153,7 @@ impl Watch {
                 session.screen.warn(&format!(
                     "{server}: {cause}; going on at the next master{resume_point}"
                 ))?;
-                session.client.move_on();
+                session.client.skip_current_server();
             }
 
             sleep(RECONNECT_PAUSE).await;
@@ -166,10 +166,10 @@ impl Watch {
         if !self.is_new(&event) || !self.tag.matches(&event.tag) {
             return Ok(false);
         }
-        let text = text(&event, session.screen.format());
-        session.screen.data(&text)?;
-        self.left = self.left.map(|left| left - 1);
-        Ok(self.left == Some(0))
+        let text = format_event(&event, session.screen.format());
+        session.screen.write_data(&text)?;
+        self.remaining = self.remaining.map(|left| left - 1);
+        Ok(self.remaining == Some(0))
     }
 
     /// Returns whether `event` was not received before, and records its position. Events that are
@@ -187,7 +187,7 @@ impl Watch {
 
 /// Returns whether the API error `code` is temporary, so that a retry at the same or another master
 /// may succeed.
-fn is_passing(code: ApiErrorCode) -> bool {
+fn is_transient(code: ApiErrorCode) -> bool {
     match code {
         ApiErrorCode::NoQuorum
         | ApiErrorCode::Busy
@@ -204,13 +204,13 @@ fn is_passing(code: ApiErrorCode) -> bool {
 
 /// Formats one event for output. The human-readable formats use `TAG<tab>DATA`, as
 /// `salt-run state.event` does.
-fn text(event: &Event, format: Format) -> String {
+fn format_event(event: &Event, format: Format) -> String {
     match format {
         Format::Nested | Format::Table => {
             format!(
                 "{}\t{}\n",
-                style::paint(KEY, &style::clean(&event.tag)),
-                style::clean(&data(event).to_string())
+                style::paint(KEY, &style::sanitize(&event.tag)),
+                style::sanitize(&data_with_stamp(event).to_string())
             )
         }
         Format::Json => json_format::text(&document(event)),
@@ -220,7 +220,7 @@ fn text(event: &Event, format: Format) -> String {
 }
 
 /// Returns the event's data with Salt's `_stamp` timestamp field added.
-fn data(event: &Event) -> Value {
+fn data_with_stamp(event: &Event) -> Value {
     let mut data = event.data.clone();
     if let Value::Object(map) = &mut data {
         map.insert("_stamp".into(), event.time.to_string().into());
@@ -246,7 +246,8 @@ mod tests {
 
     #[test]
     fn events_of_the_log_are_shown_once() {
-        let mut watch = Watch { tag: Glob::new("*"), left: None, last: None, from: None };
+        let mut watch =
+            EventWatcher { tag: Glob::new("*"), remaining: None, last: None, from: None };
         let received = [(5, 0), (5, 1), (5, 0), (6, 0), (5, 2), (0, 0), (0, 0), (7, 0)];
         let new: Vec<bool> = received
             .iter()
@@ -256,9 +257,11 @@ mod tests {
     }
 
     #[test]
-    fn an_event_reads_as_salts() {
-        let shown =
-            style::plain(&text(&event(5, 0, "salt/job/20261123000630290128/new"), Format::Nested));
+    fn an_event_is_formatted_as_in_salt() {
+        let shown = style::strip_colors(&format_event(
+            &event(5, 0, "salt/job/20261123000630290128/new"),
+            Format::Nested,
+        ));
         let expect = "salt/job/20261123000630290128/new\t{\"jid\":\"20261123000630290128\",\"\
                       _stamp\":\"2026-11-23T00:06:30.290718Z\"}\n";
         assert_eq!(shown, expect);

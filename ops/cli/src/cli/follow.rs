@@ -12,9 +12,9 @@
 //! without this client anyway.
 
 use super::progress::{self, RunProgress};
-use super::tally::{Step, Tally};
+use super::tally::{Tally, TallyUpdate};
 use super::{CliError, Session};
-use crate::ending::{AskedToEnd, asked_to_end};
+use crate::ending::{TerminationSignal, termination_signal};
 use saltern_client::sse::Events;
 use saltern_wire::JobId;
 use saltern_wire::api::{ApiErrorCode, JobEvent};
@@ -27,48 +27,48 @@ use tokio::time::{Sleep, sleep};
 const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 
 /// The longest time to wait for a job's next return, in seconds (one day).
-pub const PATIENCE_S_MAX: u64 = 86_400;
+pub const TIMEOUT_SECONDS_MAX: u64 = 86_400;
 
 /// The result of waiting for the next event of a followed job.
 #[derive(Debug)]
-pub enum Happened {
+pub enum FollowEvent {
     /// The job may have progressed. The tally of its returns is already updated.
-    Step(Step),
+    Step(TallyUpdate),
     /// The event stream broke, with this message. The next call tries the next master.
     Broken(String),
     /// No new return arrived within the operator's timeout.
-    Quiet,
+    TimedOut,
     /// A signal such as Ctrl-C arrived. The field is the exit code.
     Interrupted(u8),
 }
 
 /// A reader of one job's event stream, with failover between masters, a timeout and signal
 /// handling.
-pub struct Follow {
+pub struct JobFollower {
     path: String,
     /// The open event stream, or `None` if one must be opened.
     events: Option<Events>,
     /// The time to wait for the next return.
-    patience: Duration,
+    timeout: Duration,
     /// The timer that fires when the wait for the next return has timed out.
-    quiet: Pin<Box<Sleep>>,
-    interrupt: AskedToEnd,
+    timer: Pin<Box<Sleep>>,
+    interrupt: TerminationSignal,
     /// Whether the last stream broke, so that the next attempt must pause first.
     broke: bool,
     /// The display of the progress of state runs, if enabled.
     progress: Option<RunProgress>,
 }
 
-impl Follow {
+impl JobFollower {
     /// Creates a follower for job `jid` that times out after `timeout` without a new return. Also
     /// installs the handlers for Ctrl-C and other termination signals.
     pub fn new(jid: JobId, timeout: Duration) -> Self {
         Self {
             path: format!("/v1/jobs/{jid}/events"),
             events: None,
-            patience: timeout,
-            quiet: Box::pin(sleep(timeout)),
-            interrupt: asked_to_end(),
+            timeout,
+            timer: Box::pin(sleep(timeout)),
+            interrupt: termination_signal(),
             broke: false,
             progress: None,
         }
@@ -81,8 +81,8 @@ impl Follow {
     }
 
     /// Restarts the timeout for the next return.
-    pub fn wait_on(&mut self) {
-        self.quiet = Box::pin(sleep(self.patience));
+    pub fn restart_timeout(&mut self) {
+        self.timer = Box::pin(sleep(self.timeout));
     }
 
     /// Waits for the job's next event and adds it to `tally`, opening the event stream first if
@@ -93,15 +93,15 @@ impl Follow {
         &mut self,
         tally: &mut Tally,
         session: &mut Session,
-    ) -> Result<Happened, CliError> {
-        let Self { path, events, quiet, interrupt, broke, .. } = self;
+    ) -> Result<FollowEvent, CliError> {
+        let Self { path, events, timer: quiet, interrupt, broke, .. } = self;
 
         // After a broken stream, pause before reconnecting.
         if *broke {
             tokio::select! {
                 () = sleep(RECONNECT_PAUSE) => *broke = false,
-                () = &mut *quiet => return Ok(Happened::Quiet),
-                code = &mut *interrupt => return Ok(Happened::Interrupted(code)),
+                () = &mut *quiet => return Ok(FollowEvent::TimedOut),
+                code = &mut *interrupt => return Ok(FollowEvent::Interrupted(code)),
             }
             return Box::pin(self.next(tally, session)).await;
         }
@@ -114,21 +114,21 @@ impl Follow {
                     opened = session.client.events(path, "", None) => {
                         opened.map_err(CliError::from)
                     }
-                    () = &mut *quiet => return Ok(Happened::Quiet),
-                    code = &mut *interrupt => return Ok(Happened::Interrupted(code)),
+                    () = &mut *quiet => return Ok(FollowEvent::TimedOut),
+                    code = &mut *interrupt => return Ok(FollowEvent::Interrupted(code)),
                 };
 
                 match opened {
                     Ok(stream) => events.insert(stream),
                     Err(error)
                         if matches!(
-                            error.refusal(),
+                            error.api_error_code(),
                             Some(ApiErrorCode::Denied | ApiErrorCode::Forbidden)
                         ) =>
                     {
                         return Err(error);
                     }
-                    Err(error) => return Ok(self.broken(error.to_string(), session)),
+                    Err(error) => return Ok(self.handle_broken_stream(error.to_string(), session)),
                 }
             }
         };
@@ -136,62 +136,72 @@ impl Follow {
         // Wait for an event. While none arrives, show the progress periodically if that is enabled.
         let event = tokio::select! {
             event = stream.next() => event,
-            () = sleep(progress::EVERY), if self.progress.is_some() => {
-                return self.look(tally, session).await;
+            () = sleep(progress::POLL_INTERVAL), if self.progress.is_some() => {
+                return self.poll_progress(tally, session).await;
             }
-            () = &mut *quiet => return Ok(Happened::Quiet),
-            code = &mut *interrupt => return Ok(Happened::Interrupted(code)),
+            () = &mut *quiet => return Ok(FollowEvent::TimedOut),
+            code = &mut *interrupt => return Ok(FollowEvent::Interrupted(code)),
         };
 
         let event = match event {
             Ok(event) => event,
-            Err(error) => return Ok(self.broken(error.to_string(), session)),
+            Err(error) => return Ok(self.handle_broken_stream(error.to_string(), session)),
         };
         match serde_json::from_str::<JobEvent>(&event.data) {
-            Ok(event) => Ok(Happened::Step(self.take(event, tally))),
-            Err(error) => Ok(self.broken(format!("it sent a malformed event: {error}"), session)),
+            Ok(event) => Ok(FollowEvent::Step(self.apply_event(event, tally))),
+            Err(error) => {
+                Ok(self
+                    .handle_broken_stream(format!("it sent a malformed event: {error}"), session))
+            }
         }
     }
 
     /// Prints the progress of the job's state runs, and restarts the timeout if a minion is still
     /// running states. The longer timeout of a batch with queued minions is left alone.
-    async fn look(&mut self, tally: &Tally, session: &mut Session) -> Result<Happened, CliError> {
+    async fn poll_progress(
+        &mut self,
+        tally: &Tally,
+        session: &mut Session,
+    ) -> Result<FollowEvent, CliError> {
         let is_running = tokio::select! {
             shown = self.progress.get_or_insert_default().show(tally.jid, session) => shown?,
-            code = &mut self.interrupt => return Ok(Happened::Interrupted(code)),
+            code = &mut self.interrupt => return Ok(FollowEvent::Interrupted(code)),
         };
-        if is_running && !tally.has_turns_to_come() {
-            self.wait_on();
+        if is_running && !tally.has_queued_minions() {
+            self.restart_timeout();
         }
-        Ok(Happened::Step(Step::Nothing))
+        Ok(FollowEvent::Step(TallyUpdate::Ignored))
     }
 
     /// Drops the current stream, which failed with `cause`, and makes the next call try the next
     /// master. Returns the event that reports this.
-    fn broken(&mut self, cause: String, session: &mut Session) -> Happened {
+    fn handle_broken_stream(&mut self, cause: String, session: &mut Session) -> FollowEvent {
         let cause = format!("{}: {cause}; asking the next master", session.client.server());
-        session.client.move_on();
+        session.client.skip_current_server();
         self.events = None;
         self.broke = true;
-        Happened::Broken(cause)
+        FollowEvent::Broken(cause)
     }
 
     /// Adds `event` to `tally`, adjusts the timeout, and returns the resulting step of the job.
-    fn take(&mut self, event: JobEvent, tally: &mut Tally) -> Step {
+    fn apply_event(&mut self, event: JobEvent, tally: &mut Tally) -> TallyUpdate {
         let step = tally.handle_event(event);
         match &step {
-            Step::Returned(_) if !tally.has_turns_to_come() => self.wait_on(),
-            Step::Batch(batch) => {
+            TallyUpdate::Returned(_) if !tally.has_queued_minions() => self.restart_timeout(),
+            TallyUpdate::Batch(batch) => {
                 // While minions are queued, the next return may have to wait long for a free slot.
                 let has_queued_minions = batch.held > 0 && !batch.status.paused;
                 let timeout = if has_queued_minions {
-                    Duration::from_secs(PATIENCE_S_MAX)
+                    Duration::from_secs(TIMEOUT_SECONDS_MAX)
                 } else {
-                    self.patience
+                    self.timeout
                 };
-                self.quiet = Box::pin(sleep(timeout));
+                self.timer = Box::pin(sleep(timeout));
             }
-            Step::Returned(_) | Step::GivenUp(_) | Step::Nothing | Step::Done => {}
+            TallyUpdate::Returned(_)
+            | TallyUpdate::GivenUp(_)
+            | TallyUpdate::Ignored
+            | TallyUpdate::Done => {}
         }
 
         step

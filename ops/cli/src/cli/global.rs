@@ -24,7 +24,7 @@ const SERVERS_MAX: usize = saltern_wire::limits::MASTERS_MAX;
 /// The options that every `saltern` command takes.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Global options")]
-pub struct Global {
+pub struct GlobalOptions {
     /// The format of the data on stdout
     #[arg(
         short,
@@ -108,7 +108,7 @@ fn unless_empty(name: &'static str) -> Option<&'static str> {
     std::env::var_os(name).is_none_or(|value| !value.is_empty()).then_some(name)
 }
 
-impl Global {
+impl GlobalOptions {
     /// Builds an API client for the selected masters.
     ///
     /// Fails with `Usage` if the number of servers is out of range, or if the token or the CA is
@@ -203,7 +203,7 @@ impl Global {
     /// neither is set. Fails if the token is unreadable or malformed.
     fn token(&self) -> Result<Option<Token>, CliError> {
         if let Some(path) = &self.token_file {
-            return token_from(path).map(Some);
+            return read_token_file(path).map(Some);
         }
         let Some(text) = std::env::var_os("SALTERN_TOKEN").filter(|text| !text.is_empty()) else {
             return Ok(None);
@@ -220,7 +220,7 @@ impl Global {
 
 /// Reads an API token from the file at `path`. Fails if the file is unreadable, too large or holds
 /// no valid token.
-fn token_from(path: &Path) -> Result<Token, CliError> {
+fn read_token_file(path: &Path) -> Result<Token, CliError> {
     let usage_error = |cause: &dyn std::fmt::Display| {
         CliError::Usage(format!(
             "token file {}: {cause}; it holds one word of visible ASCII",

@@ -5,7 +5,7 @@ use super::job::progress_word;
 use super::{CliError, EXIT_NO_MATCH, Session};
 use crate::output::style::{self, HEAD, KEY};
 use crate::output::table::Table;
-use crate::output::{Page, document};
+use crate::output::{Printable, document};
 use saltern_client::query;
 use saltern_wire::api::{ApiErrorCode, HistoryStepKind, JobHistory};
 use saltern_wire::{JobId, MinionId, Value};
@@ -24,14 +24,14 @@ pub(super) async fn run(
         .await
         .map_err(CliError::from)
     {
-        Err(error) if error.refusal() == Some(ApiErrorCode::NoMatch) => {
+        Err(error) if error.api_error_code() == Some(ApiErrorCode::NoMatch) => {
             session.screen.error(&error.to_string())?;
             return Ok(EXIT_NO_MATCH);
         }
         outcome => outcome?,
     };
 
-    let history: JobHistory = session.fresh(answer)?;
+    let history: JobHistory = session.unwrap_response(answer)?;
     session.screen.show(&HistoryPage(history))?;
     Ok(0)
 }
@@ -39,7 +39,7 @@ pub(super) async fn run(
 /// The history of a job on one minion, for printing with one line per step and the time first.
 struct HistoryPage(JobHistory);
 
-impl Page for HistoryPage {
+impl Printable for HistoryPage {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -51,7 +51,7 @@ impl Page for HistoryPage {
     fn nested(&self) -> String {
         let JobHistory { jid, minion, state, steps, remedy } = &self.0;
         let head = format!("{jid} on {minion}: {}", progress_word(*state));
-        let mut out = format!("{}\n", style::paint(HEAD, &style::clean(&head)));
+        let mut out = format!("{}\n", style::paint(HEAD, &style::sanitize(&head)));
         for step in steps {
             // Steps that describe the current state have no time and are shown as "now". Past steps
             // whose time was not recorded get a blank.
@@ -63,11 +63,11 @@ impl Page for HistoryPage {
                 None => String::new(),
             };
             let word = style::paint(KEY, &format!("{:9}", step.step.as_str()));
-            out += &format!("    {at:27}  {word}  {}\n", style::clean(&step.text));
+            out += &format!("    {at:27}  {word}  {}\n", style::sanitize(&step.text));
         }
 
         if let Some(remedy) = remedy {
-            out += &format!("{}: {}\n", style::paint(HEAD, "What to do"), style::clean(remedy));
+            out += &format!("{}: {}\n", style::paint(HEAD, "What to do"), style::sanitize(remedy));
         }
 
         out
@@ -96,7 +96,7 @@ mod tests {
     use saltern_wire::job::Progress;
 
     #[test]
-    fn a_history_is_read_from_above() {
+    fn a_history_prints_one_line_per_step_and_the_remedy() {
         let step = |at: Option<u64>, step, text: &str| HistoryStep {
             at: at.map(LogicalTime::from_unix_micros),
             step,
@@ -119,6 +119,6 @@ mod tests {
     now                          presence   web-b is ?away
 What to do: look at it
 ";
-        assert_eq!(style::plain(&text(&HistoryPage(history), Format::Nested)), expect);
+        assert_eq!(style::strip_colors(&text(&HistoryPage(history), Format::Nested)), expect);
     }
 }

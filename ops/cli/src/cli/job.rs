@@ -1,13 +1,13 @@
 //! The commands `saltern job list`, `active`, `show`, `why`, `pause`, `resume` and `kill`.
 
 use super::lookup::{self, JobFilter};
-use super::target::shown as target_shown;
+use super::target::to_salt_value as target_shown;
 use super::{CliError, Session, batch};
 use crate::output::style::{self, KEY};
 use crate::output::table::Table;
-use crate::output::{Page, document, nested};
+use crate::output::{Printable, document, nested};
 use saltern_client::query;
-use saltern_wire::api::{JobPage, JobState, JobSummary, JobView, Killed, Missing};
+use saltern_wire::api::{JobPage, JobState, JobSummary, JobView, KillResult, MissingMinion};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Value};
@@ -76,37 +76,38 @@ pub enum JobCommand {
 /// written.
 pub async fn run(command: JobCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
-        JobCommand::List { limit, filter } => {
-            list(lookup::jobs(&filter, |_| true, limit as usize, session).await?, session)
-        }
+        JobCommand::List { limit, filter } => print_job_list(
+            lookup::fetch_jobs(&filter, |_| true, limit as usize, session).await?,
+            session,
+        ),
         JobCommand::Active => {
             let answer = session
                 .client
                 .get("/v1/jobs", &query(&[("active", "true"), ("limit", "1000")]))
                 .await?;
-            list(session.fresh(answer)?, session)
+            print_job_list(session.unwrap_response(answer)?, session)
         }
         JobCommand::Show { jid } => {
-            let view = lookup::job(jid, session).await?;
-            session.screen.show(&Shown(view))?;
+            let view = lookup::fetch_job(jid, session).await?;
+            session.screen.show(&JobDetailsPage(view))?;
             Ok(0)
         }
-        JobCommand::Why { jid, minion } => why(jid, minion, session).await,
+        JobCommand::Why { jid, minion } => explain_missing(jid, minion, session).await,
         JobCommand::Kill { jid } => {
             let answer = session.client.post(&format!("/v1/jobs/{jid}/kill"), &json!({})).await?;
-            let killed: Killed = session.fresh(answer)?;
-            session.screen.show(&Killing(killed))?;
+            let killed: KillResult = session.unwrap_response(answer)?;
+            session.screen.show(&KillResultPage(killed))?;
             Ok(0)
         }
-        JobCommand::Pause { jid } => batch::hold(jid, "pause", session).await,
-        JobCommand::Resume { jid } => batch::hold(jid, "resume", session).await,
+        JobCommand::Pause { jid } => batch::pause_or_resume(jid, "pause", session).await,
+        JobCommand::Resume { jid } => batch::pause_or_resume(jid, "resume", session).await,
     }
 }
 
 /// Prints a page of jobs, with a hint on how to get the next page if there is one.
-fn list(page: JobPage, session: &mut Session) -> Result<u8, CliError> {
+fn print_job_list(page: JobPage, session: &mut Session) -> Result<u8, CliError> {
     let next = page.next;
-    session.screen.show(&Listed(page))?;
+    session.screen.show(&JobListPage(page))?;
     if let Some(next) = next {
         session.screen.note(&format!("For older ones add --before {next}"))?;
     }
@@ -115,20 +116,24 @@ fn list(page: JobPage, session: &mut Session) -> Result<u8, CliError> {
 
 /// Prints why each missing minion has not returned job `jid`. If `minion` is given, prints that
 /// minion's history of the job instead.
-async fn why(jid: JobId, minion: Option<MinionId>, session: &mut Session) -> Result<u8, CliError> {
+async fn explain_missing(
+    jid: JobId,
+    minion: Option<MinionId>,
+    session: &mut Session,
+) -> Result<u8, CliError> {
     if let Some(minion) = minion {
         return super::history::run(jid, &minion, session).await;
     }
 
-    let mut view = lookup::outline(jid, session).await?;
+    let mut view = lookup::fetch_job_outline(jid, session).await?;
     view.missing.append(&mut view.unmatched);
     if view.missing.is_empty() {
         session.screen.note("Every targeted minion has answered.")?;
-    } else if let Some(coverage) = view.coverage.filter(|coverage| !coverage.is_whole()) {
+    } else if let Some(coverage) = view.coverage.filter(|coverage| !coverage.is_complete()) {
         session.screen.note(&format!("Who is connected is known from {coverage} only."))?;
     }
 
-    session.screen.show(&Why(view.missing))?;
+    session.screen.show(&MissingMinionsPage(view.missing))?;
     Ok(0)
 }
 
@@ -153,7 +158,7 @@ fn arguments(job: &JobSummary) -> Vec<Value> {
 
 /// Returns the summary of `job` as a map with Salt's field names, such as `Function` and
 /// `StartTime`.
-fn headings(job: &JobSummary) -> Map {
+fn summary_fields(job: &JobSummary) -> Map {
     let entries = json!({
         "Arguments": arguments(job),
         "Function": job.function,
@@ -167,7 +172,7 @@ fn headings(job: &JobSummary) -> Map {
 
     let mut fields = if let Value::Object(map) = entries { map } else { Map::new() };
     if let Some(batch_view) = &job.batch {
-        fields.insert("Batch".into(), batch::line(batch_view).into());
+        fields.insert("Batch".into(), batch::progress_line(batch_view).into());
     }
 
     fields
@@ -198,9 +203,9 @@ pub(super) fn progress_word(progress: Progress) -> &'static str {
 }
 
 /// One page of the job list, for printing.
-struct Listed(JobPage);
+struct JobListPage(JobPage);
 
-impl Page for Listed {
+impl Printable for JobListPage {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -211,7 +216,7 @@ impl Page for Listed {
 
     fn nested(&self) -> String {
         let entry = |job: &JobSummary| {
-            nested::entry(&job.jid.to_string(), &headings(job).into(), nested::SALT)
+            nested::entry(&job.jid.to_string(), &summary_fields(job).into(), nested::SALT)
         };
         self.0.jobs.iter().map(entry).collect()
     }
@@ -223,7 +228,7 @@ impl Page for Listed {
                 job.jid.to_string(),
                 job.function.clone(),
                 job.target.to_string(),
-                batch::state(job).into(),
+                batch::state_label(job).into(),
                 format!("{}/{}", job.returned, job.targeted),
                 job.user.clone(),
             ]);
@@ -233,15 +238,15 @@ impl Page for Listed {
 }
 
 /// One job with all of its returns, for printing.
-struct Shown(JobView);
+struct JobDetailsPage(JobView);
 
-impl Page for Shown {
+impl Printable for JobDetailsPage {
     fn document(&self) -> Value {
         document(&self.0)
     }
 
     fn nested(&self) -> String {
-        let mut entries = headings(&self.0.summary);
+        let mut entries = summary_fields(&self.0.summary);
         entries.insert("Master".into(), self.0.master.as_str().into());
         entries.insert("Minions".into(), document(&self.0.minions));
 
@@ -316,9 +321,9 @@ impl Page for Shown {
 }
 
 /// The minions that have not returned a job, with the reasons, for printing.
-struct Why(Vec<Missing>);
+struct MissingMinionsPage(Vec<MissingMinion>);
 
-impl Page for Why {
+impl Printable for MissingMinionsPage {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -328,7 +333,7 @@ impl Page for Why {
     }
 
     fn nested(&self) -> String {
-        let line = |missing: &Missing| {
+        let line = |missing: &MissingMinion| {
             let text = format!("{}: {}", progress_word(missing.state), missing.reason);
             nested::entry(missing.minion.as_str(), &text.into(), nested::SALT)
         };
@@ -349,9 +354,9 @@ impl Page for Why {
 }
 
 /// The result of killing a job, for printing.
-struct Killing(Killed);
+struct KillResultPage(KillResult);
 
-impl Page for Killing {
+impl Printable for KillResultPage {
     fn document(&self) -> Value {
         json!({
             "killed": self.0.killed,
@@ -362,7 +367,7 @@ impl Page for Killing {
     }
 
     fn nested(&self) -> String {
-        let Killed { killed, not_started: spared, jid, targeted } = &self.0;
+        let KillResult { killed, not_started: spared, jid, targeted } = &self.0;
         let minions =
             |count: usize| format!("{count} {}", if count == 1 { "minion" } else { "minions" });
         let shown = style::paint(KEY, &killed.to_string());
@@ -387,7 +392,7 @@ impl Page for Killing {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["KILLED", "SPARED", "JID", "TARGETED"]);
-        let Killed { killed, not_started: spared, jid, targeted } = &self.0;
+        let KillResult { killed, not_started: spared, jid, targeted } = &self.0;
         let jid = jid.map(|jid| jid.to_string()).unwrap_or_default();
         table.row([killed.to_string(), spared.to_string(), jid, targeted.len().to_string()]);
         table
@@ -418,8 +423,8 @@ mod tests {
     }
 
     #[test]
-    fn a_list_reads_as_salts_with_what_salt_does_not_know() {
-        let page = Listed(JobPage { jobs: vec![summary()], next: None });
+    fn a_job_list_has_salts_format_with_additional_fields() {
+        let page = JobListPage(JobPage { jobs: vec![summary()], next: None });
         let expect = "20261123000528429535:
     ----------
     Arguments:
@@ -440,7 +445,7 @@ mod tests {
     User:
         root
 ";
-        assert_eq!(style::plain(&text(&page, Format::Nested)), expect);
+        assert_eq!(style::strip_colors(&text(&page, Format::Nested)), expect);
 
         let columns = "\
 JID                   FUNCTION           TARGET       STATE  RETURNED  USER
@@ -452,7 +457,7 @@ JID                   FUNCTION           TARGET       STATE  RETURNED  USER
     #[test]
     fn a_job_shows_who_is_missing_and_why() {
         let minion = |name: &str| MinionId::new(name).expect("an id");
-        let missing = Missing::new(minion("web-b"), Progress::Waiting, "disconnected");
+        let missing = MissingMinion::new(minion("web-b"), Progress::Waiting, "disconnected");
 
         let view = saltern_wire::api::ReturnView {
             value: json!(true),
@@ -474,7 +479,7 @@ JID                   FUNCTION           TARGET       STATE  RETURNED  USER
             next: None,
         };
 
-        let shown = style::plain(&text(&Shown(job), Format::Nested));
+        let shown = style::strip_colors(&text(&JobDetailsPage(job), Format::Nested));
         for part in [
             "    Missing:\n        ----------\n        web-b:\n            disconnected\n    \
              Missing-by:\n        2/3 masters\n",
@@ -484,7 +489,7 @@ JID                   FUNCTION           TARGET       STATE  RETURNED  USER
         }
 
         assert_eq!(
-            style::plain(&text(&Why(vec![missing]), Format::Nested)),
+            style::strip_colors(&text(&MissingMinionsPage(vec![missing]), Format::Nested)),
             "web-b:\n    waiting: disconnected\n"
         );
     }

@@ -4,7 +4,7 @@
 use super::{CliError, EXIT_NO_MATCH, Session};
 use crate::output::style::{self, BAD, DENIED, KEY, REJECTED, TEXT};
 use crate::output::table::Table;
-use crate::output::{Page, document, nested};
+use crate::output::{Printable, document, nested};
 use saltern_wire::api::{ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::key::KeyState;
@@ -20,7 +20,7 @@ pub enum KeyCommand {
     List {
         /// List only keys in this state
         #[arg(long, value_enum, value_name = "STATE")]
-        state: Option<State>,
+        state: Option<KeyStateFilter>,
     },
     /// Show keys with their fingerprints, to compare with `saltern-minion fingerprint`
     #[command(after_help = "Example:\n  saltern key show 'web-*'")]
@@ -60,7 +60,7 @@ pub enum KeyCommand {
 
 /// A key state by which `saltern key list` can filter, named as in the API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum State {
+pub enum KeyStateFilter {
     /// The minion can run jobs
     Accepted,
     /// The key claims a minion id that already has another key
@@ -72,9 +72,9 @@ pub enum State {
     Rejected,
 }
 
-impl State {
+impl KeyStateFilter {
     /// Returns whether this filter selects keys in `state`.
-    fn is(self, state: KeyState) -> bool {
+    fn matches(self, state: KeyState) -> bool {
         matches!(
             (self, state),
             (Self::Accepted, KeyState::Accepted)
@@ -132,7 +132,7 @@ impl Selection {
     }
 
     /// Describes the selection for messages.
-    fn shown(&self) -> String {
+    fn description(&self) -> String {
         match (&self.glob, self.digits()) {
             (Some(id), Some(digits)) => format!("fingerprint {digits} of {id}"),
             (Some(glob), None) => format!("key glob {glob:?}"),
@@ -164,7 +164,7 @@ impl Decision {
         }
     }
 
-    fn done(self) -> &'static str {
+    fn past_participle(self) -> &'static str {
         match self {
             Self::Accept => "accepted",
             Self::Reject => "rejected",
@@ -173,7 +173,7 @@ impl Decision {
     }
 
     /// Describes the keys to which this decision applies, for the message that none matched.
-    fn takes(self, include_decided: bool) -> &'static str {
+    fn eligible_keys(self, include_decided: bool) -> &'static str {
         match (self, include_decided) {
             (Self::Accept | Self::Reject, false) => {
                 "unaccepted keys; --include-decided takes decided ones too"
@@ -192,20 +192,20 @@ impl Decision {
 pub async fn run(command: KeyCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
         KeyCommand::List { state } => {
-            let mut keys = all(session).await?;
-            keys.retain(|key| state.is_none_or(|state| state.is(key.state)));
+            let mut keys = fetch_keys(session).await?;
+            keys.retain(|key| state.is_none_or(|state| state.matches(key.state)));
             session.screen.show(&KeyList { keys, only: state })?;
             Ok(0)
         }
         KeyCommand::Show(selection) => {
-            let mut keys = all(session).await?;
+            let mut keys = fetch_keys(session).await?;
             keys.retain(|key| selection.matches(key));
             let found = !keys.is_empty();
             session.screen.show(&KeyDetails(keys))?;
             if !found {
                 session
                     .screen
-                    .error(&format!("The {} does not match any keys.", selection.shown()))?;
+                    .error(&format!("The {} does not match any keys.", selection.description()))?;
             }
             Ok(if found { 0 } else { EXIT_NO_MATCH })
         }
@@ -223,9 +223,9 @@ pub async fn run(command: KeyCommand, session: &mut Session) -> Result<u8, CliEr
     }
 }
 
-async fn all(session: &mut Session) -> Result<Vec<KeyView>, CliError> {
+async fn fetch_keys(session: &mut Session) -> Result<Vec<KeyView>, CliError> {
     let answer = session.client.get("/v1/keys", "").await?;
-    session.fresh(answer)
+    session.unwrap_response(answer)
 }
 
 /// Prompts the operator to confirm `decision` if it applies to all keys and `--yes` was not given.
@@ -239,7 +239,7 @@ fn confirm(
     if yes || !selection.is_everything() {
         return Ok(());
     }
-    session.confirm(&format!("Every key would be {}.", decision.done()))
+    session.confirm(&format!("Every key would be {}.", decision.past_participle()))
 }
 
 /// Sends `decision` for the selected keys to the masters and prints the changes. Returns the exit
@@ -254,14 +254,14 @@ async fn decide(
     let include = include_decided && decision != Decision::Delete;
     let body = KeyDecision { select: selection.select()?, include_decided: include };
     let answer = match session.client.post(decision.path(), &body).await.map_err(CliError::from) {
-        Err(error) if error.refusal() == Some(ApiErrorCode::NotFound) => {
+        Err(error) if error.api_error_code() == Some(ApiErrorCode::NotFound) => {
             session.screen.error(&error.to_string())?;
             return Ok(EXIT_NO_MATCH);
         }
         outcome => outcome?,
     };
 
-    let changes: KeyChanges = session.fresh(answer)?;
+    let changes: KeyChanges = session.unwrap_response(answer)?;
     for minion in &changes.contested {
         session.screen.warn(&format!(
             "{minion} has several keys and was left out: look at them with `saltern key show \
@@ -270,13 +270,15 @@ async fn decide(
     }
 
     let changed = !changes.changed.is_empty();
-    session.screen.show(&Decided { decision, keys: changes.changed })?;
+    session.screen.show(&KeyChangesPage { decision, keys: changes.changed })?;
     if changed {
         return Ok(0);
     }
 
-    let eligible = decision.takes(include_decided);
-    session.screen.note(&format!("The {} does not match any {eligible}.", selection.shown()))?;
+    let eligible = decision.eligible_keys(include_decided);
+    session
+        .screen
+        .note(&format!("The {} does not match any {eligible}.", selection.description()))?;
 
     // Selecting all keys succeeds even if there are none. A specific selection that matches nothing
     // is a mistake.
@@ -287,18 +289,18 @@ async fn decide(
 struct KeyList {
     keys: Vec<KeyView>,
     /// The only state whose section is printed, or `None` for all sections.
-    only: Option<State>,
+    only: Option<KeyStateFilter>,
 }
 
 /// The state, heading and colour of each section of a key list, in Salt's order.
-const SECTIONS: [(State, &str, anstyle::Style); 4] = [
-    (State::Accepted, "Accepted Keys:", TEXT),
-    (State::Denied, "Denied Keys:", DENIED),
-    (State::Pending, "Unaccepted Keys:", BAD),
-    (State::Rejected, "Rejected Keys:", REJECTED),
+const SECTIONS: [(KeyStateFilter, &str, anstyle::Style); 4] = [
+    (KeyStateFilter::Accepted, "Accepted Keys:", TEXT),
+    (KeyStateFilter::Denied, "Denied Keys:", DENIED),
+    (KeyStateFilter::Pending, "Unaccepted Keys:", BAD),
+    (KeyStateFilter::Rejected, "Rejected Keys:", REJECTED),
 ];
 
-impl Page for KeyList {
+impl Printable for KeyList {
     fn document(&self) -> Value {
         document(&self.keys)
     }
@@ -314,7 +316,7 @@ impl Page for KeyList {
                 continue;
             }
             out += &format!("{}\n", style::paint(color, heading));
-            for key in self.keys.iter().filter(|key| state.is(key.state)) {
+            for key in self.keys.iter().filter(|key| state.matches(key.state)) {
                 out += &format!("{}\n", style::paint(color, key.minion.as_str()));
             }
         }
@@ -328,7 +330,7 @@ impl Page for KeyList {
             table.row([
                 key.minion.to_string(),
                 state_word(key.state).into(),
-                short(key.fingerprint),
+                short_fingerprint(key.fingerprint),
                 key.submitted.to_string(),
                 key.decided.map(|time| time.to_string()).unwrap_or_default(),
                 key.decided_by.clone().unwrap_or_default(),
@@ -339,7 +341,7 @@ impl Page for KeyList {
 }
 
 /// Returns the first 16 digits of `fingerprint`, which are enough to select a key.
-fn short(fingerprint: Fingerprint) -> String {
+fn short_fingerprint(fingerprint: Fingerprint) -> String {
     fingerprint.to_string().chars().take(16).collect()
 }
 
@@ -355,7 +357,7 @@ fn state_word(state: KeyState) -> &'static str {
 /// Keys with all of their details, for printing.
 struct KeyDetails(Vec<KeyView>);
 
-impl Page for KeyDetails {
+impl Printable for KeyDetails {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -394,12 +396,12 @@ impl Page for KeyDetails {
 }
 
 /// The keys that were accepted, rejected or deleted, for printing.
-struct Decided {
+struct KeyChangesPage {
     decision: Decision,
     keys: Vec<KeyView>,
 }
 
-impl Page for Decided {
+impl Printable for KeyChangesPage {
     fn document(&self) -> Value {
         json!({ "changed": document(&self.keys) })
     }
@@ -409,7 +411,7 @@ impl Page for Decided {
     }
 
     fn nested(&self) -> String {
-        let done = self.decision.done();
+        let done = self.decision.past_participle();
         let line = |key: &KeyView| {
             format!("Key for minion {} {done}.\n", style::paint(KEY, key.minion.as_str()))
         };
@@ -421,7 +423,7 @@ impl Page for Decided {
         for key in &self.keys {
             table.row([
                 key.minion.to_string(),
-                self.decision.done().into(),
+                self.decision.past_participle().into(),
                 key.fingerprint.to_string(),
             ]);
         }
@@ -449,12 +451,12 @@ mod tests {
     }
 
     #[test]
-    fn a_list_reads_as_salt_keys() {
+    fn a_key_list_has_the_format_of_salt_key() {
         let keys = vec![key("web-a", KeyState::Accepted), key("web-b", KeyState::Accepted)];
         let page = KeyList { keys, only: None };
         let expect =
             "Accepted Keys:\nweb-a\nweb-b\nDenied Keys:\nUnaccepted Keys:\nRejected Keys:\n";
-        assert_eq!(style::plain(&text(&page, Format::Nested)), expect);
+        assert_eq!(style::strip_colors(&text(&page, Format::Nested)), expect);
 
         let keys = vec![
             key("d", KeyState::Denied),
@@ -475,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_is_every_key_in_whatever_words() {
+    fn all_and_a_glob_of_only_stars_select_every_key() {
         let selection = |glob: Option<&str>, all| Selection {
             glob: glob.map(Into::into),
             all,

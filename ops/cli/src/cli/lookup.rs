@@ -9,7 +9,7 @@ use super::{CliError, EXIT_MISSING, Session, duration};
 use jiff::civil::DateTime;
 use saltern_client::query;
 use saltern_pubsub::clock::SystemClock;
-use saltern_wire::api::{JobPage, JobSummary, JobView, KeyView, Missing};
+use saltern_wire::api::{JobPage, JobSummary, JobView, KeyView, MissingMinion};
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use saltern_wire::key::KeyState;
@@ -36,10 +36,10 @@ pub struct JobFilter {
     pub user: Option<String>,
     /// List only jobs since this time: 12h (ago), 2026-11-23 or '2026-11-23 18:00'; UTC unless an
     /// offset is given
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub since: Option<LogicalTime>,
     /// List only jobs until this time, in the same formats as --since
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub until: Option<LogicalTime>,
 }
 
@@ -49,7 +49,7 @@ pub struct JobFilter {
 /// prints `StartTime` (`2026, Nov 23 18:00`). A time without an offset is in UTC, as job ids are.
 ///
 /// Fails with a message for the user if `text` has none of these forms or is before 1970.
-pub fn time(text: &str) -> Result<LogicalTime, String> {
+pub fn parse_time(text: &str) -> Result<LogicalTime, String> {
     if let Ok(span) = duration::parse(text) {
         let ago_micros = cast::millis(span).saturating_mul(1000);
         return Ok(LogicalTime::from_unix_micros(
@@ -82,7 +82,7 @@ pub fn time(text: &str) -> Result<LogicalTime, String> {
 /// field of the result is the cursor for older jobs.
 ///
 /// Fails if a request fails.
-pub async fn jobs(
+pub async fn fetch_jobs(
     filter: &JobFilter,
     predicate: impl Fn(&JobSummary) -> bool,
     count: usize,
@@ -106,7 +106,7 @@ pub async fn jobs(
             .collect();
 
         let response = session.client.get("/v1/jobs", &query(&present)).await?;
-        let page: JobPage = session.fresh(response)?;
+        let page: JobPage = session.unwrap_response(response)?;
 
         found.jobs.extend(page.jobs.into_iter().filter(&predicate));
         found.next = page.next;
@@ -121,10 +121,10 @@ pub async fn jobs(
 /// Fetches a job with all of its returns, page by page.
 ///
 /// Fails if the job is unknown or a request fails.
-pub async fn job(jid: JobId, session: &mut Session) -> Result<JobView, CliError> {
-    let mut view = job_page(jid, Ordinal(0), session).await?;
+pub async fn fetch_job(jid: JobId, session: &mut Session) -> Result<JobView, CliError> {
+    let mut view = fetch_job_page(jid, Ordinal(0), session).await?;
     while let Some(after) = view.next {
-        let page = job_page(jid, after, session).await?;
+        let page = fetch_job_page(jid, after, session).await?;
         view.returns.extend(page.returns);
         view.next = page.next;
     }
@@ -138,15 +138,19 @@ pub async fn job(jid: JobId, session: &mut Session) -> Result<JobView, CliError>
 /// Fetches a job's summary and its missing minions, without any returns.
 ///
 /// Fails if the job is unknown or the request fails.
-pub async fn outline(jid: JobId, session: &mut Session) -> Result<JobView, CliError> {
-    job_page(jid, Ordinal(u32::MAX), session).await
+pub async fn fetch_job_outline(jid: JobId, session: &mut Session) -> Result<JobView, CliError> {
+    fetch_job_page(jid, Ordinal(u32::MAX), session).await
 }
 
 /// Fetches one page of a job, with the returns that follow the minion ordinal `after`.
-async fn job_page(jid: JobId, after: Ordinal, session: &mut Session) -> Result<JobView, CliError> {
+async fn fetch_job_page(
+    jid: JobId,
+    after: Ordinal,
+    session: &mut Session,
+) -> Result<JobView, CliError> {
     let response =
         session.client.get(&format!("/v1/jobs/{jid}"), &format!("after={}", after.0)).await?;
-    session.fresh(response)
+    session.unwrap_response(response)
 }
 
 /// Fetches the job from a master and adds to `tally` the results that the event stream did not
@@ -154,9 +158,9 @@ async fn job_page(jid: JobId, after: Ordinal, session: &mut Session) -> Result<J
 ///
 /// Fails if the job cannot be fetched.
 pub async fn catch_up(tally: &mut Tally, session: &mut Session) -> Result<Vec<MinionId>, CliError> {
-    let mut view = outline(tally.jid, session).await?;
+    let mut view = fetch_job_outline(tally.jid, session).await?;
     if view.summary.returned as usize > tally.returns().len() {
-        view = job(tally.jid, session).await?;
+        view = fetch_job(tally.jid, session).await?;
     }
     Ok(tally.handle_view(view))
 }
@@ -165,7 +169,10 @@ pub async fn catch_up(tally: &mut Tally, session: &mut Session) -> Result<Vec<Mi
 /// the reason.
 ///
 /// Fails with `Usage` if the target is invalid, and also fails if the keys cannot be fetched.
-pub async fn unmatched(target: &Target, session: &mut Session) -> Result<Vec<Missing>, CliError> {
+pub async fn find_unmatched_ids(
+    target: &Target,
+    session: &mut Session,
+) -> Result<Vec<MissingMinion>, CliError> {
     let unmatched_ids =
         |is_accepted: &dyn Fn(&MinionId) -> bool| -> Result<Vec<MinionId>, TargetError> {
             let mut budget = Budget::full();
@@ -180,7 +187,7 @@ pub async fn unmatched(target: &Target, session: &mut Session) -> Result<Vec<Mis
     }
 
     let response = session.client.get("/v1/keys", "").await?;
-    let keys: Vec<KeyView> = session.fresh(response)?;
+    let keys: Vec<KeyView> = session.unwrap_response(response)?;
 
     let state = |id: &MinionId| {
         keys.iter()
@@ -188,7 +195,7 @@ pub async fn unmatched(target: &Target, session: &mut Session) -> Result<Vec<Mis
             .map(|key| key.state)
     };
     let ids = unmatched_ids(&|id| state(id) == Some(KeyState::Accepted)).map_err(invalid)?;
-    Ok(ids.iter().map(|id| Missing::unmatched(id.clone(), state(id))).collect())
+    Ok(ids.iter().map(|id| MissingMinion::unmatched(id.clone(), state(id))).collect())
 }
 
 /// Prints an error to standard error for each id in `unmatched`, which a target listed but no
@@ -198,8 +205,11 @@ pub async fn unmatched(target: &Target, session: &mut Session) -> Result<Vec<Mis
 /// `EXIT_MISSING`.
 ///
 /// Fails if standard error cannot be written.
-pub fn report_unmatched(unmatched: &[Missing], session: &mut Session) -> Result<u8, CliError> {
-    for Missing { minion, reason, .. } in unmatched {
+pub fn report_unmatched(
+    unmatched: &[MissingMinion],
+    session: &mut Session,
+) -> Result<u8, CliError> {
+    for MissingMinion { minion, reason, .. } in unmatched {
         session.screen.error(&format!("{minion} was named and is left out: {reason}"))?;
     }
     Ok(if unmatched.is_empty() { 0 } else { EXIT_MISSING })
@@ -209,7 +219,7 @@ pub fn report_unmatched(unmatched: &[Missing], session: &mut Session) -> Result<
 ///
 /// Call this when following a job has failed. An operator who saw only the error would run the job
 /// a second time.
-pub fn name_job(jid: JobId, command: &str, session: &mut Session) {
+pub fn note_job_was_submitted(jid: JobId, command: &str, session: &mut Session) {
     // A write error is ignored, because printing the caller's error will run into it too.
     let _ = session.screen.note(&format!(
         "The job {jid} was submitted and goes on. Do not repeat it; look it up: {command} {jid}"
@@ -221,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_is_read_in_every_form_that_is_printed() {
+    fn parse_time_accepts_every_printed_format() {
         for text in [
             "2026-11-23",
             "2026-11-23 00:00",
@@ -230,13 +240,13 @@ mod tests {
             "2026, Nov 23 00:00:00.000000",
         ] {
             assert_eq!(
-                time(text),
+                parse_time(text),
                 Ok(LogicalTime::from_unix_micros(1_795_392_000_000_000)),
                 "{text}"
             );
         }
 
-        assert!(time("2h").expect("a span") < time("1h").expect("a span"));
-        assert!(time("last night").is_err_and(|error| error.contains("is not a time")));
+        assert!(parse_time("2h").expect("a span") < parse_time("1h").expect("a span"));
+        assert!(parse_time("last night").is_err_and(|error| error.contains("is not a time")));
     }
 }

@@ -123,7 +123,7 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn every_verb_stands_in_the_manual() {
+    fn manual_lists_every_subcommand() {
         let text = page(crate::cli::Cli::command()).expect("rendered");
         for part in [
             ".TH SALTERN 1",

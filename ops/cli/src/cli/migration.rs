@@ -4,9 +4,9 @@
 //! child process and format its JSON output.
 
 use super::{CliError, EXIT_INTERNAL, EXIT_NO_MATCH};
-use crate::output::style::{BAD, HEAD, TEXT, WARN, clean, paint};
+use crate::output::style::{BAD, HEAD, TEXT, WARN, paint, sanitize};
 use crate::output::table::Table;
-use crate::output::{Page, Screen, document};
+use crate::output::{Printable, Screen, document};
 use saltern_lab::markup::escape_xml;
 use saltern_wire::Value;
 use saltern_wire::migration::{Assessment, FindingKind, TestCase};
@@ -28,7 +28,7 @@ pub struct AssessArguments {
     #[arg(value_name = "TREE", required = true)]
     file_root: Vec<PathBuf>,
     #[command(flatten)]
-    site: Site,
+    site: RenderOptions,
     /// A file with the grains of the minions to render for, as printed by Salt's
     /// `grains.items --static --out=json` [default: this machine]
     #[arg(long, value_name = "FILE")]
@@ -62,7 +62,7 @@ Exit codes: 0 nothing failed, 1 something failed, 2 there is no test")]
         #[arg(long, value_name = "DIR", default_value = ".")]
         file_root: Vec<PathBuf>,
         #[command(flatten)]
-        site: Site,
+        site: RenderOptions,
         /// Only render the states; do not apply or check them
         #[arg(long)]
         render_only: bool,
@@ -77,7 +77,7 @@ Exit codes: 0 nothing failed, 1 something failed, 2 there is no test")]
 
 /// Options that give the pillar and the minion configuration for rendering a state tree.
 #[derive(Debug, clap::Args)]
-pub struct Site {
+pub struct RenderOptions {
     /// A directory of the pillar tree; may be repeated
     #[arg(long, value_name = "DIR")]
     pillar_root: Vec<PathBuf>,
@@ -98,7 +98,7 @@ pub async fn assess(arguments: AssessArguments, screen: &mut Screen) -> Result<u
     let mut command = arguments.site.command(task, &arguments.file_root)?;
     command.args(arguments.grains.iter().flat_map(|path| ["--grains".as_ref(), path.as_os_str()]));
     command.args(arguments.saltenv.iter().map(|name| format!("--saltenv={name}")));
-    let assessment: Assessment = match answer(command).await? {
+    let assessment: Assessment = match run_and_parse(command).await? {
         Ok(assessment) => assessment,
         Err(code) => return Ok(code),
     };
@@ -133,8 +133,8 @@ pub async fn state(command: StateCommand, screen: &mut Screen) -> Result<u8, Cli
     // `saltern-minion` runs the tests. If it fails, it has already printed the reason.
     let mut command = site.command(task, &file_root)?;
     command.arg("--").args(sls);
-    let cases = match answer(command).await? {
-        Ok(cases) => Cases(cases),
+    let cases = match run_and_parse(command).await? {
+        Ok(cases) => StateTestResults(cases),
         Err(code) => return Ok(code),
     };
 
@@ -148,10 +148,10 @@ pub async fn state(command: StateCommand, screen: &mut Screen) -> Result<u8, Cli
     screen.show(&cases)?;
     if let Some(path) = junit {
         let with_path = |error| std::io::Error::other(format!("{}: {error}", path.display()));
-        std::fs::write(&path, cases.junit()).map_err(with_path)?;
+        std::fs::write(&path, cases.to_junit_xml()).map_err(with_path)?;
     }
 
-    Ok((count(&cases.0, Some(false)) > 0).into())
+    Ok((count_with_result(&cases.0, Some(false)) > 0).into())
 }
 
 /// Returns the path of `saltern-minion` if it is in the same directory as this executable.
@@ -162,7 +162,7 @@ pub fn minion_program() -> PathBuf {
     beside.filter(|path| path.is_file()).unwrap_or(name)
 }
 
-impl Site {
+impl RenderOptions {
     /// Builds the command `saltern-minion tree TASK` for the state tree in the `file_root`
     /// directories.
     ///
@@ -194,7 +194,9 @@ impl Site {
 /// reason to standard error.
 ///
 /// Fails with `Input` if the program cannot be started or its output cannot be parsed.
-async fn answer<T: DeserializeOwned>(mut command: Command) -> Result<Result<T, u8>, CliError> {
+async fn run_and_parse<T: DeserializeOwned>(
+    mut command: Command,
+) -> Result<Result<T, u8>, CliError> {
     let unusable = |error: &dyn std::error::Error| CliError::Input {
         path: minion_program(),
         cause: format!("{error}; this needs the package saltern-minion, in the same version"),
@@ -211,14 +213,14 @@ async fn answer<T: DeserializeOwned>(mut command: Command) -> Result<Result<T, u
     serde_json::from_slice(&output.stdout).map(Ok).map_err(|error| unusable(&error))
 }
 
-impl Page for Assessment {
+impl Printable for Assessment {
     fn document(&self) -> Value {
         document(self)
     }
 
     fn nested(&self) -> String {
         let minions = if let [id] = &self.minions[..] {
-            clean(id)
+            sanitize(id)
         } else {
             format!("{} minions", self.minions.len())
         };
@@ -234,7 +236,7 @@ impl Page for Assessment {
             };
             text += &format!(
                 "  {function:<26} {}{more}\n",
-                clean(locations.first().map_or("", String::as_str))
+                sanitize(locations.first().map_or("", String::as_str))
             );
         }
 
@@ -242,7 +244,8 @@ impl Page for Assessment {
         for findings in self.findings.chunk_by(|a, b| a.kind == b.kind).rev() {
             text += &format!("\n{}\n", paint(HEAD, heading(findings[0].kind)));
             text.extend(findings.iter().map(|finding| {
-                clean(&format!("  {}:{}: {}", finding.file, finding.line, finding.message)) + "\n"
+                sanitize(&format!("  {}:{}: {}", finding.file, finding.line, finding.message))
+                    + "\n"
             }));
         }
 
@@ -278,31 +281,31 @@ fn heading(kind: FindingKind) -> &'static str {
 }
 
 /// The results of state tests, with the cases of each test file next to each other.
-struct Cases(Vec<TestCase>);
+struct StateTestResults(Vec<TestCase>);
 
 /// Counts the cases with the given result: `Some(true)` is passed, `Some(false)` is failed and
 /// `None` is skipped.
-fn count(cases: &[TestCase], result: Option<bool>) -> usize {
+fn count_with_result(cases: &[TestCase], result: Option<bool>) -> usize {
     cases.iter().filter(|case| case.result == result).count()
 }
 
-fn word(case: &TestCase) -> &'static str {
+fn result_label(case: &TestCase) -> &'static str {
     case.result.map_or("skipped", |passed| if passed { "ok" } else { "FAILED" })
 }
 
-impl Cases {
+impl StateTestResults {
     /// Renders the results as JUnit XML, with one test suite for each test file.
-    fn junit(&self) -> String {
+    fn to_junit_xml(&self) -> String {
         let escape = |text: &str| {
-            text.lines().map(|line| escape_xml(&clean(line))).collect::<Vec<_>>().join("&#10;")
+            text.lines().map(|line| escape_xml(&sanitize(line))).collect::<Vec<_>>().join("&#10;")
         };
 
         let mut text = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n");
         for cases in self.0.chunk_by(|a, b| a.file == b.file) {
             let file = escape(&cases[0].file);
             let tests = cases.len();
-            let failures = count(cases, Some(false));
-            let skipped = count(cases, None);
+            let failures = count_with_result(cases, Some(false));
+            let skipped = count_with_result(cases, None);
             text += &format!(
                 "  <testsuite name=\"{file}\" tests=\"{tests}\" failures=\"{failures}\" \
                  skipped=\"{skipped}\">\n"
@@ -327,7 +330,7 @@ impl Cases {
     }
 }
 
-impl Page for Cases {
+impl Printable for StateTestResults {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -339,26 +342,26 @@ impl Page for Cases {
     fn nested(&self) -> String {
         let mut text = String::new();
         for cases in self.0.chunk_by(|a, b| a.file == b.file) {
-            text += &format!("{}\n", paint(HEAD, &clean(&cases[0].file)));
+            text += &format!("{}\n", paint(HEAD, &sanitize(&cases[0].file)));
             for case in cases {
                 let style = case.result.map_or(WARN, |passed| if passed { TEXT } else { BAD });
                 text += &format!(
                     "  {} {}\n",
-                    paint(style, &format!("{:<7}", word(case))),
-                    clean(&case.name)
+                    paint(style, &format!("{:<7}", result_label(case))),
+                    sanitize(&case.name)
                 );
 
                 // Skipped cases are listed without their comment.
                 if case.result.is_some() {
                     for line in case.comment.lines() {
-                        text += &format!("{:12}{}\n", "", clean(line));
+                        text += &format!("{:12}{}\n", "", sanitize(line));
                     }
                 }
             }
         }
 
         let [passed, failed, skipped] =
-            [Some(true), Some(false), None].map(|result| count(&self.0, result));
+            [Some(true), Some(false), None].map(|result| count_with_result(&self.0, result));
         format!("{text}\n{passed} passed, {failed} failed, {skipped} skipped\n")
     }
 
@@ -368,7 +371,7 @@ impl Page for Cases {
             table.row([
                 case.file.clone(),
                 case.name.clone(),
-                word(case).into(),
+                result_label(case).into(),
                 case.comment.clone(),
             ]);
         }

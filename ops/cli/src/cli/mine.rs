@@ -3,7 +3,7 @@
 use super::target::{TargetOptions, kind_name};
 use super::{CliError, EXIT_NO_MATCH, Session, lookup};
 use crate::output::table::Table;
-use crate::output::{Page, document, nested};
+use crate::output::{Printable, document, nested};
 use saltern_client::query;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::{Map, Value};
@@ -38,24 +38,25 @@ pub async fn run(command: MineCommand, session: &mut Session) -> Result<u8, CliE
     let parameters =
         query(&[("kind", &kind), ("target", &target.expression), ("function", &function)]);
     let response = session.client.get("/v1/mine", &parameters).await?;
-    let entries: Vec<MineEntry> = session.fresh(response)?;
+    let entries: Vec<MineEntry> = session.unwrap_response(response)?;
 
     let found = !entries.is_empty();
-    session.screen.show(&Entries(entries))?;
+    session.screen.show(&MineEntries(entries))?;
     if !found {
         session
             .screen
             .note(&format!("No minion that {target} matches has published {function}."))?;
     }
 
-    let code = lookup::report_unmatched(&lookup::unmatched(&target, session).await?, session)?;
+    let code =
+        lookup::report_unmatched(&lookup::find_unmatched_ids(&target, session).await?, session)?;
     Ok(if found { code } else { EXIT_NO_MATCH })
 }
 
 /// The mine values to print, one for each minion.
-struct Entries(Vec<MineEntry>);
+struct MineEntries(Vec<MineEntry>);
 
-impl Page for Entries {
+impl Printable for MineEntries {
     /// Returns `{minion: value}`, the same shape that `mine.get` returns on a minion.
     fn document(&self) -> Value {
         self.0

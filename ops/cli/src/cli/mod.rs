@@ -50,7 +50,7 @@ mod token;
 mod top;
 mod watching;
 
-pub use global::Global;
+pub use global::GlobalOptions;
 pub use session::Session;
 
 use crate::output::Screen;
@@ -114,7 +114,7 @@ Examples:
 )]
 pub struct Cli {
     #[command(flatten)]
-    global: Global,
+    global: GlobalOptions,
     #[command(subcommand)]
     command: Command,
 }
@@ -122,7 +122,7 @@ pub struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     #[command(flatten)]
-    Asks(Asking),
+    Asks(ApiCommand),
     /// Back up the cluster's data, and inspect backups
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
@@ -165,7 +165,7 @@ enum Command {
 
 /// The subcommands that send requests to a master through one shared API session.
 #[derive(Debug, Subcommand)]
-enum Asking {
+enum ApiCommand {
     /// List, accept, reject and delete minion keys
     #[command(subcommand)]
     Key(key::KeyCommand),
@@ -270,7 +270,7 @@ impl CliError {
     }
 
     /// Returns the API error code if this is an API error, and `None` for all other errors.
-    pub(crate) fn refusal(&self) -> Option<ApiErrorCode> {
+    pub(crate) fn api_error_code(&self) -> Option<ApiErrorCode> {
         match self {
             Self::Client(ClientError::Refused { failure: ApiError { code, .. } }) => Some(*code),
             Self::Usage(_)
@@ -308,7 +308,7 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
                 let result = match cli.global.watch {
                     None => command.run(&mut session).await,
                     Some(interval) => {
-                        watching::run(command, interval, asked_again, &mut session).await
+                        watching::run(command, interval, reparse_api_command, &mut session).await
                     }
                 };
                 screen = session.into_screen();
@@ -321,7 +321,7 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
             "--as-of is for commands that show one answer of a master: leave it out".into(),
         ))
     } else if let (Command::Man { dir }, None) = (&cli.command, cli.global.watch) {
-        list_written(
+        print_written_files(
             manual::write(&[vec![Cli::command()], aliases()].concat(), dir),
             dir,
             &mut screen,
@@ -330,7 +330,8 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
         match cli.global.watch {
             None => cli.command.run(&cli.global, &entropy, &mut screen).await,
             Some(interval) => {
-                watching::look(cli.command, interval, &cli.global, &entropy, &mut screen).await
+                watching::run_standalone(cli.command, interval, &cli.global, &entropy, &mut screen)
+                    .await
             }
         }
     };
@@ -341,7 +342,7 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
         if code != EXIT_PIPE {
             // If stderr cannot be written either, only the exit code reports the failure.
             let _ = screen.error(&error.to_string());
-            if error.refusal() == Some(ApiErrorCode::Denied) {
+            if error.api_error_code() == Some(ApiErrorCode::Denied) {
                 let _ = screen.note(advice);
             }
         }
@@ -357,16 +358,16 @@ impl Command {
         // Uploads have no request id, because repeating an upload is harmless.
         let is_upload = matches!(
             command,
-            Asking::Files(files::FilesCommand::Push(_) | files::FilesCommand::Update)
+            ApiCommand::Files(files::FilesCommand::Push(_) | files::FilesCommand::Update)
         );
 
-        let is_read = watching::is_read(command)
+        let is_read = watching::is_watchable(command)
             || matches!(
                 command,
-                Asking::Top(_)
-                    | Asking::Event(_)
-                    | Asking::Pillar(_)
-                    | Asking::Secret(secret::SecretCommand::List)
+                ApiCommand::Top(_)
+                    | ApiCommand::Event(_)
+                    | ApiCommand::Pillar(_)
+                    | ApiCommand::Secret(secret::SecretCommand::List)
             );
         !is_upload && !is_read
     }
@@ -374,14 +375,14 @@ impl Command {
     /// Runs a command that needs no API session or opens its own, and returns the exit code.
     async fn run(
         self,
-        global: &Global,
+        global: &GlobalOptions,
         entropy: &Arc<dyn Entropy>,
         screen: &mut Screen,
     ) -> Result<u8, CliError> {
         let entropy = Arc::clone(entropy);
         match self {
             Self::Completion { shell } => completion(shell, screen),
-            Self::Schemas { dir } => list_written(schema::write(&dir), &dir, screen),
+            Self::Schemas { dir } => print_written_files(schema::write(&dir), &dir, screen),
             Self::Demo(arguments) => {
                 crate::demo::run(arguments, global.output).await.map_err(CliError::Demo)
             }
@@ -397,7 +398,7 @@ impl Command {
     }
 }
 
-impl Asking {
+impl ApiCommand {
     async fn run(self, session: &mut Session) -> Result<u8, CliError> {
         match self {
             Self::Key(command) => key::run(command, session).await,
@@ -422,20 +423,20 @@ impl Asking {
 
 /// Parses the process's command line again, because `--watch` needs a fresh command for each
 /// repetition.
-fn again() -> Option<Command> {
+fn reparse_command() -> Option<Command> {
     Cli::try_parse().ok().map(|cli| cli.command)
 }
 
 /// Parses the process's command line again for `--watch`. Returns `None` unless it is an API
 /// command.
-fn asked_again() -> Option<Asking> {
-    let Command::Asks(command) = again()? else { return None };
+fn reparse_api_command() -> Option<ApiCommand> {
+    let Command::Asks(command) = reparse_command()? else { return None };
     Some(command)
 }
 
 /// Prints the paths of `files`, which were written to `dir`, and returns exit code 0. If writing
 /// failed, returns that error with `dir` in its message.
-fn list_written(
+fn print_written_files(
     files: io::Result<Vec<std::path::PathBuf>>,
     dir: &std::path::Path,
     screen: &mut Screen,
@@ -444,7 +445,7 @@ fn list_written(
         CliError::Output(io::Error::new(error.kind(), format!("{}: {error}", dir.display())))
     };
     for path in files.map_err(with_dir)? {
-        screen.data(&format!("{}\n", path.display()))?;
+        screen.write_data(&format!("{}\n", path.display()))?;
     }
     Ok(0)
 }
@@ -452,7 +453,7 @@ fn list_written(
 fn completion(shell: clap_complete::Shell, screen: &mut Screen) -> Result<u8, CliError> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "saltern", &mut script);
-    screen.data(&String::from_utf8_lossy(&script))?;
+    screen.write_data(&String::from_utf8_lossy(&script))?;
     Ok(0)
 }
 

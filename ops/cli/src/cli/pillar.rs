@@ -4,9 +4,9 @@
 
 use super::{CliError, Session};
 use crate::output::table::Table;
-use crate::output::{Page, document, nested};
+use crate::output::{Printable, document, nested};
 use saltern_client::{query, segment};
-use saltern_wire::pillar::{Origin, PillarView};
+use saltern_wire::pillar::{PillarOrigin, PillarView};
 use saltern_wire::{MinionId, Value};
 use serde_json::json;
 
@@ -15,12 +15,12 @@ use serde_json::json;
 pub enum PillarCommand {
     /// Show the pillar of a minion, or why it does not render; secrets are masked
     #[command(after_help = "Example:\n  saltern pillar show web-1 -o yaml")]
-    Show(Whose),
+    Show(PillarSelection),
     /// Show which files and lines contributed to a value; later ones override earlier ones
     #[command(after_help = "Example:\n  saltern pillar explain web-1 nginx:port")]
     Explain {
         #[command(flatten)]
-        whose: Whose,
+        whose: PillarSelection,
         /// The key of the value; separate nested keys with colons
         key: String,
     },
@@ -28,7 +28,7 @@ pub enum PillarCommand {
 
 /// Arguments that select a minion's pillar.
 #[derive(Debug, clap::Args)]
-pub struct Whose {
+pub struct PillarSelection {
     /// The id of the minion
     minion: MinionId,
     /// Render only this pillar environment
@@ -41,7 +41,7 @@ pub struct Whose {
 /// Fails if the request fails, for example because the pillar does not render, or if output cannot
 /// be written.
 pub async fn run(command: PillarCommand, session: &mut Session) -> Result<u8, CliError> {
-    let (Whose { minion, pillarenv }, key) = match command {
+    let (PillarSelection { minion, pillarenv }, key) = match command {
         PillarCommand::Show(whose) => (whose, None),
         PillarCommand::Explain { whose, key } => (whose, Some(key)),
     };
@@ -55,23 +55,23 @@ pub async fn run(command: PillarCommand, session: &mut Session) -> Result<u8, Cl
         .client
         .get(&format!("/v1/minions/{}/pillar", segment(minion.as_str())), &query(&present))
         .await?;
-    let view: PillarView = session.fresh(response)?;
+    let view: PillarView = session.unwrap_response(response)?;
 
     match key {
-        Some(key) => session.screen.show(&Explained { key, view })?,
-        None => session.screen.show(&Shown { minion, pillar: view.value })?,
+        Some(key) => session.screen.show(&PillarExplanation { key, view })?,
+        None => session.screen.show(&PillarOutput { minion, pillar: view.value })?,
     }
 
     Ok(0)
 }
 
 /// The output of `pillar show`: a minion's whole pillar.
-struct Shown {
+struct PillarOutput {
     minion: MinionId,
     pillar: Value,
 }
 
-impl Page for Shown {
+impl Printable for PillarOutput {
     fn document(&self) -> Value {
         self.pillar.clone()
     }
@@ -90,18 +90,18 @@ impl Page for Shown {
 }
 
 /// The output of `pillar explain`: one pillar value and the locations that contributed to it.
-struct Explained {
+struct PillarExplanation {
     key: String,
     view: PillarView,
 }
 
-impl Page for Explained {
+impl Printable for PillarExplanation {
     fn document(&self) -> Value {
         document(&self.view)
     }
 
     fn nested(&self) -> String {
-        let line = |Origin { environment, location, via, value }: &Origin| {
+        let line = |PillarOrigin { environment, location, via, value }: &PillarOrigin| {
             let via = via.join(", ");
             if via.is_empty() {
                 format!("{location} says {value}")
@@ -120,7 +120,7 @@ impl Page for Explained {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["PLACE", "ENVIRONMENT", "FROM", "VALUE"]);
-        for Origin { environment, location, via, value } in &self.view.origins {
+        for PillarOrigin { environment, location, via, value } in &self.view.origins {
             table.row([location.clone(), environment.clone(), via.join(", "), value.to_string()]);
         }
         table

@@ -5,16 +5,16 @@
 //! than `--timeout` for minions that are offline.
 
 use super::duration::parse as parse_duration;
-use super::follow::{Follow, Happened, PATIENCE_S_MAX};
-use super::tally::{Step, Tally};
+use super::follow::{FollowEvent, JobFollower, TIMEOUT_SECONDS_MAX};
+use super::tally::{Tally, TallyUpdate};
 use super::target::TargetOptions;
 use super::{CliError, EXIT_MISSING, Session, lookup};
-use saltern_wire::api::changes::Changes;
-use saltern_wire::api::{JobView, MinionList, Presence, Submit, Submitted};
+use saltern_wire::api::changes::JobChanges;
+use saltern_wire::api::{JobView, MinionList, Presence, SubmitJobRequest, SubmittedJob};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
-use saltern_wire::plan::{APPLY_PLAN, Cause, DEPLOY, PLAN, PlanId};
+use saltern_wire::plan::{APPLY_PLAN, ChangeCause, DEPLOY, PLAN, PlanId};
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, Map};
 use std::collections::BTreeSet;
@@ -27,7 +27,7 @@ pub enum PlanCommand {
     #[command(
         after_help = "Examples:\n  saltern plan '*'\n  saltern plan 'web*' nginx saltenv=dev"
     )]
-    Plan(Selection),
+    Plan(StateSelection),
     /// Apply exactly the changes of a plan, and refuse those whose state has changed since
     #[command(
         after_help = "Examples:\n  saltern apply 20261123000630290107 web-1\n  saltern apply \
@@ -37,15 +37,15 @@ pub enum PlanCommand {
     /// Show what has changed on minions since states were last applied; exits with 1 if anything
     /// has
     #[command(after_help = "Example:\n  saltern drift '*' -o table")]
-    Drift(Selection),
+    Drift(StateSelection),
     /// Apply the current revision; offline minions get the newest revision when they reconnect
     #[command(after_help = "Example:\n  saltern deploy 'laptop-*' base,vpn")]
-    Deploy(Selection),
+    Deploy(StateSelection),
 }
 
 /// Arguments that select the minions and the states for `plan`, `drift` and `deploy`.
 #[derive(Debug, clap::Args)]
-pub struct Selection {
+pub struct StateSelection {
     /// The minions: a glob over minion ids, or the kind of expression that a target option selects
     #[arg(value_name = "TARGET")]
     expression: String,
@@ -54,7 +54,7 @@ pub struct Selection {
     #[arg(value_name = "SLS")]
     words: Vec<String>,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitOptions,
     #[command(flatten)]
     target: TargetOptions,
 }
@@ -80,20 +80,20 @@ pub struct ApplyArguments {
     #[arg(long, requires = "batch")]
     failhard: bool,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitOptions,
     #[command(flatten)]
     target: TargetOptions,
 }
 
 #[derive(Debug, Clone, Copy, clap::Args)]
-struct Waiting {
+struct WaitOptions {
     /// Stop waiting after this many seconds without a new return, unless a minion is still working
     #[arg(
         short,
         long,
         value_name = "SECONDS",
         default_value_t = 15,
-        value_parser = clap::value_parser!(u64).range(1..=PATIENCE_S_MAX)
+        value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_SECONDS_MAX)
     )]
     timeout: u64,
 }
@@ -107,21 +107,22 @@ struct Waiting {
 pub async fn run(command: PlanCommand, session: &mut Session) -> Result<u8, CliError> {
     let (submit, waiting) = match &command {
         PlanCommand::Apply(apply) if apply.show => {
-            return show(&command, apply.plan, session).await;
+            return show_changes(&command, apply.plan, session).await;
         }
-        PlanCommand::Apply(apply) => (apply.submit()?, apply.waiting),
+        PlanCommand::Apply(apply) => (apply.to_request()?, apply.waiting),
         PlanCommand::Plan(selection) | PlanCommand::Drift(selection) => {
-            (selection.submit(PLAN)?, selection.waiting)
+            (selection.to_request(PLAN)?, selection.waiting)
         }
-        PlanCommand::Deploy(selection) => (selection.submit(DEPLOY)?, selection.waiting),
+        PlanCommand::Deploy(selection) => (selection.to_request(DEPLOY)?, selection.waiting),
     };
 
     let response = session.client.post("/v1/jobs", &submit).await?;
-    let submitted: Submitted = session.fresh(response)?;
+    let submitted: SubmittedJob = session.unwrap_response(response)?;
     let jid = submitted.jid;
 
-    let result = match wait(Tally::new(submit.function, submitted), waiting, session).await {
-        Ok(()) => show(&command, PlanId { jid, within: None }, session).await,
+    let result = match wait_for_job(Tally::new(submit.function, submitted), waiting, session).await
+    {
+        Ok(()) => show_changes(&command, PlanId { jid, within: None }, session).await,
         Err(CliError::Interrupted(code)) => {
             session.screen.note(&format!("\nThe job goes on: saltern job show {jid}"))?;
             Ok(code)
@@ -129,29 +130,29 @@ pub async fn run(command: PlanCommand, session: &mut Session) -> Result<u8, CliE
         Err(error) => Err(error),
     };
 
-    result.inspect_err(|_| lookup::name_job(jid, "saltern job show", session))
+    result.inspect_err(|_| lookup::note_job_was_submitted(jid, "saltern job show", session))
 }
 
-impl Selection {
+impl StateSelection {
     /// Builds the request that runs `function` on the selected minions. The SLS names are joined
     /// into one comma-separated argument.
-    fn submit(&self, function: &str) -> Result<Submit, CliError> {
+    fn to_request(&self, function: &str) -> Result<SubmitJobRequest, CliError> {
         let (mut arguments, names): (Vec<String>, Vec<String>) =
             self.words.iter().cloned().partition(|word| word.contains('='));
         if !names.is_empty() {
             arguments.push(names.join(","));
         }
-        Ok(submission(self.target.target(self.expression.clone())?, function, arguments))
+        Ok(job_request(self.target.target(self.expression.clone())?, function, arguments))
     }
 }
 
 impl ApplyArguments {
     /// Builds the request that applies the plan.
-    fn submit(&self) -> Result<Submit, CliError> {
-        Ok(Submit {
+    fn to_request(&self) -> Result<SubmitJobRequest, CliError> {
+        Ok(SubmitJobRequest {
             ttl_ms: self.queue.map(cast::millis),
             batch: self.batch.map(|size| Batch { size, wait_ms: 0, failhard: self.failhard }),
-            ..submission(
+            ..job_request(
                 self.target.target(self.expression.clone())?,
                 APPLY_PLAN,
                 vec![self.plan.to_string()],
@@ -161,8 +162,8 @@ impl ApplyArguments {
 }
 
 /// Builds a job request with unparsed arguments, the default lifetime and no batching.
-fn submission(target: Target, function: &str, raw_arguments: Vec<String>) -> Submit {
-    Submit {
+fn job_request(target: Target, function: &str, raw_arguments: Vec<String>) -> SubmitJobRequest {
+    SubmitJobRequest {
         target,
         function: function.into(),
         arguments: Vec::new(),
@@ -178,23 +179,29 @@ fn submission(target: Target, function: &str, raw_arguments: Vec<String>) -> Sub
 /// it.
 ///
 /// Fails with `Interrupted` if a signal arrives.
-async fn wait(mut tally: Tally, waiting: Waiting, session: &mut Session) -> Result<(), CliError> {
-    let mut follow = Follow::new(tally.jid, Duration::from_secs(waiting.timeout));
+async fn wait_for_job(
+    mut tally: Tally,
+    waiting: WaitOptions,
+    session: &mut Session,
+) -> Result<(), CliError> {
+    let mut follow = JobFollower::new(tally.jid, Duration::from_secs(waiting.timeout));
     follow.show_progress();
 
     loop {
         match follow.next(&mut tally, session).await? {
-            Happened::Step(Step::Done) => return Ok(()),
-            Happened::Step(_) | Happened::Broken(_) => {}
-            Happened::Quiet if is_at_work(tally.jid, session).await? => follow.wait_on(),
-            Happened::Quiet => return Ok(()),
-            Happened::Interrupted(code) => return Err(CliError::Interrupted(code)),
+            FollowEvent::Step(TallyUpdate::Done) => return Ok(()),
+            FollowEvent::Step(_) | FollowEvent::Broken(_) => {}
+            FollowEvent::TimedOut if has_working_minion(tally.jid, session).await? => {
+                follow.restart_timeout()
+            }
+            FollowEvent::TimedOut => return Ok(()),
+            FollowEvent::Interrupted(code) => return Err(CliError::Interrupted(code)),
         }
     }
 }
 
 /// Returns whether a connected minion is running the job or is about to receive it.
-async fn is_at_work(jid: JobId, session: &mut Session) -> Result<bool, CliError> {
+async fn has_working_minion(jid: JobId, session: &mut Session) -> Result<bool, CliError> {
     let view: JobView = session.client.get(&format!("/v1/jobs/{jid}"), "after=0").await?.value;
     let return_is_expected = |state| match state {
         Progress::Held => view.summary.batch.is_none(),
@@ -227,12 +234,16 @@ async fn is_at_work(jid: JobId, session: &mut Session) -> Result<bool, CliError>
 ///
 /// Returns the exit code: 1 if anything failed or `drift` found drift, `EXIT_MISSING` if a minion
 /// did not return, and otherwise 0.
-async fn show(command: &PlanCommand, id: PlanId, session: &mut Session) -> Result<u8, CliError> {
+async fn show_changes(
+    command: &PlanCommand,
+    id: PlanId,
+    session: &mut Session,
+) -> Result<u8, CliError> {
     let response = session.client.get(&format!("/v1/jobs/{id}/changes"), "").await?;
-    let mut report: Changes = session.fresh(response)?;
+    let mut report: JobChanges = session.unwrap_response(response)?;
     let is_drift = matches!(command, PlanCommand::Drift(_));
     if is_drift {
-        keep_drift(&mut report);
+        retain_drift(&mut report);
     }
 
     session.screen.show(&report)?;
@@ -275,11 +286,10 @@ async fn show(command: &PlanCommand, id: PlanId, session: &mut Session) -> Resul
 /// Does nothing if no change is intended or recurring, because all other changes then only follow
 /// from the drift or the failures. Otherwise also removes the plan id, so that a plan that is only
 /// partly shown is not offered for applying.
-fn keep_drift(report: &mut Changes) {
-    let has_other_changes = report
-        .changes
-        .iter()
-        .any(|change| matches!(change.state.cause, Some(Cause::Intended | Cause::Recurring)));
+fn retain_drift(report: &mut JobChanges) {
+    let has_other_changes = report.changes.iter().any(|change| {
+        matches!(change.state.cause, Some(ChangeCause::Intended | ChangeCause::Recurring))
+    });
     if !has_other_changes {
         return;
     }

@@ -6,7 +6,7 @@
 use super::{CliError, Session, lookup};
 use crate::output::style;
 use saltern_wire::JobId;
-use saltern_wire::api::Missing;
+use saltern_wire::api::MissingMinion;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use std::time::Duration;
 const NAMES_MAX: usize = 3;
 
 /// The time without a new return after which the progress is fetched from a master.
-pub const EVERY: Duration = Duration::from_secs(2);
+pub const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A printer that reports on standard error each state that the minions of a job have reached.
 #[derive(Default)]
@@ -31,8 +31,8 @@ impl RunProgress {
     ///
     /// Fails if standard error cannot be written.
     pub async fn show(&mut self, jid: JobId, session: &mut Session) -> Result<bool, CliError> {
-        let Ok(view) = lookup::outline(jid, session).await else { return Ok(false) };
-        let lines = lines(view.missing);
+        let Ok(view) = lookup::fetch_job_outline(jid, session).await else { return Ok(false) };
+        let lines = progress_lines(view.missing);
         for line in lines.iter().filter(|line| !self.shown.contains(line)) {
             session.screen.note(line)?;
         }
@@ -43,12 +43,12 @@ impl RunProgress {
 
 /// Returns one line for each state that connected minions are running, with the names of these
 /// minions. The result is empty once no minion is running the job.
-fn lines(missing: Vec<Missing>) -> Vec<String> {
+fn progress_lines(missing: Vec<MissingMinion>) -> Vec<String> {
     let mut minions_by_state = BTreeMap::<String, Vec<String>>::new();
-    for Missing { minion, activity, .. } in missing {
+    for MissingMinion { minion, activity, .. } in missing {
         if let Some(state) = &activity {
             minions_by_state
-                .entry(style::clean(state).to_string())
+                .entry(style::sanitize(state).to_string())
                 .or_default()
                 .push(minion.to_string());
         }

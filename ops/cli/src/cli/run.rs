@@ -8,14 +8,14 @@
 //! 4. `GET /v1/jobs/{jid}` gives the reasons why the remaining minions have not returned.
 
 use super::duration::parse as parse_duration;
-use super::follow::{Follow, Happened, PATIENCE_S_MAX};
-use super::tally::{Step, Tally};
+use super::follow::{FollowEvent, JobFollower, TIMEOUT_SECONDS_MAX};
+use super::tally::{Tally, TallyUpdate};
 use super::target::TargetOptions;
 use super::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
 use crate::output::highstate::Highstate;
 use crate::output::table::Table;
-use crate::output::{Format, Page, ndjson, nested};
-use saltern_wire::api::{ApiErrorCode, Missing, Submit, Submitted};
+use crate::output::{Format, Printable, ndjson, nested};
+use saltern_wire::api::{ApiErrorCode, MissingMinion, SubmitJobRequest, SubmittedJob};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
 use saltern_wire::catalog;
@@ -61,7 +61,7 @@ pub struct RunArguments {
         long,
         value_name = "SECONDS",
         default_value_t = 15,
-        value_parser = clap::value_parser!(u64).range(1..=PATIENCE_S_MAX)
+        value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_SECONDS_MAX)
     )]
     timeout: u64,
     /// Let minions accept the job for this long: 90s, 5m, 1h [default: the setting job_ttl_ms]
@@ -101,8 +101,8 @@ pub struct RunArguments {
 
 impl RunArguments {
     /// Builds the request body that submits the job. Fails if the target is invalid.
-    fn submit(&self) -> Result<Submit, CliError> {
-        Ok(Submit {
+    fn to_request(&self) -> Result<SubmitJobRequest, CliError> {
+        Ok(SubmitJobRequest {
             target: self.target.target(self.expression.clone())?,
             function: self.function.clone(),
             arguments: Vec::new(),
@@ -120,11 +120,11 @@ impl RunArguments {
 }
 
 /// The reason why the command stopped waiting for returns.
-enum End {
+enum WaitEnd {
     /// Every targeted minion has a final outcome.
     Settled,
     /// Nothing new arrived within `--timeout`.
-    Quiet,
+    TimedOut,
     /// Ctrl-C or SIGTERM arrived. Holds the exit code.
     Interrupted(u8),
 }
@@ -136,36 +136,41 @@ enum End {
 ///
 /// Fails if the target is invalid, a request fails, or output cannot be written.
 pub async fn run(arguments: RunArguments, session: &mut Session) -> Result<u8, CliError> {
-    let submit = arguments.submit()?;
-    session.client.set_patience(Duration::from_secs(arguments.timeout));
+    let submit = arguments.to_request()?;
+    session.client.set_deadline(Duration::from_secs(arguments.timeout));
 
     let response = match session.client.post("/v1/jobs", &submit).await.map_err(CliError::from) {
-        Err(error) if error.refusal() == Some(ApiErrorCode::NoMatch) => {
+        Err(error) if error.api_error_code() == Some(ApiErrorCode::NoMatch) => {
             session
                 .screen
                 .note("No minions matched the target. No command was sent, no jid was assigned.")?;
-            lookup::report_unmatched(&lookup::unmatched(&submit.target, session).await?, session)?;
+            lookup::report_unmatched(
+                &lookup::find_unmatched_ids(&submit.target, session).await?,
+                session,
+            )?;
             session.screen.error("No return received")?;
             return Ok(EXIT_NO_MATCH);
         }
         outcome => outcome?,
     };
 
-    let submitted: Submitted = session.fresh(response)?;
+    let submitted: SubmittedJob = session.unwrap_response(response)?;
     let jid = submitted.jid;
-    let result = attend(&arguments, submitted, session).await;
-    result.inspect_err(|_| lookup::name_job(jid, "saltern job show", session))
+    let result = wait_and_report(&arguments, submitted, session).await;
+    result.inspect_err(|_| lookup::note_job_was_submitted(jid, "saltern job show", session))
 }
 
 /// Waits for the submitted job, prints its results and returns the exit code. With `--async`,
 /// prints only the job id.
-async fn attend(
+async fn wait_and_report(
     arguments: &RunArguments,
-    submitted: Submitted,
+    submitted: SubmittedJob,
     session: &mut Session,
 ) -> Result<u8, CliError> {
     if arguments.no_wait {
-        session.screen.show(&Sent { function: &arguments.function, submitted: &submitted })?;
+        session
+            .screen
+            .show(&AsyncJobOutput { function: &arguments.function, submitted: &submitted })?;
         return lookup::report_unmatched(&submitted.unmatched, session);
     }
 
@@ -180,15 +185,19 @@ async fn attend(
     }
 
     let mut tally = Tally::new(arguments.function.clone(), submitted);
-    let end = follow(arguments, &mut tally, session).await?;
-    if let End::Interrupted(code) = end {
-        session.screen.note(&format!("\nThis job's jid is {}.\n{}", tally.jid, look_up(&tally)))?;
+    let end = follow_job(arguments, &mut tally, session).await?;
+    if let WaitEnd::Interrupted(code) = end {
+        session.screen.note(&format!(
+            "\nThis job's jid is {}.\n{}",
+            tally.jid,
+            lookup_hint(&tally)
+        ))?;
         return Ok(code);
     }
 
     // Print the results so far even if the final lookup fails, and return its error afterwards.
-    let fetch_error = account(arguments, &mut tally, session).await?;
-    report(arguments, &tally, session)?;
+    let fetch_error = fetch_remaining_outcomes(arguments, &mut tally, session).await?;
+    print_final_report(arguments, &tally, session)?;
     match fetch_error {
         Some(error) => Err(error),
         None => Ok(tally.exit_code()),
@@ -196,30 +205,32 @@ async fn attend(
 }
 
 /// Follows the job's events and prints each new return. Returns the reason why the wait ended.
-async fn follow(
+async fn follow_job(
     arguments: &RunArguments,
     tally: &mut Tally,
     session: &mut Session,
-) -> Result<End, CliError> {
-    let mut follow = Follow::new(tally.jid, Duration::from_secs(arguments.timeout));
+) -> Result<WaitEnd, CliError> {
+    let mut follow = JobFollower::new(tally.jid, Duration::from_secs(arguments.timeout));
     if catalog::is_in_state_module(&arguments.function) {
         follow.show_progress();
     }
 
     loop {
         match follow.next(tally, session).await? {
-            Happened::Step(Step::Returned(minion)) => {
+            FollowEvent::Step(TallyUpdate::Returned(minion)) => {
                 show_return(&minion, arguments, tally, session)?
             }
-            Happened::Step(Step::Batch(batch)) if arguments.verbose => {
-                session.screen.note(&batch::line(&batch))?
+            FollowEvent::Step(TallyUpdate::Batch(batch)) if arguments.verbose => {
+                session.screen.note(&batch::progress_line(&batch))?
             }
-            Happened::Step(Step::Batch(_) | Step::GivenUp(_) | Step::Nothing) => {}
-            Happened::Step(Step::Done) => return Ok(End::Settled),
-            Happened::Broken(cause) if arguments.verbose => session.screen.warn(&cause)?,
-            Happened::Broken(_) => {}
-            Happened::Quiet => return Ok(End::Quiet),
-            Happened::Interrupted(code) => return Ok(End::Interrupted(code)),
+            FollowEvent::Step(
+                TallyUpdate::Batch(_) | TallyUpdate::GivenUp(_) | TallyUpdate::Ignored,
+            ) => {}
+            FollowEvent::Step(TallyUpdate::Done) => return Ok(WaitEnd::Settled),
+            FollowEvent::Broken(cause) if arguments.verbose => session.screen.warn(&cause)?,
+            FollowEvent::Broken(_) => {}
+            FollowEvent::TimedOut => return Ok(WaitEnd::TimedOut),
+            FollowEvent::Interrupted(code) => return Ok(WaitEnd::Interrupted(code)),
         }
     }
 }
@@ -229,7 +240,7 @@ async fn follow(
 ///
 /// If the job cannot be fetched, records that as the reason for each missing minion and returns the
 /// error as `Ok(Some(error))`. Fails only if output cannot be written.
-async fn account(
+async fn fetch_remaining_outcomes(
     arguments: &RunArguments,
     tally: &mut Tally,
     session: &mut Session,
@@ -253,7 +264,7 @@ async fn account(
                 .unwrap_or_default()
                 .trim_end_matches(':')
                 .to_owned();
-            tally.handle_silence(&format!("not known: {first_line}"));
+            tally.mark_pending_as_missing(&format!("not known: {first_line}"));
             Ok(Some(error))
         }
     }
@@ -272,10 +283,10 @@ fn show_return(
     }
 
     match session.screen.format() {
-        Format::Nested => session.screen.data(&nested_return(tally, minion))?,
+        Format::Nested => session.screen.write_data(&nested_return(tally, minion))?,
         Format::Ndjson => {
             if let Some(line) = tally.line(minion) {
-                session.screen.data(&ndjson::line(&line))?;
+                session.screen.write_data(&ndjson::line(&line))?;
             }
         }
         Format::Json | Format::Yaml | Format::Table => {}
@@ -288,37 +299,46 @@ fn show_return(
 fn nested_return(tally: &Tally, minion: &MinionId) -> String {
     let Some(view) = tally.returns().get(minion) else { return String::new() };
     let layout = if view.success { nested::SALT } else { nested::FAILED };
-    let run =
-        Highstate::default().with_sources().entry(minion.as_str(), &view.value, !view.success);
+    let run = Highstate::default().with_sources().format_return(
+        minion.as_str(),
+        &view.value,
+        !view.success,
+    );
     run.unwrap_or_else(|| nested::entry(minion.as_str(), &view.value, layout))
 }
 
-fn nested_missing(missing: &Missing) -> String {
+fn nested_missing(missing: &MissingMinion) -> String {
     let text = format!("Minion did not return. [{}]", missing.reason);
     nested::entry(missing.minion.as_str(), &Value::from(text), nested::FAILED)
 }
 
 /// Prints the final output after the wait: the results not printed yet, then hints, the summary and
 /// error messages.
-fn report(arguments: &RunArguments, tally: &Tally, session: &mut Session) -> Result<(), CliError> {
+fn print_final_report(
+    arguments: &RunArguments,
+    tally: &Tally,
+    session: &mut Session,
+) -> Result<(), CliError> {
     let missing = tally.missing();
 
     // Without `--static`, the streaming formats have already printed the returns, so only the
     // missing minions remain.
     match session.screen.format() {
-        Format::Json | Format::Yaml | Format::Table => session.screen.show(&Returned(tally))?,
+        Format::Json | Format::Yaml | Format::Table => session.screen.show(&JobOutput(tally))?,
         Format::Nested => {
             if arguments.at_end {
-                session.screen.show(&Returned(tally))?;
+                session.screen.show(&JobOutput(tally))?;
             } else {
-                session.screen.data(&missing.iter().map(nested_missing).collect::<String>())?;
+                session
+                    .screen
+                    .write_data(&missing.iter().map(nested_missing).collect::<String>())?;
             }
         }
         Format::Ndjson => {
             if arguments.at_end {
-                session.screen.show(&Returned(tally))?;
+                session.screen.show(&JobOutput(tally))?;
             } else {
-                session.screen.data(
+                session.screen.write_data(
                     &missing
                         .iter()
                         .map(|missing| ndjson::line(&missing_line(missing)))
@@ -329,12 +349,12 @@ fn report(arguments: &RunArguments, tally: &Tally, session: &mut Session) -> Res
     }
 
     if missing.iter().any(may_return) {
-        session.screen.note(&look_up(tally))?;
+        session.screen.note(&lookup_hint(tally))?;
     }
 
     if arguments.summary {
-        if session.screen.format().is_for_people() {
-            session.screen.data(&tally.summary())?;
+        if session.screen.format().is_human_readable() {
+            session.screen.write_data(&tally.summary())?;
         } else {
             session.screen.note(tally.summary().trim_end())?;
         }
@@ -352,7 +372,7 @@ fn report(arguments: &RunArguments, tally: &Tally, session: &mut Session) -> Res
 }
 
 /// Returns whether a missing minion may still deliver a return.
-fn may_return(missing: &Missing) -> bool {
+fn may_return(missing: &MissingMinion) -> bool {
     match missing.state {
         Progress::Waiting | Progress::Accepted | Progress::Held => true,
         Progress::Returned
@@ -368,7 +388,7 @@ fn may_return(missing: &Missing) -> bool {
 }
 
 /// Returns the hint that explains how to look up the job's remaining returns later.
-fn look_up(tally: &Tally) -> String {
+fn lookup_hint(tally: &Tally) -> String {
     format!(
         "The minions may not have all finished running and any remaining minions will return upon \
          completion. To look up the return data for this job later, run the following command:\n\n\
@@ -377,14 +397,14 @@ fn look_up(tally: &Tally) -> String {
     )
 }
 
-fn missing_line(missing: &Missing) -> Value {
+fn missing_line(missing: &MissingMinion) -> Value {
     json!(super::tally::RunLine::Missing { minion: &missing.minion, missing: &missing.reason })
 }
 
 /// The complete output of a job: all returns and all missing minions.
-struct Returned<'a>(&'a Tally);
+struct JobOutput<'a>(&'a Tally);
 
-impl Page for Returned<'_> {
+impl Printable for JobOutput<'_> {
     fn document(&self) -> Value {
         self.0.document()
     }
@@ -429,12 +449,12 @@ impl Page for Returned<'_> {
 }
 
 /// The output of `run --async`: a job that was submitted but is not waited for.
-struct Sent<'a> {
+struct AsyncJobOutput<'a> {
     function: &'a str,
-    submitted: &'a Submitted,
+    submitted: &'a SubmittedJob,
 }
 
-impl Page for Sent<'_> {
+impl Printable for AsyncJobOutput<'_> {
     fn document(&self) -> Value {
         json!({
             "jid": self.submitted.jid,
@@ -449,7 +469,7 @@ impl Page for Sent<'_> {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["JID", "FUNCTION", "TARGETED"]);
-        let Submitted { jid, targeted, .. } = self.submitted;
+        let SubmittedJob { jid, targeted, .. } = self.submitted;
         table.row([jid.to_string(), self.function.to_owned(), targeted.len().to_string()]);
         table
     }

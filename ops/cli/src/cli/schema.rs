@@ -9,12 +9,12 @@ use saltern_drill::report::Report;
 use saltern_drill::scenario::Scenario;
 use saltern_wire::Map;
 use saltern_wire::access::TokenRecord;
-use saltern_wire::api::changes::Changes;
-use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, Pushed};
+use saltern_wire::api::changes::JobChanges;
+use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, PushResult};
 use saltern_wire::api::member::SecretsView;
 use saltern_wire::api::{
     Forecast, HistoryStep, JobHistory, JobPage, JobSummary, JobView, JoinTokenView, KeyView,
-    MinionList, MinionView, Missing, WhoAmI,
+    MinionList, MinionView, MissingMinion, WhoAmI,
 };
 use saltern_wire::audit::AuditEntry;
 use saltern_wire::enrolment::Enrolment;
@@ -32,47 +32,47 @@ use std::path::{Path, PathBuf};
 /// Creates `dir` if it is missing. Fails if the directory or a file cannot be written.
 pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let commands = [
-        ("assess", one::<saltern_wire::migration::Assessment>()),
+        ("assess", single::<saltern_wire::migration::Assessment>()),
         ("audit", list::<AuditEntry>()),
-        ("audit-verify", one::<audit::Verdict>()),
-        ("cluster-change", one::<cluster::member::Change>()),
-        ("cluster-forecast", one::<Forecast>()),
-        ("cluster-join-token", one::<JoinTokenView>()),
-        ("cluster-secrets", one::<SecretsView>()),
-        ("cluster-status", one::<cluster::status::Status>()),
-        ("config-get", one::<Settings>()),
-        ("debug-bundle", one::<debug::Bundled>()),
+        ("audit-verify", single::<audit::Verdict>()),
+        ("cluster-change", single::<cluster::member::Change>()),
+        ("cluster-forecast", single::<Forecast>()),
+        ("cluster-join-token", single::<JoinTokenView>()),
+        ("cluster-secrets", single::<SecretsView>()),
+        ("cluster-status", single::<cluster::status::Status>()),
+        ("config-get", single::<Settings>()),
+        ("debug-bundle", single::<debug::Bundled>()),
         ("doctor", list::<doctor::Finding>()),
         ("drill-list", list::<Scenario>()),
-        ("drill-plan", one::<drill::shown::PlanDocument>()),
+        ("drill-plan", single::<drill::shown::PlanDocument>()),
         ("drill-report", list::<drill::shown::RunLine>()),
-        ("drill-run", one::<Report>()),
+        ("drill-run", single::<Report>()),
         ("enrolment-list", list::<Enrolment>()),
-        ("event-watch", one::<Event>()),
+        ("event-watch", single::<Event>()),
         ("files-diff", list::<FileChange>()),
         ("files-environments", list::<EnvironmentView>()),
         ("files-list", list::<FileView>()),
         ("files-log", list::<FileRevision>()),
-        ("files-push", one::<Pushed>()),
-        ("job-active", lines::<JobPage, JobSummary>()),
-        ("job-list", lines::<JobPage, JobSummary>()),
-        ("job-show", one::<JobView>()),
-        ("job-why", list::<Missing>()),
-        ("job-why-minion", lines::<JobHistory, HistoryStep>()),
+        ("files-push", single::<PushResult>()),
+        ("job-active", with_lines::<JobPage, JobSummary>()),
+        ("job-list", with_lines::<JobPage, JobSummary>()),
+        ("job-show", single::<JobView>()),
+        ("job-why", list::<MissingMinion>()),
+        ("job-why-minion", with_lines::<JobHistory, HistoryStep>()),
         ("key-list", list::<KeyView>()),
         ("key-show", list::<KeyView>()),
-        ("mine-get", lines::<Map, MineEntry>()),
-        ("minion-list", lines::<MinionList, MinionView>()),
-        ("minion-move", one::<minion::moving::MoveReport>()),
-        ("minion-show", one::<MinionView>()),
-        ("plan", one::<Changes>()),
-        ("pillar-explain", one::<saltern_wire::pillar::PillarView>()),
-        ("run", lines::<tally::RunDocument, tally::RunLine>()),
+        ("mine-get", with_lines::<Map, MineEntry>()),
+        ("minion-list", with_lines::<MinionList, MinionView>()),
+        ("minion-move", single::<minion::moving::MoveReport>()),
+        ("minion-show", single::<MinionView>()),
+        ("plan", single::<JobChanges>()),
+        ("pillar-explain", single::<saltern_wire::pillar::PillarView>()),
+        ("run", with_lines::<tally::RunDocument, tally::RunLine>()),
         ("secret-list", list::<saltern_wire::pillar::SecretRecord>()),
-        ("snapshot-inspect", one::<snapshot::ArchiveFacts>()),
+        ("snapshot-inspect", single::<snapshot::ArchiveFacts>()),
         ("state-test", list::<saltern_wire::migration::TestCase>()),
         ("token-list", list::<TokenRecord>()),
-        ("token-whoami", one::<WhoAmI>()),
+        ("token-whoami", single::<WhoAmI>()),
     ];
 
     std::fs::create_dir_all(dir)?;
@@ -91,7 +91,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Returns the schema of a command that prints one `Document`, both as JSON and as ndjson.
-fn one<Document: JsonSchema>() -> Vec<Schema> {
+fn single<Document: JsonSchema>() -> Vec<Schema> {
     vec![
         SchemaSettings::draft2020_12()
             .for_serialize()
@@ -101,12 +101,12 @@ fn one<Document: JsonSchema>() -> Vec<Schema> {
 }
 
 /// Returns the two schemas of a command that prints a `Document` as JSON and `Line`s as ndjson.
-fn lines<Document: JsonSchema, Line: JsonSchema>() -> Vec<Schema> {
-    [one::<Document>(), one::<Line>()].concat()
+fn with_lines<Document: JsonSchema, Line: JsonSchema>() -> Vec<Schema> {
+    [single::<Document>(), single::<Line>()].concat()
 }
 
 /// Returns the two schemas of a command that prints an array of `Item`s as JSON and one `Item` per
 /// line as ndjson.
 fn list<Item: JsonSchema>() -> Vec<Schema> {
-    lines::<Vec<Item>, Item>()
+    with_lines::<Vec<Item>, Item>()
 }

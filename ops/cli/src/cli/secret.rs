@@ -5,11 +5,11 @@
 use super::minion::label::parse_label;
 use super::{CliError, Session};
 use crate::output::table::Table;
-use crate::output::{Page, document, nested};
-use saltern_pubsub::terminal::ask_secret;
+use crate::output::{Printable, document, nested};
+use saltern_pubsub::terminal::prompt_secret;
 use saltern_wire::Value;
 use saltern_wire::limits::SECRET_BYTES_MAX;
-use saltern_wire::pillar::{Readers, SecretName, SecretRecord, SetSecret, check_secret};
+use saltern_wire::pillar::{SecretName, SecretReaders, SecretRecord, SetSecret, check_secret};
 use serde_json::json;
 use std::io::{self, IsTerminal, Read};
 
@@ -20,11 +20,11 @@ pub enum SecretCommand {
     /// minions and a new one is given to no minion
     #[command(after_help = "Example:\n  saltern secret set db/password --label role=db\n\n\
                             Templates read it as {{ secret('db/password') }}.")]
-    Set(Given),
+    Set(SecretArguments),
     /// Change which minions are given a secret; without options, no minion is
     #[command(after_help = "Example:\n  saltern secret give db/password --minion 'db-*' --label \
                             stage=prod")]
-    Give(Given),
+    Give(SecretArguments),
     /// List secrets, without their values
     #[command(after_help = "Example:\n  saltern secret list -o table")]
     List,
@@ -41,7 +41,7 @@ pub enum SecretCommand {
 
 /// Arguments that name a secret and select the minions that may read it.
 #[derive(Debug, clap::Args)]
-pub struct Given {
+pub struct SecretArguments {
     /// The name by which templates refer to the secret
     name: String,
     /// Only minions whose id matches this glob; if repeated, one of the globs must match
@@ -52,11 +52,11 @@ pub struct Given {
     labels: Vec<(String, String)>,
 }
 
-impl Given {
+impl SecretArguments {
     /// Returns the selection of minions that may read the secret. Fails with `Usage` if the same
     /// label name is given twice.
-    fn readers(&self) -> Result<Readers, CliError> {
-        let readers = Readers {
+    fn readers(&self) -> Result<SecretReaders, CliError> {
+        let readers = SecretReaders {
             minions: self.minions.clone(),
             labels: self.labels.iter().cloned().collect(),
         };
@@ -81,17 +81,18 @@ pub async fn run(command: SecretCommand, session: &mut Session) -> Result<u8, Cl
         SecretCommand::Set(arguments) => {
             // Without options, the secret keeps its current readers.
             let readers =
-                Some(arguments.readers()?).filter(|readers| *readers != Readers::default());
+                Some(arguments.readers()?).filter(|readers| *readers != SecretReaders::default());
             let value = Some(read_value(&arguments.name)?);
-            set(SetSecret { value, name: arguments.name, readers }, session).await?;
+            update_secret(SetSecret { value, name: arguments.name, readers }, session).await?;
         }
         SecretCommand::Give(arguments) => {
             let readers = Some(arguments.readers()?);
-            set(SetSecret { readers, name: arguments.name, value: None }, session).await?;
+            update_secret(SetSecret { readers, name: arguments.name, value: None }, session)
+                .await?;
         }
         SecretCommand::List => {
             let response = session.client.get("/v1/secrets", "").await?;
-            let secrets = session.fresh(response)?;
+            let secrets = session.unwrap_response(response)?;
             session.screen.show(&Secrets(secrets))?;
         }
         SecretCommand::Delete { name, yes } => {
@@ -99,7 +100,7 @@ pub async fn run(command: SecretCommand, session: &mut Session) -> Result<u8, Cl
                 session.confirm(&format!("The value of {name} will be lost."))?;
             }
             let response = session.client.post("/v1/secrets/delete", &SecretName { name }).await?;
-            let SecretName { name } = session.fresh(response)?;
+            let SecretName { name } = session.unwrap_response(response)?;
             session.screen.note(&format!("The secret {name} is deleted."))?;
         }
     }
@@ -108,9 +109,9 @@ pub async fn run(command: SecretCommand, session: &mut Session) -> Result<u8, Cl
 }
 
 /// Sends a change of a secret to a master and prints the updated record.
-async fn set(request: SetSecret, session: &mut Session) -> Result<(), CliError> {
+async fn update_secret(request: SetSecret, session: &mut Session) -> Result<(), CliError> {
     let response = session.client.post("/v1/secrets", &request).await?;
-    let secret = session.fresh(response)?;
+    let secret = session.unwrap_response(response)?;
     Ok(session.screen.show(&Secrets(vec![secret]))?)
 }
 
@@ -122,7 +123,7 @@ async fn set(request: SetSecret, session: &mut Session) -> Result<(), CliError> 
 /// Fails with `Usage` if the input is not UTF-8 or is not a valid secret value.
 fn read_value(name: &str) -> Result<String, CliError> {
     let read = if io::stdin().is_terminal() {
-        ask_secret(&format!("Value of {name}: ")).map(|typed| typed.to_string())
+        prompt_secret(&format!("Value of {name}: ")).map(|typed| typed.to_string())
     } else {
         io::read_to_string(io::stdin().take(2 * SECRET_BYTES_MAX as u64))
     };
@@ -138,7 +139,7 @@ fn read_value(name: &str) -> Result<String, CliError> {
 /// The records of secrets to print. They contain no values.
 struct Secrets(Vec<SecretRecord>);
 
-impl Page for Secrets {
+impl Printable for Secrets {
     fn document(&self) -> Value {
         document(&self.0)
     }

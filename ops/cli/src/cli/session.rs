@@ -14,7 +14,7 @@ pub struct Session {
     /// The command's standard output and standard error.
     pub screen: Screen,
     /// Whether the warning about a stale response has been printed.
-    warned: bool,
+    warned_stale: bool,
     /// Whether to print the revision and time of each response.
     shows_as_of: bool,
 }
@@ -28,7 +28,7 @@ impl AsMut<Screen> for Session {
 impl Session {
     /// Creates a session from an API client and a screen.
     pub fn new(client: Client, screen: Screen) -> Self {
-        Self { client, screen, warned: false, shows_as_of: false }
+        Self { client, screen, warned_stale: false, shows_as_of: false }
     }
 
     /// Makes the session print the revision, time and master of every later response.
@@ -47,11 +47,11 @@ impl Session {
     /// After [`Self::show_as_of`], also prints the revision and time of the response.
     ///
     /// Fails only if output cannot be written.
-    pub fn fresh<T>(&mut self, response: Answer<T>) -> Result<T, CliError> {
+    pub fn unwrap_response<T>(&mut self, response: Answer<T>) -> Result<T, CliError> {
         if let Some(stale_ms) = response.stale_ms
-            && !self.warned
+            && !self.warned_stale
         {
-            self.warned = true;
+            self.warned_stale = true;
             let age = if stale_ms < 1_000 {
                 "less than 1".to_owned()
             } else {
@@ -65,13 +65,13 @@ impl Session {
 
         if self.shows_as_of {
             let Answer { revision, as_of, stale_ms, master, .. } = &response;
-            if self.screen.format().is_for_people() {
+            if self.screen.format().is_human_readable() {
                 let age =
                     stale_ms.map_or_else(|| "current".into(), |ms| format!("{} s old", ms / 1_000));
                 self.screen
                     .note(&format!("as of {as_of}, revision {revision}, by {master}: {age}"))?;
             }
-            self.screen.stamp(json!({
+            self.screen.set_freshness_stamp(json!({
                 "revision": revision,
                 "as_of": as_of,
                 "stale_ms": stale_ms,
@@ -94,7 +94,7 @@ impl Session {
             return Err(CliError::Usage(message));
         }
 
-        self.screen.ask(&format!("{question} Proceed? [y/N] "))?;
+        self.screen.prompt(&format!("{question} Proceed? [y/N] "))?;
         let mut line = String::new();
         stdin.lock().read_line(&mut line)?;
         if matches!(line.trim().to_lowercase().as_str(), "y" | "yes") {

@@ -7,14 +7,16 @@
 //!
 //! An archive gets its final file name only after it is complete, verified and synced to disk.
 
-use super::{CliError, Global};
-use crate::ending::asked_to_end;
+use super::{CliError, GlobalOptions};
+use crate::ending::termination_signal;
 use crate::output::table::Table;
-use crate::output::{Format, Page, Screen, document, nested};
+use crate::output::{Format, Printable, Screen, document, nested};
 use saltern_client::connect::Reply;
 use saltern_client::{AttemptError, ClientError};
 use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::archive::{ArchiveError, ArchiveHead, ArchiveMember, Part, Reader, Verified};
+use saltern_wire::archive::{
+    ArchiveError, ArchiveHead, ArchiveMember, ArchiveSection, Reader, VerifiedArchive,
+};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::Entropy;
 use saltern_wire::{ClusterId, LogIndex, LogicalTime, Value};
@@ -30,7 +32,7 @@ use std::time::Duration;
 
 /// The longest wait for the next chunk of an archive download. It is long because a master first
 /// copies its replicated state, which may be large.
-const SILENCE_MAX: Duration = Duration::from_secs(120);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The size of the buffer for reading an archive file, in bytes.
 const READ_BYTES: usize = 1024 * 1024;
@@ -74,7 +76,7 @@ pub enum SnapshotCommand {
 /// be read or written, or the archive is damaged.
 pub async fn run(
     command: SnapshotCommand,
-    global: &Global,
+    global: &GlobalOptions,
     entropy: Arc<dyn Entropy>,
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
@@ -89,7 +91,7 @@ pub async fn run(
 
             let reply = client.download("/v1/snapshot").await?;
             let server = client.server();
-            let verified = save(reply, &file, &server).await?;
+            let verified = save_archive(reply, &file, &server).await?;
 
             // The archive is valid but incomplete if the master has lost the files of an
             // environment.
@@ -98,7 +100,7 @@ pub async fn run(
                     "Saved without the files of {count} environments, which are lost or corrupt: \
                      keep older archives, and see `saltern doctor`."
                 ))?;
-                screen.show(&Inspected { file, verified })?;
+                screen.show(&ArchiveOutput { file, verified })?;
                 return Ok(1);
             }
 
@@ -109,23 +111,23 @@ pub async fn run(
                 )?;
             }
 
-            screen.show(&Inspected { file, verified })?;
+            screen.show(&ArchiveOutput { file, verified })?;
         }
         SnapshotCommand::Inspect { file } => {
-            let verified = read(&file)?;
-            screen.show(&Inspected { file, verified })?;
+            let verified = verify_archive(&file)?;
+            screen.show(&ArchiveOutput { file, verified })?;
         }
         SnapshotCommand::Verify { file } => {
-            let verified = read(&file)?;
+            let verified = verify_archive(&file)?;
             if screen.format() != Format::Nested {
-                screen.show(&Inspected { file, verified })?;
+                screen.show(&ArchiveOutput { file, verified })?;
                 return Ok(0);
             }
 
             let bytes = verified.bytes;
             let sections = verified.sections;
             let written_by = &verified.written_by;
-            screen.data(&format!(
+            screen.write_data(&format!(
                 "{} is whole: {sections} sections with {bytes} bytes, sealed by {written_by}\n",
                 file.display()
             ))?;
@@ -139,7 +141,11 @@ pub async fn run(
 ///
 /// Removes the partial file if the download fails or a signal interrupts it. `server` names the
 /// master in error messages.
-async fn save(mut reply: Reply, file: &Path, server: &str) -> Result<Verified, CliError> {
+async fn save_archive(
+    mut reply: Reply,
+    file: &Path,
+    server: &str,
+) -> Result<VerifiedArchive, CliError> {
     let mut part_path = file.as_os_str().to_owned();
     part_path.push(".part");
     let part_path = PathBuf::from(part_path);
@@ -149,7 +155,7 @@ async fn save(mut reply: Reply, file: &Path, server: &str) -> Result<Verified, C
 
     // Install the signal handlers before creating the file, so that a signal cannot leave it
     // behind.
-    let interrupt = asked_to_end();
+    let interrupt = termination_signal();
 
     let mut options = OpenOptions::new();
     let mut out = options
@@ -160,7 +166,7 @@ async fn save(mut reply: Reply, file: &Path, server: &str) -> Result<Verified, C
         .open(&part_path)
         .map_err(|error| with_path(&part_path, error))?;
     let downloaded = tokio::select! {
-        result = take(&mut reply, &mut out, &part_path, server) => result,
+        result = download_archive(&mut reply, &mut out, &part_path, server) => result,
         code = interrupt => Err(CliError::Interrupted(code)),
     };
 
@@ -187,12 +193,12 @@ async fn save(mut reply: Reply, file: &Path, server: &str) -> Result<Verified, C
 ///
 /// Fails with `Busy` if the download breaks off, stalls or is corrupt, and with `Output` if the
 /// file cannot be written.
-async fn take(
+async fn download_archive(
     reply: &mut Reply,
     out: &mut File,
     part_path: &Path,
     server: &str,
-) -> Result<Verified, CliError> {
+) -> Result<VerifiedArchive, CliError> {
     let download_failed = |cause: String| {
         let message = format!(
             "the archive broke off ({server}: {cause}); \
@@ -205,7 +211,7 @@ async fn take(
 
     let mut reader = Reader::new();
     loop {
-        let chunk = match tokio::time::timeout(SILENCE_MAX, reply.chunk()).await {
+        let chunk = match tokio::time::timeout(CHUNK_TIMEOUT, reply.chunk()).await {
             Ok(Some(Ok(chunk))) => chunk,
             Ok(Some(Err(
                 AttemptError::Unreachable { cause, .. } | AttemptError::Malformed(cause),
@@ -219,7 +225,7 @@ async fn take(
             Err(_) => {
                 return Err(download_failed(format!(
                     "nothing came for {} s",
-                    SILENCE_MAX.as_secs()
+                    CHUNK_TIMEOUT.as_secs()
                 )));
             }
         };
@@ -239,7 +245,7 @@ async fn take(
 /// Reads the archive `file` in chunks and verifies all of it.
 ///
 /// Fails with `Input` if the file cannot be read, and with `Archive` if it is damaged.
-fn read(file: &Path) -> Result<Verified, CliError> {
+fn verify_archive(file: &Path) -> Result<VerifiedArchive, CliError> {
     let unreadable = |cause: String| CliError::Input { path: file.into(), cause };
     let damaged = |error: ArchiveError| CliError::Archive { path: file.into(), error };
 
@@ -251,14 +257,14 @@ fn read(file: &Path) -> Result<Verified, CliError> {
         if len == 0 {
             return reader.finish().map_err(damaged);
         }
-        let _: Vec<Part> = reader.push(&buffer[..len]).map_err(damaged)?;
+        let _: Vec<ArchiveSection> = reader.push(&buffer[..len]).map_err(damaged)?;
     }
 }
 
 /// The printable description of a verified archive file.
-struct Inspected {
+struct ArchiveOutput {
     file: PathBuf,
-    verified: Verified,
+    verified: VerifiedArchive,
 }
 
 /// A description of an archive: its origin, its position in the log and the size of its contents.
@@ -280,9 +286,9 @@ pub(super) struct ArchiveFacts<'a> {
     rows: &'a BTreeMap<String, u64>,
 }
 
-impl Inspected {
+impl ArchiveOutput {
     fn facts(&self) -> Value {
-        let Verified { head, end, bytes, sections, written_by } = &self.verified;
+        let VerifiedArchive { head, end, bytes, sections, written_by } = &self.verified;
         let ArchiveHead {
             format, version, cluster, generation, ca, revision, time, members, ..
         } = head;
@@ -305,7 +311,7 @@ impl Inspected {
     }
 }
 
-impl Page for Inspected {
+impl Printable for ArchiveOutput {
     fn document(&self) -> Value {
         self.facts()
     }
@@ -326,7 +332,7 @@ impl Page for Inspected {
             "RETURNS",
         ]);
 
-        let Verified { head, end, bytes, .. } = &self.verified;
+        let VerifiedArchive { head, end, bytes, .. } = &self.verified;
         let count = |name: &str| end.counts.get(name).copied().unwrap_or(0).to_string();
         table.row([
             self.file.display().to_string(),
@@ -350,13 +356,13 @@ mod tests {
     const SMALL: &[u8] = include_bytes!("../../../../pubsub/wire/tests/corpus/archive/small");
 
     #[test]
-    fn a_file_is_read_whole_or_its_first_wrong_place_is_named() {
+    fn intact_archive_is_read_and_first_damage_is_reported() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("archive");
         std::fs::write(&file, SMALL).expect("written");
-        let verified = read(&file).expect("whole");
-        let page = Inspected { file: file.clone(), verified };
-        let text = crate::output::style::plain(&crate::output::text(&page, Format::Nested));
+        let verified = verify_archive(&file).expect("whole");
+        let page = ArchiveOutput { file: file.clone(), verified };
+        let text = crate::output::style::strip_colors(&crate::output::text(&page, Format::Nested));
         assert!(
             text.contains("revision:\n    77") && text.contains("written_by:\n    m2"),
             "{text}"
@@ -367,13 +373,13 @@ mod tests {
         let at = SMALL.len() - 100;
         corrupted[at] ^= 1;
         std::fs::write(&file, corrupted).expect("written");
-        let error = read(&file).expect_err("bent");
+        let error = verify_archive(&file).expect_err("bent");
         assert_eq!(error.exit_code(), 65);
         assert!(error.to_string().contains("section 3"), "{error}");
 
         // A truncated file and a missing file have their own errors.
         std::fs::write(&file, &SMALL[..at]).expect("written");
-        assert!(read(&file).expect_err("cut").to_string().contains("was cut"));
-        assert_eq!(read(&dir.path().join("absent")).expect_err("absent").exit_code(), 66);
+        assert!(verify_archive(&file).expect_err("cut").to_string().contains("was cut"));
+        assert_eq!(verify_archive(&dir.path().join("absent")).expect_err("absent").exit_code(), 66);
     }
 }

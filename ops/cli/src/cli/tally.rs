@@ -7,7 +7,7 @@
 
 use super::EXIT_MISSING;
 use crate::output::document;
-use saltern_wire::api::{JobEvent, JobView, Missing, ReturnView, Submitted};
+use saltern_wire::api::{JobEvent, JobView, MissingMinion, ReturnView, SubmittedJob};
 use saltern_wire::batch::BatchView;
 use saltern_wire::job::Progress;
 use saltern_wire::{JobId, MinionId, Value};
@@ -27,14 +27,14 @@ pub struct Tally {
     targeted: BTreeSet<MinionId>,
     returns: BTreeMap<MinionId, ReturnView>,
     /// The reasons why minions have not returned, for those minions where a reason is known.
-    missing: BTreeMap<MinionId, Missing>,
+    missing: BTreeMap<MinionId, MissingMinion>,
     /// The latest progress of the batch, if the job runs in batches.
     batch: Option<BatchView>,
 }
 
 /// The effect that one job event had on a [`Tally`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum TallyUpdate {
     /// The job's batch advanced, or was paused, resumed or ended.
     Batch(BatchView),
     /// A minion returned for the first time.
@@ -42,7 +42,7 @@ pub enum Step {
     /// A minion will not return.
     GivenUp(MinionId),
     /// The event was a duplicate, or concerned a minion that was not targeted.
-    Nothing,
+    Ignored,
     /// Every targeted minion has a final outcome.
     Done,
 }
@@ -50,7 +50,7 @@ pub enum Step {
 impl Tally {
     /// Creates the tally of a newly submitted job, with no returns yet. Listed ids that matched no
     /// accepted minion count as missing from the start.
-    pub fn new(function: String, submitted: Submitted) -> Self {
+    pub fn new(function: String, submitted: SubmittedJob) -> Self {
         let missing: BTreeMap<_, _> = submitted
             .unmatched
             .into_iter()
@@ -69,26 +69,26 @@ impl Tally {
     }
 
     /// Records one job event and returns its effect on the tally.
-    pub fn handle_event(&mut self, event: JobEvent) -> Step {
+    pub fn handle_event(&mut self, event: JobEvent) -> TallyUpdate {
         match event {
-            JobEvent::Return { minion, view } => self.returned(minion, view),
-            JobEvent::Missing(missing) if self.owes(&missing.minion) => {
+            JobEvent::Return { minion, view } => self.record_return(minion, view),
+            JobEvent::Missing(missing) if self.is_pending(&missing.minion) => {
                 let minion = missing.minion.clone();
                 self.missing.insert(minion.clone(), missing);
-                Step::GivenUp(minion)
+                TallyUpdate::GivenUp(minion)
             }
-            JobEvent::Missing(_) => Step::Nothing,
+            JobEvent::Missing(_) => TallyUpdate::Ignored,
             JobEvent::Batch(batch) => {
                 self.batch = Some(batch);
-                Step::Batch(batch)
+                TallyUpdate::Batch(batch)
             }
-            JobEvent::Done { .. } => Step::Done,
+            JobEvent::Done { .. } => TallyUpdate::Done,
         }
     }
 
     /// Returns whether the job's batch is not paused and still has minions waiting for a slot,
     /// according to the latest batch event.
-    pub fn has_turns_to_come(&self) -> bool {
+    pub fn has_queued_minions(&self) -> bool {
         self.batch.is_some_and(|batch| batch.held > 0 && !batch.status.paused)
     }
 
@@ -97,13 +97,13 @@ impl Tally {
     pub fn handle_view(&mut self, view: JobView) -> Vec<MinionId> {
         let mut new = Vec::new();
         for (minion, view) in view.returns {
-            if let Step::Returned(minion) = self.returned(minion, view) {
+            if let TallyUpdate::Returned(minion) = self.record_return(minion, view) {
                 new.push(minion);
             }
         }
 
         for missing in view.missing {
-            if self.owes(&missing.minion) {
+            if self.is_pending(&missing.minion) {
                 self.missing.insert(missing.minion.clone(), missing);
             }
         }
@@ -112,31 +112,31 @@ impl Tally {
 
     /// Records `reason` for every minion that has not returned and has no reason yet. Used when no
     /// master could be queried about the job.
-    pub fn handle_silence(&mut self, reason: &str) {
-        for minion in self.owed() {
-            let missing = Missing::new(minion.clone(), Progress::Waiting, reason);
+    pub fn mark_pending_as_missing(&mut self, reason: &str) {
+        for minion in self.pending() {
+            let missing = MissingMinion::new(minion.clone(), Progress::Waiting, reason);
             self.missing.entry(minion).or_insert(missing);
         }
     }
 
     /// Stores the return of `minion`, unless the minion was not targeted or has already returned.
-    fn returned(&mut self, minion: MinionId, view: ReturnView) -> Step {
-        if !self.owes(&minion) {
-            return Step::Nothing;
+    fn record_return(&mut self, minion: MinionId, view: ReturnView) -> TallyUpdate {
+        if !self.is_pending(&minion) {
+            return TallyUpdate::Ignored;
         }
         self.missing.remove(&minion);
         self.returns.insert(minion.clone(), view);
-        Step::Returned(minion)
+        TallyUpdate::Returned(minion)
     }
 
     /// Returns whether `minion` was targeted and has not returned.
-    fn owes(&self, minion: &MinionId) -> bool {
+    fn is_pending(&self, minion: &MinionId) -> bool {
         self.targeted.contains(minion) && !self.returns.contains_key(minion)
     }
 
     /// Returns the targeted minions that have not returned, sorted by id.
-    pub fn owed(&self) -> Vec<MinionId> {
-        self.targeted.iter().filter(|minion| self.owes(minion)).cloned().collect()
+    pub fn pending(&self) -> Vec<MinionId> {
+        self.targeted.iter().filter(|minion| self.is_pending(minion)).cloned().collect()
     }
 
     /// Returns whether every targeted minion has either returned or a known reason for being
@@ -154,16 +154,16 @@ impl Tally {
 
     /// Returns the minions that have not returned, each with the reason. A placeholder is used if
     /// no master gave a reason.
-    pub fn missing(&self) -> Vec<Missing> {
+    pub fn missing(&self) -> Vec<MissingMinion> {
         let with_reason = |minion: MinionId| {
             let reason = "the master gave no reason".to_owned();
-            self.missing.get(&minion).cloned().unwrap_or(Missing::new(
+            self.missing.get(&minion).cloned().unwrap_or(MissingMinion::new(
                 minion,
                 Progress::Waiting,
                 reason,
             ))
         };
-        self.owed().into_iter().map(with_reason).collect()
+        self.pending().into_iter().map(with_reason).collect()
     }
 
     /// Returns the number of minions that returned a failure.
@@ -174,7 +174,7 @@ impl Tally {
     /// Returns the exit code for the job: 1 if any minion failed, else 3 if any did not return,
     /// else 0.
     pub fn exit_code(&self) -> u8 {
-        match (self.failures(), self.owed().is_empty()) {
+        match (self.failures(), self.pending().is_empty()) {
             (0, true) => 0,
             (0, false) => EXIT_MISSING,
             _ => 1,
@@ -191,7 +191,7 @@ impl Tally {
             missing: self
                 .missing()
                 .into_iter()
-                .map(|Missing { minion, reason, .. }| Absent { minion, reason })
+                .map(|MissingMinion { minion, reason, .. }| Absent { minion, reason })
                 .collect(),
         })
     }
@@ -293,54 +293,60 @@ mod tests {
         let jid = "20261123000630290107".parse().expect("a jid");
         Tally::new(
             "test.ping".into(),
-            Submitted { jid, targeted: vec![id("web-a"), id("web-b")], unmatched: Vec::new() },
+            SubmittedJob { jid, targeted: vec![id("web-a"), id("web-b")], unmatched: Vec::new() },
         )
     }
 
-    fn gone(minion: &str, reason: &str) -> JobEvent {
-        JobEvent::Missing(Missing::new(id(minion), Progress::Expired, reason))
+    fn missing_event(minion: &str, reason: &str) -> JobEvent {
+        JobEvent::Missing(MissingMinion::new(id(minion), Progress::Expired, reason))
     }
 
-    fn returned(minion: &str, value: Value, retcode: i32) -> JobEvent {
+    fn return_event(minion: &str, value: Value, retcode: i32) -> JobEvent {
         JobEvent::Return { minion: id(minion), view: view(value, retcode) }
     }
 
     #[test]
     fn each_minion_counts_once_and_the_first_return_stays() {
         let mut tally = tally();
-        assert_eq!(tally.handle_event(returned("web-a", json!(1), 0)), Step::Returned(id("web-a")));
-        assert_eq!(tally.handle_event(returned("web-a", json!(2), 0)), Step::Nothing);
-        assert_eq!(tally.handle_event(returned("stranger", json!(1), 0)), Step::Nothing);
+        assert_eq!(
+            tally.handle_event(return_event("web-a", json!(1), 0)),
+            TallyUpdate::Returned(id("web-a"))
+        );
+        assert_eq!(tally.handle_event(return_event("web-a", json!(2), 0)), TallyUpdate::Ignored);
+        assert_eq!(tally.handle_event(return_event("stranger", json!(1), 0)), TallyUpdate::Ignored);
         assert_eq!(tally.returns()[&id("web-a")].value, json!(1));
-        assert_eq!(tally.owed(), [id("web-b")]);
+        assert_eq!(tally.pending(), [id("web-b")]);
         assert_eq!(tally.exit_code(), 3);
     }
 
     #[test]
     fn a_late_return_replaces_expired() {
         let mut tally = tally();
-        assert_eq!(tally.handle_event(gone("web-b", "expired")), Step::GivenUp(id("web-b")));
+        assert_eq!(
+            tally.handle_event(missing_event("web-b", "expired")),
+            TallyUpdate::GivenUp(id("web-b"))
+        );
         assert_eq!(tally.missing().len(), 2);
         assert!(!tally.is_settled());
         assert_eq!(
-            tally.handle_event(returned("web-b", json!(true), 0)),
-            Step::Returned(id("web-b"))
+            tally.handle_event(return_event("web-b", json!(true), 0)),
+            TallyUpdate::Returned(id("web-b"))
         );
-        assert_eq!(tally.handle_event(gone("web-b", "expired")), Step::Nothing);
+        assert_eq!(tally.handle_event(missing_event("web-b", "expired")), TallyUpdate::Ignored);
         assert_eq!(
-            tally.handle_event(returned("web-a", json!(true), 1)),
-            Step::Returned(id("web-a"))
+            tally.handle_event(return_event("web-a", json!(true), 1)),
+            TallyUpdate::Returned(id("web-a"))
         );
         assert!(tally.is_settled() && tally.missing().is_empty());
-        assert_eq!(tally.handle_event(JobEvent::Done { revision: LogIndex(9) }), Step::Done);
+        assert_eq!(tally.handle_event(JobEvent::Done { revision: LogIndex(9) }), TallyUpdate::Done);
         assert_eq!(tally.exit_code(), 1);
     }
 
     #[test]
-    fn the_document_holds_every_minion() {
+    fn document_lists_returned_and_missing_minions() {
         let mut tally = tally();
-        tally.handle_event(returned("web-a", json!(true), 0));
-        tally.handle_event(gone("web-b", "expired"));
+        tally.handle_event(return_event("web-a", json!(true), 0));
+        tally.handle_event(missing_event("web-b", "expired"));
         let expect = json!({
             "jid": "20261123000630290107", "fun": "test.ping", "targeted": ["web-a", "web-b"],
             "returns": {"web-a": {"return": true, "retcode": 0, "success": true, "master": "m1"}},
@@ -358,16 +364,16 @@ mod tests {
     #[test]
     fn no_minion_is_silently_missing() {
         let mut tally = tally();
-        tally.handle_silence("no master is reachable");
+        tally.mark_pending_as_missing("no master is reachable");
         let reasons: Vec<String> =
             tally.missing().into_iter().map(|missing| missing.reason).collect();
         assert_eq!(reasons, ["no master is reachable", "no master is reachable"]);
     }
 
     #[test]
-    fn the_summary_is_salts() {
+    fn summary_has_salts_format() {
         let mut tally = tally();
-        tally.handle_event(returned("web-a", json!(true), 0));
+        tally.handle_event(return_event("web-a", json!(true), 0));
 
         let expect = "
 

@@ -65,7 +65,7 @@ pub fn kind_name(kind: TargetKind) -> String {
 
 /// Returns a target as Salt prints it: an array of ids for a list target, and the expression string
 /// for every other kind.
-pub fn shown(target: &Target) -> saltern_wire::Value {
+pub fn to_salt_value(target: &Target) -> saltern_wire::Value {
     match target.kind {
         TargetKind::List => {
             target.expression.split(',').map(str::trim).filter(|name| !name.is_empty()).collect()

@@ -9,12 +9,12 @@ fn parse(line: &str) -> Result<Cli, clap::Error> {
 }
 
 #[test]
-fn the_command_line_is_sound() {
+fn clap_definition_is_valid() {
     Cli::command().debug_assert();
 }
 
 #[test]
-fn what_operators_type_is_taken() {
+fn valid_command_lines_parse() {
     for line in [
         "key list",
         "key list --state unaccepted -o table",
@@ -64,7 +64,7 @@ fn what_operators_type_is_taken() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_with_the_reason() {
+fn invalid_command_lines_are_rejected_with_the_reason() {
     for (line, kind, expected_text) in [
         ("key accept", ErrorKind::MissingRequiredArgument, "--all"),
         ("run * -b 0 test.ping", ErrorKind::ValueValidation, "10%"),
@@ -113,7 +113,7 @@ fn every_command_shows_an_example() {
 }
 
 #[test]
-fn every_end_has_its_code() {
+fn each_error_maps_to_its_exit_code() {
     let refused =
         |code| CliError::Client(ClientError::Refused { failure: ApiError::new(code, "no") });
     for (error, code) in [
@@ -131,7 +131,7 @@ fn every_end_has_its_code() {
         (
             CliError::Archive {
                 path: "x".into(),
-                error: saltern_wire::archive::ArchiveError::Foreign,
+                error: saltern_wire::archive::ArchiveError::NotAnArchive,
             },
             65,
         ),

@@ -2,7 +2,7 @@
 
 use super::{CliError, Session};
 use crate::output::table::Table;
-use crate::output::{Format, Page, document, nested};
+use crate::output::{Format, Printable, document, nested};
 use saltern_client::segment;
 use saltern_wire::Value;
 use saltern_wire::access::{ApiToken, CallPattern, Grant, Role, TokenRecord};
@@ -29,7 +29,7 @@ pub enum TokenCommand {
         /// For an operator token: a function that it may run only with matching arguments. Each
         /// pattern is a regular expression for a whole argument, as in '{function: cmd.run, args:
         /// ["systemctl reload [a-z]+"], kwargs: {timeout: "[0-9]*"}}'; repeatable
-        #[arg(long = "call", value_name = "YAML", value_parser = call_pattern)]
+        #[arg(long = "call", value_name = "YAML", value_parser = parse_call_pattern)]
         calls: Vec<CallPattern>,
         /// A glob of minions that an operator token may run jobs on, and whose data an operator or
         /// viewer token may read; repeatable. A viewer token without this option may read all
@@ -66,7 +66,7 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
         TokenCommand::Create { name, role, functions, calls, targets, push, ttl } => {
             // The token is generated here, and only its public key is sent. The secret thus never
             // crosses the network, and a retry at another master creates no second token.
-            let token = ApiToken::from_random(session.client.draw());
+            let token = ApiToken::from_random(session.client.random_bytes());
             let client_token = Some(ClientToken { id: token.id, public_key: token.public_key() });
             let body = TokenRequest {
                 name,
@@ -80,10 +80,12 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
             };
 
             let response = session.client.post("/v1/tokens", &body).await?;
-            let created: NewToken = session.fresh(response)?;
+            let created: NewToken = session.unwrap_response(response)?;
             let name = created.record.name.clone();
             let expires = created.record.expires;
-            session.screen.show(&Made(NewToken { token: Some(token.text()), ..created }))?;
+            session
+                .screen
+                .show(&CreatedTokenOutput(NewToken { token: Some(token.text()), ..created }))?;
 
             if session.screen.format() == Format::Nested {
                 session.screen.note(&format!(
@@ -95,13 +97,13 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
         }
         TokenCommand::List => {
             let response = session.client.get("/v1/tokens", "").await?;
-            let tokens: Vec<TokenRecord> = session.fresh(response)?;
+            let tokens: Vec<TokenRecord> = session.unwrap_response(response)?;
             session.screen.show(&Tokens(tokens))?;
         }
         TokenCommand::Revoke { token } => {
             let response =
                 session.client.delete(&format!("/v1/tokens/{}", segment(&token))).await?;
-            let revoked: TokenRecord = session.fresh(response)?;
+            let revoked: TokenRecord = session.unwrap_response(response)?;
             session.screen.note(&format!(
                 "The token {} ({}) is no longer valid.",
                 revoked.name, revoked.id
@@ -110,8 +112,8 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
         }
         TokenCommand::Whoami => {
             let response = session.client.get("/v1/whoami", "").await?;
-            let identity: WhoAmI = session.fresh(response)?;
-            session.screen.show(&Who(identity))?;
+            let identity: WhoAmI = session.unwrap_response(response)?;
+            session.screen.show(&WhoAmIOutput(identity))?;
         }
     }
 
@@ -120,22 +122,22 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
 
 /// Formats the functions that `grant` may run and the environments that it may push to, as one
 /// comma-separated table cell.
-fn rights(grant: &Grant) -> String {
+fn format_permissions(grant: &Grant) -> String {
     let pushes = grant.push.iter().map(|pattern| format!("push:{pattern}"));
-    grant.runnable().into_iter().chain(pushes).collect::<Vec<_>>().join(",")
+    grant.allowed_functions().into_iter().chain(pushes).collect::<Vec<_>>().join(",")
 }
 
 /// Parses the YAML value of a `--call` option.
-fn call_pattern(text: &str) -> Result<CallPattern, String> {
+fn parse_call_pattern(text: &str) -> Result<CallPattern, String> {
     let form = "{function: GLOB, args: [REGEX, …], kwargs: {NAME: REGEX}}";
     serde_saphyr::from_str(text)
         .map_err(|error| format!("{}; write {form}", error.without_snippet()))
 }
 
 /// The output of `token create`. The default format prints only the token, so that it can be piped.
-struct Made(NewToken);
+struct CreatedTokenOutput(NewToken);
 
-impl Page for Made {
+impl Printable for CreatedTokenOutput {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -154,7 +156,7 @@ impl Page for Made {
 
 struct Tokens(Vec<TokenRecord>);
 
-impl Page for Tokens {
+impl Printable for Tokens {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -172,7 +174,7 @@ impl Page for Tokens {
         let mut table =
             Table::new(&["NAME", "ID", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES", "MADE BY"]);
         for TokenRecord { id, name, grant, created_by, expires, created: _ } in &self.0 {
-            let functions = rights(grant);
+            let functions = format_permissions(grant);
             let targets = grant.targets.join(",");
             let role = grant.role.to_string();
             table.row([
@@ -191,9 +193,9 @@ impl Page for Tokens {
 }
 
 /// The output of `token whoami`.
-struct Who(WhoAmI);
+struct WhoAmIOutput(WhoAmI);
 
-impl Page for Who {
+impl Printable for WhoAmIOutput {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -206,7 +208,7 @@ impl Page for Who {
         let mut table = Table::new(&["NAME", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES"]);
         let WhoAmI { name, grant, token: _, expires } = &self.0;
         let expires = expires.map(|expires| expires.to_string()).unwrap_or_default();
-        let functions = rights(grant);
+        let functions = format_permissions(grant);
         let targets = grant.targets.join(",");
         table.row([name.clone(), grant.role.to_string(), functions, targets, expires]);
         table

@@ -11,8 +11,8 @@ use super::job::JobCommand;
 use super::key::KeyCommand;
 use super::minion::MinionCommand;
 use super::token::TokenCommand;
-use super::{Asking, CliError, Command, Global, Session};
-use crate::ending::asked_to_end;
+use super::{ApiCommand, CliError, Command, GlobalOptions, Session};
+use crate::ending::termination_signal;
 use crate::output::{Format, Screen};
 use saltern_wire::io::Entropy;
 use std::io::IsTerminal;
@@ -25,36 +25,36 @@ use tokio::time::sleep;
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 
 /// The error message for a command that `--watch` cannot repeat.
-const NO_READ: &str = "--watch repeats what only reads and ends: lists, show, get, status, \
+const NOT_WATCHABLE: &str = "--watch repeats what only reads and ends: lists, show, get, status, \
                        forecast, why, audit, doctor, plan, report";
 
 /// Returns whether `--watch` may repeat `command`, one of the commands that use a shared `Session`.
 /// It may if the command only reads and exits by itself.
-pub(super) fn is_read(command: &Asking) -> bool {
-    if let Asking::Files(command) = command {
-        return command.is_read();
+pub(super) fn is_watchable(command: &ApiCommand) -> bool {
+    if let ApiCommand::Files(command) = command {
+        return command.is_read_only();
     }
 
     matches!(
         command,
-        Asking::Mine(_)
-            | Asking::Audit(_)
-            | Asking::Enrolment(super::enrolment::EnrolmentCommand::List)
-            | Asking::Key(KeyCommand::List { .. } | KeyCommand::Show(_))
-            | Asking::Job(
+        ApiCommand::Mine(_)
+            | ApiCommand::Audit(_)
+            | ApiCommand::Enrolment(super::enrolment::EnrolmentCommand::List)
+            | ApiCommand::Key(KeyCommand::List { .. } | KeyCommand::Show(_))
+            | ApiCommand::Job(
                 JobCommand::List { .. }
                     | JobCommand::Active
                     | JobCommand::Show { .. }
                     | JobCommand::Why { .. }
             )
-            | Asking::Minion(MinionCommand::List { .. } | MinionCommand::Show { .. })
-            | Asking::Cluster(
+            | ApiCommand::Minion(MinionCommand::List { .. } | MinionCommand::Show { .. })
+            | ApiCommand::Cluster(
                 ClusterCommand::Status
                     | ClusterCommand::Forecast { .. }
                     | ClusterCommand::RotateSecrets { show: true, .. }
             )
-            | Asking::Config(ConfigCommand::Get { .. })
-            | Asking::Token(TokenCommand::List | TokenCommand::Whoami)
+            | ApiCommand::Config(ConfigCommand::Get { .. })
+            | ApiCommand::Token(TokenCommand::List | TokenCommand::Whoami)
     )
 }
 
@@ -63,7 +63,7 @@ pub(super) fn is_read(command: &Asking) -> bool {
 ///
 /// The command must only read, and its result must be able to change. This excludes the commands
 /// that read an archive or list the drill scenarios.
-pub(super) fn is_look(command: &Command) -> bool {
+pub(super) fn is_watchable_standalone(command: &Command) -> bool {
     matches!(
         command,
         Command::Doctor(_) | Command::Drill(DrillCommand::Plan(_) | DrillCommand::Report { .. })
@@ -77,13 +77,13 @@ pub(super) fn is_look(command: &Command) -> bool {
 ///
 /// Fails with `Usage` if the command cannot be watched.
 pub(super) async fn run(
-    command: Asking,
+    command: ApiCommand,
     interval: Duration,
-    reparse: impl Fn() -> Option<Asking>,
+    reparse: impl Fn() -> Option<ApiCommand>,
     session: &mut Session,
 ) -> Result<u8, CliError> {
-    if !is_read(&command) {
-        return Err(CliError::Usage(NO_READ.into()));
+    if !is_watchable(&command) {
+        return Err(CliError::Usage(NOT_WATCHABLE.into()));
     }
 
     let mut next = Some(command);
@@ -98,19 +98,19 @@ pub(super) async fn run(
 /// Ctrl-C. Pauses for `interval` between runs.
 ///
 /// Fails with `Usage` if the command cannot be watched.
-pub(super) async fn look(
+pub(super) async fn run_standalone(
     command: Command,
     interval: Duration,
-    global: &Global,
+    global: &GlobalOptions,
     entropy: &Arc<dyn Entropy>,
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
-    if !is_look(&command) {
-        return Err(CliError::Usage(NO_READ.into()));
+    if !is_watchable_standalone(&command) {
+        return Err(CliError::Usage(NOT_WATCHABLE.into()));
     }
 
     let mut next = Some(command);
-    repeat(interval, screen, async |screen| match next.take().or_else(super::again) {
+    repeat(interval, screen, async |screen| match next.take().or_else(super::reparse_command) {
         Some(command) => command.run(global, entropy, screen).await.map(Some),
         None => Ok(None),
     })
@@ -127,18 +127,18 @@ async fn repeat<S: AsMut<Screen>>(
     output: &mut S,
     mut run_once: impl AsyncFnMut(&mut S) -> Result<Option<u8>, CliError>,
 ) -> Result<u8, CliError> {
-    let mut interrupt = asked_to_end();
+    let mut interrupt = termination_signal();
     let is_terminal = std::io::stdout().is_terminal();
     let mut code = 0;
     for iteration in 0_u64.. {
         // Clear the terminal, or separate this run's output from the previous one.
         let screen = output.as_mut();
         if is_terminal {
-            screen.control("\u{1b}[H\u{1b}[2J")?;
+            screen.write_control_sequence("\u{1b}[H\u{1b}[2J")?;
         } else if iteration > 0 && screen.format() == Format::Yaml {
-            screen.data("---\n")?;
-        } else if iteration > 0 && screen.format().is_for_people() {
-            screen.data("\n")?;
+            screen.write_data("---\n")?;
+        } else if iteration > 0 && screen.format().is_human_readable() {
+            screen.write_data("\n")?;
         }
 
         let result = tokio::select! {
@@ -173,13 +173,17 @@ mod tests {
     use clap::Parser;
 
     #[test]
-    fn every_read_can_be_watched_and_nothing_else() {
+    fn only_read_only_commands_can_be_watched() {
         let can_be_watched = |line: &str| {
             let arguments = std::iter::once("saltern").chain(line.split(' '));
             let command = Cli::try_parse_from(arguments)
                 .unwrap_or_else(|error| panic!("{line}: {error}"))
                 .command;
-            if let Command::Asks(command) = &command { is_read(command) } else { is_look(&command) }
+            if let Command::Asks(command) = &command {
+                is_watchable(command)
+            } else {
+                is_watchable_standalone(&command)
+            }
         };
 
         // These commands only read, and their results can change.

@@ -4,7 +4,7 @@
 //! parse them: single-line JSON has a space after `,` and `:`, and `raw` prints `True` and `None`.
 
 use crate::output::highstate::Highstate;
-use crate::output::json::visible;
+use crate::output::json::escape_invisible;
 use crate::output::{nested, style, yaml};
 use saltern_wire::value::repr;
 use saltern_wire::{Map, Value};
@@ -40,7 +40,7 @@ pub enum Outputter {
 
 /// The output settings of a Salt command: the outputter and its options.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Form {
+pub struct SaltFormat {
     /// The output format.
     pub outputter: Outputter,
     /// The number of spaces per level of JSON. The default is 4 as in Salt, and a negative number
@@ -51,15 +51,16 @@ pub struct Form {
     pub states: Option<Highstate>,
 }
 
-impl Form {
+impl SaltFormat {
     /// Returns these settings, adjusted for displaying the returns of `function`.
-    pub fn of(self, function: &str) -> Self {
-        Self { states: self.states.map(|states| states.of(function)), ..self }
+    pub fn for_function(self, function: &str) -> Self {
+        Self { states: self.states.map(|states| states.for_function(function)), ..self }
     }
 
     /// Formats one minion's return as `{name: value}`. `failed` selects the colour for a failure.
     pub fn entry(self, name: &str, value: &Value, failed: bool) -> String {
-        if let Some(run) = self.states.and_then(|states| states.entry(name, value, failed)) {
+        if let Some(run) = self.states.and_then(|states| states.format_return(name, value, failed))
+        {
             return run;
         }
 
@@ -120,11 +121,12 @@ pub fn json(value: &Value, indent: i32) -> String {
             let formatter = PrettyFormatter::with_indent(spaces.as_bytes());
             value.serialize(&mut serde_json::Serializer::with_formatter(&mut bytes, formatter))
         }
-        Err(_) => value.serialize(&mut serde_json::Serializer::with_formatter(&mut bytes, Spaced)),
+        Err(_) => value
+            .serialize(&mut serde_json::Serializer::with_formatter(&mut bytes, SpacedFormatter)),
     };
 
     match written {
-        Ok(()) => visible(&String::from_utf8_lossy(&bytes)) + "\n",
+        Ok(()) => escape_invisible(&String::from_utf8_lossy(&bytes)) + "\n",
         // This cannot happen, because writing to a `Vec` never fails and every `Value` can be
         // serialized. The compact form is a fallback that cannot fail.
         Err(_) => format!("{value}\n"),
@@ -132,9 +134,9 @@ pub fn json(value: &Value, indent: i32) -> String {
 }
 
 /// A JSON formatter that writes a single line with a space after each `,` and `:`, as Python does.
-struct Spaced;
+struct SpacedFormatter;
 
-impl Formatter for Spaced {
+impl Formatter for SpacedFormatter {
     fn begin_array_value<W: ?Sized + io::Write>(
         &mut self,
         writer: &mut W,
@@ -163,10 +165,10 @@ fn text_lines(name: &str, value: &Value) -> String {
     match value {
         Value::String(text) => text
             .split('\n')
-            .map(|line| format!("{}: {}\n", style::clean(name), style::clean(line)))
+            .map(|line| format!("{}: {}\n", style::sanitize(name), style::sanitize(line)))
             .collect(),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => {
-            format!("{}: {}\n", style::clean(name), repr(value))
+            format!("{}: {}\n", style::sanitize(name), repr(value))
         }
     }
 }
@@ -187,7 +189,7 @@ fn values_only(value: &Value) -> String {
 /// repr of any other value.
 fn plain(value: &Value) -> String {
     match value {
-        Value::String(text) => text.split('\n').map(style::clean).collect::<Vec<_>>().join("\n"),
+        Value::String(text) => text.split('\n').map(style::sanitize).collect::<Vec<_>>().join("\n"),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => {
             repr(value)
         }
@@ -201,14 +203,14 @@ mod tests {
 
     fn check(outputter: Outputter, indent: Option<i32>, value: &Value, expect: &str) {
         assert_eq!(
-            style::plain(&Form { outputter, indent, states: None }.value(value)),
+            style::strip_colors(&SaltFormat { outputter, indent, states: None }.value(value)),
             expect,
             "{outputter:?}"
         );
     }
 
     #[test]
-    fn every_outputter_writes_as_salts() {
+    fn every_outputter_matches_salts_output() {
         let value = json!({"web-a": {"up": [true, null], "it's": "a\nb"}});
         check(Outputter::Nested, None, &json!({"web-a": true}), "web-a:\n    True\n");
         check(Outputter::Json, None, &json!({"web-a": true}), "{\n    \"web-a\": true\n}\n");
@@ -243,11 +245,11 @@ mod tests {
     }
 
     #[test]
-    fn what_a_minion_returned_does_not_steer_the_terminal() {
+    fn escape_sequences_in_returns_do_not_reach_the_terminal() {
         for outputter in
             [Outputter::Txt, Outputter::Raw, Outputter::NewlineValuesOnly, Outputter::Json]
         {
-            let text = Form { outputter, ..Form::default() }.entry(
+            let text = SaltFormat { outputter, ..SaltFormat::default() }.entry(
                 "web-a",
                 &json!("\u{1b}]0;title\u{7}"),
                 false,

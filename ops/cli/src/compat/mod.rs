@@ -22,7 +22,7 @@ mod salt_cp;
 mod salt_key;
 mod salt_run;
 
-use crate::cli::{CliError, EXIT_PIPE, EXIT_USAGE, Global, Session};
+use crate::cli::{CliError, EXIT_PIPE, EXIT_USAGE, GlobalOptions, Session};
 use crate::output::{ColorWhen, Format, Screen};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, FromArgMatches, Parser};
@@ -64,7 +64,7 @@ impl SaltCommand {
 
     /// Returns the flags of this Salt program that Saltern does not support, apart from those that
     /// no program supports.
-    pub fn refused(self) -> &'static [UnsupportedFlag] {
+    pub fn unsupported_flags(self) -> &'static [UnsupportedFlag] {
         match self {
             Self::Salt => salt::REFUSED,
             Self::SaltKey => salt_key::REFUSED,
@@ -123,14 +123,14 @@ pub const REFUSED_BY_ALL: &[UnsupportedFlag] = &[
 
 /// Returns the Salt program that the file name in `program_path` (usually `argv[0]`) denotes, or
 /// `None` for any other name.
-pub fn of(program_path: &str) -> Option<SaltCommand> {
+pub fn salt_command_from_path(program_path: &str) -> Option<SaltCommand> {
     let name = Path::new(program_path).file_name()?.to_str()?;
     SaltCommand::ALL.into_iter().find(|salt_command| salt_command.name() == name)
 }
 
 /// Options that Salt's programs have in common.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Common {
+pub struct CommonOptions {
     /// The output format
     #[arg(
         long = "out",
@@ -190,7 +190,7 @@ pub struct Common {
     pub log_file_level: Option<String>,
 }
 
-impl Common {
+impl CommonOptions {
     /// Returns whether standard output must contain a single JSON document and nothing else.
     fn is_json(&self) -> bool {
         self.out == Some(form::Outputter::Json)
@@ -198,25 +198,29 @@ impl Common {
 
     /// Prints a message for the operator. It goes to standard output as in Salt, or to standard
     /// error if the output format is JSON.
-    fn say(&self, message: &str, session: &mut Session) -> std::io::Result<()> {
+    fn print_message(&self, message: &str, session: &mut Session) -> std::io::Result<()> {
         if self.is_json() {
             session.screen.note(message)
         } else {
-            session.screen.data(&format!("{message}\n"))
+            session.screen.write_data(&format!("{message}\n"))
         }
     }
 
     /// Prints `value` if the output format is JSON, and otherwise nothing. Commands that normally
     /// print only messages use this to produce a JSON document.
-    fn document(&self, value: &saltern_wire::Value, session: &mut Session) -> std::io::Result<()> {
-        if self.is_json() { session.screen.data(&self.form().value(value)) } else { Ok(()) }
+    fn print_if_json(
+        &self,
+        value: &saltern_wire::Value,
+        session: &mut Session,
+    ) -> std::io::Result<()> {
+        if self.is_json() { session.screen.write_data(&self.form().value(value)) } else { Ok(()) }
     }
 
     /// Returns the output format that these options select.
-    pub fn form(&self) -> form::Form {
+    pub fn form(&self) -> form::SaltFormat {
         // Without `--out`, or with `--out=highstate`, state runs get the highstate layout.
         let other = self.out.filter(|out| *out != form::Outputter::Highstate);
-        form::Form {
+        form::SaltFormat {
             outputter: other.unwrap_or_default(),
             indent: self.out_indent,
             states: other.is_none().then_some(self.states),
@@ -259,15 +263,18 @@ impl Common {
 /// environment variables.
 #[derive(Debug, Parser)]
 #[command(name = "saltern")]
-struct Surroundings {
+struct EnvironmentGlobals {
     #[command(flatten)]
-    global: Global,
+    global: GlobalOptions,
 }
 
 /// Creates a session with the masters that the environment variables name.
-fn session(common: &Common, entropy: Arc<dyn Entropy>) -> Result<Session, CliError> {
-    let parsed = Surroundings::try_parse_from(["saltern"]);
-    let Surroundings { global } =
+fn session_from_environment(
+    common: &CommonOptions,
+    entropy: Arc<dyn Entropy>,
+) -> Result<Session, CliError> {
+    let parsed = EnvironmentGlobals::try_parse_from(["saltern"]);
+    let EnvironmentGlobals { global } =
         parsed.map_err(|error| CliError::Usage(error.to_string().trim_end().to_owned()))?;
     Ok(Session::new(global.client(entropy)?, common.screen()?))
 }
@@ -281,14 +288,14 @@ pub async fn main(
 ) -> u8 {
     let matches = match salt_command.command().try_get_matches_from(arguments) {
         Ok(matches) => matches,
-        Err(error) => return complain(salt_command, &error),
+        Err(error) => return report_usage_error(salt_command, &error),
     };
 
     let result = match salt_command {
-        SaltCommand::Salt => run(&matches, entropy, salt::run).await,
-        SaltCommand::SaltKey => run(&matches, entropy, salt_key::run).await,
-        SaltCommand::SaltRun => run(&matches, entropy, salt_run::run).await,
-        SaltCommand::SaltCp => run(&matches, entropy, salt_cp::run).await,
+        SaltCommand::Salt => run_in_session(&matches, entropy, salt::run).await,
+        SaltCommand::SaltKey => run_in_session(&matches, entropy, salt_key::run).await,
+        SaltCommand::SaltRun => run_in_session(&matches, entropy, salt_run::run).await,
+        SaltCommand::SaltCp => run_in_session(&matches, entropy, salt_cp::run).await,
         SaltCommand::SaltCall => salt_call::run(&matches).await,
     };
 
@@ -304,23 +311,23 @@ pub async fn main(
 
 /// Converts `matches` into the program's argument type, creates a session, and runs `program` with
 /// both. Returns its exit code.
-async fn run<A: FromArgMatches + AsRef<Common>>(
+async fn run_in_session<A: FromArgMatches + AsRef<CommonOptions>>(
     matches: &clap::ArgMatches,
     entropy: Arc<dyn Entropy>,
     program: impl AsyncFnOnce(A, &mut Session) -> Result<u8, CliError>,
 ) -> Result<u8, CliError> {
     let arguments =
         A::from_arg_matches(matches).map_err(|error| CliError::Usage(error.to_string()))?;
-    let mut session = session(arguments.as_ref(), entropy)?;
+    let mut session = session_from_environment(arguments.as_ref(), entropy)?;
     program(arguments, &mut session).await
 }
 
 /// Prints a command-line error, or the help or version text, and returns the exit code. For an
 /// unsupported Salt flag, prints the alternative to use.
-fn complain(salt_command: SaltCommand, error: &clap::Error) -> u8 {
+fn report_usage_error(salt_command: SaltCommand, error: &clap::Error) -> u8 {
     if error.kind() == ErrorKind::UnknownArgument
         && let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg)
-        && let Some(refused) = refused(salt_command, flag)
+        && let Some(refused) = find_unsupported_flag(salt_command, flag)
     {
         eprintln!("ERROR: {} does not take {flag} here: {}", salt_command.name(), refused.instead);
         return EXIT_USAGE;
@@ -333,10 +340,13 @@ fn complain(salt_command: SaltCommand, error: &clap::Error) -> u8 {
 
 /// Returns the explanation for `flag` if it is an unsupported flag of this Salt program, and
 /// otherwise `None`. A `=VALUE` suffix is ignored.
-pub fn refused(salt_command: SaltCommand, flag: &str) -> Option<&'static UnsupportedFlag> {
+pub fn find_unsupported_flag(
+    salt_command: SaltCommand,
+    flag: &str,
+) -> Option<&'static UnsupportedFlag> {
     let flag = flag.split('=').next().unwrap_or(flag);
     salt_command
-        .refused()
+        .unsupported_flags()
         .iter()
         .chain(REFUSED_BY_ALL)
         .find(|refused| refused.flags.contains(&flag))

@@ -6,12 +6,14 @@
 //! finds these minions with `saltutil.find_job`. Saltern reads the job's progress from the cluster
 //! and does not query the minions.
 
-use super::form::{Form, Outputter};
-use super::{Common, UnsupportedFlag};
-use crate::cli::follow::{Follow, Happened, PATIENCE_S_MAX};
-use crate::cli::tally::{Step, Tally};
+use super::form::{Outputter, SaltFormat};
+use super::{CommonOptions, UnsupportedFlag};
+use crate::cli::follow::{FollowEvent, JobFollower, TIMEOUT_SECONDS_MAX};
+use crate::cli::tally::{Tally, TallyUpdate};
 use crate::cli::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
-use saltern_wire::api::{ApiErrorCode, Missing, Presence, ReturnView, Submit, Submitted};
+use saltern_wire::api::{
+    ApiErrorCode, MissingMinion, Presence, ReturnView, SubmitJobRequest, SubmittedJob,
+};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
@@ -117,7 +119,7 @@ pub struct Arguments {
         long,
         value_name = "TIMEOUT",
         default_value_t = 5,
-        value_parser = clap::value_parser!(u64).range(1..=PATIENCE_S_MAX)
+        value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_SECONDS_MAX)
     )]
     timeout: u64,
     /// Print all returns together at the end
@@ -155,11 +157,11 @@ pub struct Arguments {
     #[arg(long)]
     summary: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonOptions,
 }
 
-impl AsRef<Common> for Arguments {
-    fn as_ref(&self) -> &Common {
+impl AsRef<CommonOptions> for Arguments {
+    fn as_ref(&self) -> &CommonOptions {
         &self.common
     }
 }
@@ -203,14 +205,14 @@ impl Arguments {
 
     /// Builds the request body that submits the job. Fails if the target or `--batch-wait` is
     /// invalid.
-    fn submit(&self) -> Result<Submit, CliError> {
+    fn to_request(&self) -> Result<SubmitJobRequest, CliError> {
         let wait_s = self.batch_wait.unwrap_or(0.0);
         let wait = Duration::try_from_secs_f64(wait_s).map_err(|_| {
             CliError::Usage(format!("--batch-wait {wait_s} is not a time: give seconds, 0 or more"))
         })?;
         let wait_ms = cast::millis(wait);
 
-        Ok(Submit {
+        Ok(SubmitJobRequest {
             target: self.target()?,
             function: self.function.clone(),
             arguments: Vec::new(),
@@ -222,11 +224,11 @@ impl Arguments {
         })
     }
 
-    fn paper(&self) -> Paper {
-        Paper {
-            form: self.common.form().of(&self.function),
+    fn renderer(&self) -> SaltRenderer {
+        SaltRenderer {
+            form: self.common.form().for_function(&self.function),
             batch: self.batch.is_some(),
-            tells_missing: !self.hide_timeout,
+            shows_missing: !self.hide_timeout,
         }
     }
 }
@@ -241,61 +243,65 @@ pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, 
     // JSON output must be a single document, so it implies `--static`.
     arguments.at_end |= arguments.common.is_json();
 
-    let submit = arguments.submit()?;
+    let submit = arguments.to_request()?;
     let response = match session.client.post("/v1/jobs", &submit).await.map_err(CliError::from) {
-        Err(error) if error.refusal() == Some(ApiErrorCode::NoMatch) => {
-            arguments.common.say(
+        Err(error) if error.api_error_code() == Some(ApiErrorCode::NoMatch) => {
+            arguments.common.print_message(
                 "No minions matched the target. No command was sent, no jid was assigned.",
                 session,
             )?;
-            arguments.common.document(&json!({}), session)?;
-            lookup::report_unmatched(&lookup::unmatched(&submit.target, session).await?, session)?;
+            arguments.common.print_if_json(&json!({}), session)?;
+            lookup::report_unmatched(
+                &lookup::find_unmatched_ids(&submit.target, session).await?,
+                session,
+            )?;
             session.screen.error("No return received")?;
             return Ok(EXIT_NO_MATCH);
         }
         outcome => outcome?,
     };
 
-    let submitted: Submitted = session.fresh(response)?;
+    let submitted: SubmittedJob = session.unwrap_response(response)?;
     let jid = submitted.jid;
-    let result = attend(&arguments, submitted, session).await;
-    result.inspect_err(|_| lookup::name_job(jid, "salt-run jobs.lookup_jid", session))
+    let result = wait_and_report(&arguments, submitted, session).await;
+    result.inspect_err(|_| lookup::note_job_was_submitted(jid, "salt-run jobs.lookup_jid", session))
 }
 
 /// Waits for the submitted job, prints its results and returns the exit code. With `--async`,
 /// prints only the job id.
-async fn attend(
+async fn wait_and_report(
     arguments: &Arguments,
-    submitted: Submitted,
+    submitted: SubmittedJob,
     session: &mut Session,
 ) -> Result<u8, CliError> {
     let jid = submitted.jid;
     if arguments.no_wait {
-        arguments.common.say(&format!("Executed command with job ID: {jid}"), session)?;
-        arguments.common.document(&json!({ "jid": jid }), session)?;
+        arguments.common.print_message(&format!("Executed command with job ID: {jid}"), session)?;
+        arguments.common.print_if_json(&json!({ "jid": jid }), session)?;
         return lookup::report_unmatched(&submitted.unmatched, session);
     }
 
     if arguments.verbose {
-        arguments
-            .common
-            .say(&format!("Executing job with jid {jid}\n{}\n", "-".repeat(43)), session)?;
+        arguments.common.print_message(
+            &format!("Executing job with jid {jid}\n{}\n", "-".repeat(43)),
+            session,
+        )?;
     } else if arguments.show_jid {
-        arguments.common.say(&format!("jid: {jid}"), session)?;
+        arguments.common.print_message(&format!("jid: {jid}"), session)?;
     }
 
     let mut tally = Tally::new(arguments.function.clone(), submitted);
     let followed =
-        follow(arguments, Duration::from_secs(arguments.timeout), &mut tally, session).await;
+        follow_job(arguments, Duration::from_secs(arguments.timeout), &mut tally, session).await;
     let Some(interruption) = followed.transpose() else {
-        return report(arguments, &tally, session);
+        return print_final_report(arguments, &tally, session);
     };
 
     // A signal or an error ended the wait early. With `--static`, nothing has been printed yet, so
     // print the returns received so far.
     if arguments.at_end {
-        tally.handle_silence("it was not waited for");
-        session.screen.data(&arguments.paper().together(&tally))?;
+        tally.mark_pending_as_missing("it was not waited for");
+        session.screen.write_data(&arguments.renderer().format_all(&tally))?;
     }
 
     let code = interruption?;
@@ -315,66 +321,69 @@ async fn attend(
 /// without news and no missing minion is running the job.
 ///
 /// Returns the exit code if a signal interrupted the wait, and otherwise `None`.
-async fn follow(
+async fn follow_job(
     arguments: &Arguments,
     timeout: Duration,
     tally: &mut Tally,
     session: &mut Session,
 ) -> Result<Option<u8>, CliError> {
-    let renderer = arguments.paper();
-    let mut follow = Follow::new(tally.jid, timeout);
+    let renderer = arguments.renderer();
+    let mut follow = JobFollower::new(tally.jid, timeout);
 
     // Like Salt, announce each minion of a batch once, before its return.
     let mut announced = BTreeSet::new();
     loop {
         match follow.next(tally, session).await? {
-            Happened::Step(Step::Returned(minion)) => {
+            FollowEvent::Step(TallyUpdate::Returned(minion)) => {
                 if arguments.batch.is_some()
                     && !arguments.at_end
                     && announced.insert(minion.clone())
                 {
-                    session.screen.data(&renderer.turn(std::slice::from_ref(&minion)))?;
+                    session
+                        .screen
+                        .write_data(&renderer.format_batch_start(std::slice::from_ref(&minion)))?;
                 }
                 show_return(&minion, arguments, tally, session)?;
             }
-            Happened::Step(Step::Batch(progress)) => {
-                let started = turns(&mut announced, tally, session).await?;
+            FollowEvent::Step(TallyUpdate::Batch(progress)) => {
+                let started = newly_started_minions(&mut announced, tally, session).await?;
                 if !started.is_empty() && !arguments.at_end {
-                    session.screen.data(&renderer.turn(&started))?;
+                    session.screen.write_data(&renderer.format_batch_start(&started))?;
                 }
                 if arguments.verbose {
-                    session.screen.note(&batch::line(&progress))?;
+                    session.screen.note(&batch::progress_line(&progress))?;
                 }
             }
-            Happened::Step(Step::GivenUp(_) | Step::Nothing) | Happened::Broken(_) => {}
-            Happened::Step(Step::Done) => {
+            FollowEvent::Step(TallyUpdate::GivenUp(_) | TallyUpdate::Ignored)
+            | FollowEvent::Broken(_) => {}
+            FollowEvent::Step(TallyUpdate::Done) => {
                 if !tally.is_settled() {
-                    look_up(arguments, tally, session).await?;
+                    fetch_missed_returns(arguments, tally, session).await?;
                 }
                 return Ok(None);
             }
-            Happened::Quiet => {
-                look_up(arguments, tally, session).await?;
+            FollowEvent::TimedOut => {
+                fetch_missed_returns(arguments, tally, session).await?;
                 if tally.is_settled() && !tally.missing().iter().any(is_running) {
                     return Ok(None);
                 }
-                follow.wait_on();
+                follow.restart_timeout();
             }
-            Happened::Interrupted(code) => return Ok(Some(code)),
+            FollowEvent::Interrupted(code) => return Ok(Some(code)),
         }
     }
 }
 
 /// Returns whether a missing minion is not offline and is running the job or is queued for it in a
 /// batch. Salt would find a running minion with `saltutil.find_job` and keep waiting.
-fn is_running(missing: &Missing) -> bool {
+fn is_running(missing: &MissingMinion) -> bool {
     let offline = matches!(missing.presence, Some(Presence::Disconnected | Presence::Unknown));
     matches!(missing.state, Progress::Accepted | Progress::Held) && !offline
 }
 
 /// Fetches the job from a master, and records and prints the returns that the event stream did not
 /// deliver.
-async fn look_up(
+async fn fetch_missed_returns(
     arguments: &Arguments,
     tally: &mut Tally,
     session: &mut Session,
@@ -390,12 +399,12 @@ async fn look_up(
 ///
 /// Minions that have already returned are not included. They are announced together with their
 /// return.
-async fn turns(
+async fn newly_started_minions(
     announced: &mut BTreeSet<MinionId>,
     tally: &Tally,
     session: &mut Session,
 ) -> Result<Vec<MinionId>, CliError> {
-    let mut started = lookup::outline(tally.jid, session).await?.missing;
+    let mut started = lookup::fetch_job_outline(tally.jid, session).await?.missing;
     started.retain(|missing| {
         !matches!(missing.state, Progress::Held | Progress::Skipped | Progress::Killed)
     });
@@ -417,31 +426,38 @@ fn show_return(
     if arguments.at_end {
         return Ok(());
     }
-    Ok(session.screen.data(&arguments.paper().returned(tally.jid, minion, view))?)
+    Ok(session.screen.write_data(&arguments.renderer().format_return(tally.jid, minion, view))?)
 }
 
 /// Prints the final output after the wait: the results not printed yet, the summary and error
 /// messages. Returns the exit code.
-fn report(arguments: &Arguments, tally: &Tally, session: &mut Session) -> Result<u8, CliError> {
-    let renderer = arguments.paper();
+fn print_final_report(
+    arguments: &Arguments,
+    tally: &Tally,
+    session: &mut Session,
+) -> Result<u8, CliError> {
+    let renderer = arguments.renderer();
     let missing = tally.missing();
     if arguments.at_end {
-        session.screen.data(&renderer.together(tally))?;
+        session.screen.write_data(&renderer.format_all(tally))?;
     } else {
-        session.screen.data(
-            &missing.iter().map(|missing| renderer.missing(tally.jid, missing)).collect::<String>(),
+        session.screen.write_data(
+            &missing
+                .iter()
+                .map(|missing| renderer.format_missing(tally.jid, missing))
+                .collect::<String>(),
         )?;
     }
 
     if arguments.summary && arguments.common.out.is_none_or(|out| out == Outputter::Nested) {
-        session.screen.data(&tally.summary())?;
+        session.screen.write_data(&tally.summary())?;
     }
     if tally.failures() > 0 || !missing.is_empty() {
         session.screen.error("Minions returned with non-zero exit code")?;
     }
 
     // Name the missing minions on standard error if the results may not have listed them.
-    if !missing.is_empty() && (!renderer.tells_missing || arguments.at_end) {
+    if !missing.is_empty() && (!renderer.shows_missing || arguments.at_end) {
         let names: Vec<String> = missing
             .iter()
             .map(|missing| format!("{} ({})", missing.minion, missing.reason))
@@ -459,17 +475,17 @@ fn report(arguments: &Arguments, tally: &Tally, session: &mut Session) -> Result
 
 /// A formatter for the output of `salt`. It does no I/O, so that its output can be compared with
 /// transcripts of stock Salt.
-struct Paper {
-    form: Form,
+struct SaltRenderer {
+    form: SaltFormat,
     /// Whether returns are shown as in Salt's batch mode, with the job id and the retcode.
     batch: bool,
     /// Whether minions that did not return are listed among the results.
-    tells_missing: bool,
+    shows_missing: bool,
 }
 
-impl Paper {
+impl SaltRenderer {
     /// Formats the return of one minion.
-    fn returned(&self, jid: JobId, minion: &MinionId, view: &ReturnView) -> String {
+    fn format_return(&self, jid: JobId, minion: &MinionId, view: &ReturnView) -> String {
         if !self.batch {
             return self.form.entry(minion.as_str(), &view.value, !view.success);
         }
@@ -483,7 +499,7 @@ impl Paper {
 
     /// Formats Salt's `Executing run on […]` line for minions that start in a batch. The result is
     /// empty for outputters other than nested.
-    fn turn(&self, minions: &[MinionId]) -> String {
+    fn format_batch_start(&self, minions: &[MinionId]) -> String {
         if self.form.outputter != Outputter::Nested {
             return String::new();
         }
@@ -493,8 +509,8 @@ impl Paper {
 
     /// Formats the entry for a minion that did not return. The result is empty with
     /// `--hide-timeout`.
-    fn missing(&self, jid: JobId, missing: &Missing) -> String {
-        if !self.tells_missing {
+    fn format_missing(&self, jid: JobId, missing: &MissingMinion) -> String {
+        if !self.shows_missing {
             return String::new();
         }
         self.form.entry(missing.minion.as_str(), &missing_text(jid, missing).into(), true)
@@ -502,15 +518,15 @@ impl Paper {
 
     /// Formats all results as one document, for `--static`. Only the nested format includes missing
     /// minions. JSON and the other formats contain only the returns, as in Salt.
-    fn together(&self, tally: &Tally) -> String {
+    fn format_all(&self, tally: &Tally) -> String {
         let mut map: Map = tally
             .returns()
             .iter()
             .map(|(minion, view)| (minion.to_string(), view.value.clone()))
             .collect();
 
-        if self.form.outputter == Outputter::Nested && self.tells_missing {
-            let entry = |missing: &Missing| {
+        if self.form.outputter == Outputter::Nested && self.shows_missing {
+            let entry = |missing: &MissingMinion| {
                 (missing.minion.to_string(), missing_text(tally.jid, missing).into())
             };
             map.extend(tally.missing().iter().map(entry));
@@ -521,7 +537,7 @@ impl Paper {
 
 /// Returns Salt's message for a minion that did not return, followed by the reason. If the minion
 /// may still return, adds a hint on how to look the job up later.
-fn missing_text(jid: JobId, missing: &Missing) -> String {
+fn missing_text(jid: JobId, missing: &MissingMinion) -> String {
     let label = if missing.presence == Some(Presence::Disconnected) {
         "Not connected"
     } else {

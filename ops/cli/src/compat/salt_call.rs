@@ -4,7 +4,7 @@
 //! Files, pillar and mine data come from the master, through the running minion. With `--local`
 //! they come from this host.
 
-use super::{Common, UnsupportedFlag};
+use super::{CommonOptions, UnsupportedFlag};
 use crate::cli::CliError;
 use crate::cli::migration::minion_program;
 use clap::FromArgMatches;
@@ -69,7 +69,7 @@ pub struct Arguments {
     #[arg(long)]
     retcode_passthrough: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonOptions,
 }
 
 /// Runs `salt-call` by invoking `saltern-minion call`, and prints the result in the format that
@@ -115,11 +115,13 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
         .unwrap_or(crate::cli::EXIT_INTERNAL);
 
     match serde_json::from_slice::<Value>(&output.stdout) {
-        Ok(value) => screen.data(&arguments.common.form().of(&arguments.function).entry(
-            "local",
-            &value["local"],
-            code != 0,
-        ))?,
+        Ok(value) => {
+            screen.write_data(&arguments.common.form().for_function(&arguments.function).entry(
+                "local",
+                &value["local"],
+                code != 0,
+            ))?
+        }
         // `saltern-minion` has already printed the error to stderr.
         Err(_) if code != 0 => {}
         Err(error) => {

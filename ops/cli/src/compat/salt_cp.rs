@@ -7,15 +7,15 @@
 //! This command does not copy large files. As in Salt, the content travels inside the jobs, and the
 //! masters store those.
 
-use super::{Common, UnsupportedFlag};
-use crate::cli::follow::{Follow, Happened, PATIENCE_S_MAX};
-use crate::cli::tally::{Step, Tally};
+use super::{CommonOptions, UnsupportedFlag};
+use crate::cli::follow::{FollowEvent, JobFollower, TIMEOUT_SECONDS_MAX};
+use crate::cli::tally::{Tally, TallyUpdate};
 use crate::cli::{CliError, Session, lookup};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use saltern_lab::fleet::jobs;
 use saltern_repository::boundary::Boundary;
-use saltern_wire::api::Submit;
+use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{MinionId, Value};
 use serde_json::json;
@@ -82,15 +82,15 @@ pub struct Arguments {
         short,
         long,
         default_value_t = 15,
-        value_parser = clap::value_parser!(u64).range(1..=PATIENCE_S_MAX)
+        value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_SECONDS_MAX)
     )]
     timeout: u64,
     #[command(flatten)]
-    common: Common,
+    common: CommonOptions,
 }
 
-impl AsRef<Common> for Arguments {
-    fn as_ref(&self) -> &Common {
+impl AsRef<CommonOptions> for Arguments {
+    fn as_ref(&self) -> &CommonOptions {
         &self.common
     }
 }
@@ -98,7 +98,7 @@ impl AsRef<Common> for Arguments {
 /// The `cp.recv_chunked` jobs that make up one copy: one for each directory and for each chunk of a
 /// file.
 #[derive(Default)]
-struct Parts {
+struct CopyJobs {
     /// The keyword arguments of each job, in the order of sending.
     keywords: Vec<Value>,
     /// The total size so far, which is limited to [`BYTES_MAX`].
@@ -107,13 +107,15 @@ struct Parts {
     with_modes: bool,
 }
 
-impl Parts {
+impl CopyJobs {
     /// Reads all sources and splits them into jobs. Fails with `Input` if a source is unreadable or
     /// has a forbidden link, or if the total is too large.
-    fn of(arguments: &Arguments) -> Result<Self, CliError> {
+    fn from_arguments(arguments: &Arguments) -> Result<Self, CliError> {
         let mut parts = Self { with_modes: arguments.chunked, ..Self::default() };
-        let links =
-            crate::cli::files::links(arguments.sources.clone(), arguments.link_target.clone())?;
+        let links = crate::cli::files::link_rules(
+            arguments.sources.clone(),
+            arguments.link_target.clone(),
+        )?;
         for source in &arguments.sources {
             // As with `cp`, a source keeps its name if the destination is meant as a directory.
             let mut dest = PathBuf::from(&arguments.dest);
@@ -214,8 +216,8 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     let mut target = Target { kind, expression: arguments.expression.clone() };
     let mut results = BTreeMap::<MinionId, Value>::new();
     let mut code = 0;
-    for keywords in Parts::of(&arguments)?.keywords {
-        let tally = match send(&target, &keywords, arguments.timeout, session).await? {
+    for keywords in CopyJobs::from_arguments(&arguments)?.keywords {
+        let tally = match send_chunk(&target, &keywords, arguments.timeout, session).await? {
             Ok(tally) => tally,
             Err(interrupted) => return Ok(interrupted),
         };
@@ -251,32 +253,32 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
         target = Target { kind: TargetKind::List, expression: succeeded.join(",") };
     }
 
-    session.screen.data(&arguments.common.form().value(&json!(results)))?;
+    session.screen.write_data(&arguments.common.form().value(&json!(results)))?;
     Ok(code)
 }
 
 /// Submits the `cp.recv_chunked` job for one chunk, waits for it and returns its results. Returns
 /// `Ok(Err(exit_code))` if a signal interrupts the wait.
-async fn send(
+async fn send_chunk(
     target: &Target,
     keywords: &Value,
     timeout_s: u64,
     session: &mut Session,
 ) -> Result<Result<Tally, u8>, CliError> {
-    let submit = Submit {
+    let submit = SubmitJobRequest {
         keywords: keywords.as_object().cloned().unwrap_or_default(),
         ttl_ms: Some(timeout_s * 1000),
         ..jobs::job(target.kind, &target.expression, "cp.recv_chunked", &[])
     };
 
     let response = session.client.post("/v1/jobs", &submit).await?;
-    let mut tally = Tally::new(submit.function, session.fresh(response)?);
-    let mut follow = Follow::new(tally.jid, Duration::from_secs(timeout_s));
+    let mut tally = Tally::new(submit.function, session.unwrap_response(response)?);
+    let mut follow = JobFollower::new(tally.jid, Duration::from_secs(timeout_s));
     loop {
         match follow.next(&mut tally, session).await? {
-            Happened::Step(Step::Done) | Happened::Quiet => break,
-            Happened::Step(_) | Happened::Broken(_) => {}
-            Happened::Interrupted(code) => return Ok(Err(code)),
+            FollowEvent::Step(TallyUpdate::Done) | FollowEvent::TimedOut => break,
+            FollowEvent::Step(_) | FollowEvent::Broken(_) => {}
+            FollowEvent::Interrupted(code) => return Ok(Err(code)),
         }
     }
 

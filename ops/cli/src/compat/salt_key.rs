@@ -6,7 +6,7 @@
 //! its input as a yes.
 
 use super::form::Outputter;
-use super::{Common, UnsupportedFlag};
+use super::{CommonOptions, UnsupportedFlag};
 use crate::cli::{CliError, EXIT_NO_MATCH, Session};
 use crate::output::style::{self, BAD, DENIED, KEY, REJECTED, TEXT};
 use anstyle::Style;
@@ -60,7 +60,7 @@ pub const REFUSED: &[UnsupportedFlag] = &[
 pub struct Arguments {
     /// List keys: acc, pre (or un), den, rej, all
     #[arg(short, long, value_name = "ARG", group = "verb", help_heading = "Actions")]
-    list: Option<Listing>,
+    list: Option<KeyCategory>,
     /// List all keys: the default
     #[arg(short = 'L', long, group = "verb", help_heading = "Actions")]
     list_all: bool,
@@ -107,18 +107,18 @@ pub struct Arguments {
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonOptions,
 }
 
-impl AsRef<Common> for Arguments {
-    fn as_ref(&self) -> &Common {
+impl AsRef<CommonOptions> for Arguments {
+    fn as_ref(&self) -> &CommonOptions {
         &self.common
     }
 }
 
 /// The category of keys that `--list` shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Listing {
+enum KeyCategory {
     /// Accepted keys
     #[value(name = "acc", alias = "accepted")]
     Accepted,
@@ -137,7 +137,7 @@ enum Listing {
 
 /// One section of the key list, which holds the keys in one state.
 struct Section {
-    listing: Listing,
+    listing: KeyCategory,
     state: KeyState,
     heading: &'static str,
     /// The section's key in JSON and other structured output.
@@ -147,14 +147,20 @@ struct Section {
 
 /// The sections of the key list, in Salt's order.
 const SECTIONS: [Section; 4] = [
-    section(Listing::Accepted, KeyState::Accepted, "Accepted Keys:", "minions", TEXT),
-    section(Listing::Denied, KeyState::Denied, "Denied Keys:", "minions_denied", DENIED),
-    section(Listing::Pending, KeyState::Pending, "Unaccepted Keys:", "minions_pre", BAD),
-    section(Listing::Rejected, KeyState::Rejected, "Rejected Keys:", "minions_rejected", REJECTED),
+    section(KeyCategory::Accepted, KeyState::Accepted, "Accepted Keys:", "minions", TEXT),
+    section(KeyCategory::Denied, KeyState::Denied, "Denied Keys:", "minions_denied", DENIED),
+    section(KeyCategory::Pending, KeyState::Pending, "Unaccepted Keys:", "minions_pre", BAD),
+    section(
+        KeyCategory::Rejected,
+        KeyState::Rejected,
+        "Rejected Keys:",
+        "minions_rejected",
+        REJECTED,
+    ),
 ];
 
 const fn section(
-    listing: Listing,
+    listing: KeyCategory,
     state: KeyState,
     heading: &'static str,
     name: &'static str,
@@ -165,13 +171,13 @@ const fn section(
 
 /// The change that `salt-key` makes to the selected keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verb {
+enum KeyAction {
     Accept,
     Reject,
     Delete,
 }
 
-impl Verb {
+impl KeyAction {
     /// Returns the API route that performs this action.
     fn path(self) -> &'static str {
         match self {
@@ -181,7 +187,7 @@ impl Verb {
         }
     }
 
-    fn done(self) -> &'static str {
+    fn past_tense(self) -> &'static str {
         match self {
             Self::Accept => "accepted",
             Self::Reject => "rejected",
@@ -198,34 +204,38 @@ impl Verb {
 /// Fails if a request fails, the operator declines, or output cannot be written.
 pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliError> {
     let action = if arguments.accept.is_some() || arguments.accept_all {
-        Some(Verb::Accept)
+        Some(KeyAction::Accept)
     } else if arguments.reject.is_some() || arguments.reject_all {
-        Some(Verb::Reject)
+        Some(KeyAction::Reject)
     } else if arguments.delete.is_some() || arguments.delete_all {
-        Some(Verb::Delete)
+        Some(KeyAction::Delete)
     } else {
         None
     };
 
     let keys: Vec<KeyView> = {
         let response = session.client.get("/v1/keys", "").await?;
-        session.fresh(response)?
+        session.unwrap_response(response)?
     };
     match action {
-        Some(action) => decide(action, &arguments, &keys, session).await,
-        None => list(&arguments, &keys, session),
+        Some(action) => change_keys(action, &arguments, &keys, session).await,
+        None => list_keys(&arguments, &keys, session),
     }
 }
 
 /// Prints the keys by section, for `-l` and `-L`, or with their fingerprints, for `-f` and `-F`.
 ///
 /// Returns the exit code `EXIT_NO_MATCH` if the glob of `-f` matches no key, and otherwise 0.
-fn list(arguments: &Arguments, keys: &[KeyView], session: &mut Session) -> Result<u8, CliError> {
+fn list_keys(
+    arguments: &Arguments,
+    keys: &[KeyView],
+    session: &mut Session,
+) -> Result<u8, CliError> {
     let with_fingerprints = arguments.finger_all || arguments.finger.is_some();
     let glob = arguments.finger.as_ref().map(|glob| Glob::new(glob));
     let matches_glob =
         |key: &&KeyView| glob.as_ref().is_none_or(|glob| glob.matches(key.minion.as_str()));
-    let only = arguments.list.filter(|listing| *listing != Listing::All);
+    let only = arguments.list.filter(|listing| *listing != KeyCategory::All);
     let sections =
         SECTIONS.iter().filter(|section| only.is_none_or(|only| only == section.listing));
 
@@ -244,8 +254,11 @@ fn list(arguments: &Arguments, keys: &[KeyView], session: &mut Session) -> Resul
         }
 
         for key in &section_keys {
-            let suffix =
-                if with_fingerprints { format!(":  {}", colons(key)) } else { String::new() };
+            let suffix = if with_fingerprints {
+                format!(":  {}", colon_fingerprint(key))
+            } else {
+                String::new()
+            };
             let line = format!("{}{suffix}", key.minion);
             text += &format!("{}\n", style::paint(section.style, &line));
         }
@@ -253,7 +266,7 @@ fn list(arguments: &Arguments, keys: &[KeyView], session: &mut Session) -> Resul
         let section_value: Value = if with_fingerprints {
             section_keys
                 .iter()
-                .map(|key| (key.minion.to_string(), Value::from(colons(key))))
+                .map(|key| (key.minion.to_string(), Value::from(colon_fingerprint(key))))
                 .collect::<Map>()
                 .into()
         } else {
@@ -264,8 +277,10 @@ fn list(arguments: &Arguments, keys: &[KeyView], session: &mut Session) -> Resul
     }
 
     if glob.is_some() && !found {
-        session.screen.error(&no_match(arguments.finger.as_deref().unwrap_or_default(), "keys"))?;
-        arguments.common.document(&json!({}), session)?;
+        session
+            .screen
+            .error(&no_match_message(arguments.finger.as_deref().unwrap_or_default(), "keys"))?;
+        arguments.common.print_if_json(&json!({}), session)?;
         return Ok(EXIT_NO_MATCH);
     }
 
@@ -273,20 +288,20 @@ fn list(arguments: &Arguments, keys: &[KeyView], session: &mut Session) -> Resul
         let form = arguments.common.form();
         let text =
             if form.outputter == Outputter::Nested { text } else { form.value(&document.into()) };
-        session.screen.data(&text)?;
+        session.screen.write_data(&text)?;
     }
 
     Ok(0)
 }
 
 /// Formats a key's fingerprint as Salt does, in hexadecimal pairs separated by colons.
-fn colons(key: &KeyView) -> String {
+fn colon_fingerprint(key: &KeyView) -> String {
     let digits: Vec<char> = key.fingerprint.to_string().chars().collect();
     digits.chunks(2).map(|pair| pair.iter().collect::<String>()).collect::<Vec<_>>().join(":")
 }
 
 /// Returns Salt's message for a glob that matches none of the keys that `description` names.
-fn no_match(glob: &str, description: &str) -> String {
+fn no_match_message(glob: &str, description: &str) -> String {
     format!("The key glob '{glob}' does not match any {description}.")
 }
 
@@ -294,24 +309,24 @@ fn no_match(glob: &str, description: &str) -> String {
 ///
 /// Returns the exit code: `EXIT_NO_MATCH` if a glob other than `*` selects no key, 1 if some key
 /// could not be changed, and otherwise 0.
-async fn decide(
-    action: Verb,
+async fn change_keys(
+    action: KeyAction,
     arguments: &Arguments,
     keys: &[KeyView],
     session: &mut Session,
 ) -> Result<u8, CliError> {
     let pattern = match action {
-        Verb::Accept => &arguments.accept,
-        Verb::Reject => &arguments.reject,
-        Verb::Delete => &arguments.delete,
+        KeyAction::Accept => &arguments.accept,
+        KeyAction::Reject => &arguments.reject,
+        KeyAction::Delete => &arguments.delete,
     };
     let pattern = pattern.as_deref().unwrap_or("*");
     let glob = Glob::new(pattern);
 
     // Accepting and rejecting apply only to pending keys, unless an `--include` flag adds more.
     let includes = |state: KeyState| match (action, state) {
-        (Verb::Delete, _) | (_, KeyState::Pending) => true,
-        (Verb::Accept, KeyState::Accepted) | (Verb::Reject, KeyState::Rejected) => false,
+        (KeyAction::Delete, _) | (_, KeyState::Pending) => true,
+        (KeyAction::Accept, KeyState::Accepted) | (KeyAction::Reject, KeyState::Rejected) => false,
         (_, KeyState::Accepted) => arguments.include_all || arguments.include_accepted,
         (_, KeyState::Rejected) => arguments.include_all || arguments.include_rejected,
         // A denied key may belong to an impostor, so `--include-all` does not cover it.
@@ -324,29 +339,29 @@ async fn decide(
         .collect();
 
     if selected.is_empty() {
-        let description = if action == Verb::Delete {
+        let description = if action == KeyAction::Delete {
             "accepted, unaccepted or rejected keys"
         } else {
             "unaccepted keys"
         };
-        arguments.common.say(&no_match(pattern, description), session)?;
-        arguments.common.document(&json!({ action.done(): [] }), session)?;
+        arguments.common.print_message(&no_match_message(pattern, description), session)?;
+        arguments.common.print_if_json(&json!({ action.past_tense(): [] }), session)?;
         return Ok(if pattern == "*" { 0 } else { EXIT_NO_MATCH });
     }
 
     // Show the selected keys and have the operator confirm them.
     if !arguments.quiet {
-        arguments.common.say(question(action, &selected).trim_end(), session)?;
+        arguments.common.print_message(confirmation_text(action, &selected).trim_end(), session)?;
     }
     if !arguments.yes {
-        session.confirm(&format!("{} keys would be {}.", selected.len(), action.done()))?;
+        session.confirm(&format!("{} keys would be {}.", selected.len(), action.past_tense()))?;
     }
 
     // Change the keys. A key that is ambiguous or has changed meanwhile is reported and skipped.
     let mut code = 0;
     let mut decided = Vec::new();
     for key in selected {
-        if action == Verb::Accept
+        if action == KeyAction::Accept
             && keys.iter().filter(|other| other.minion == key.minion).count() > 1
         {
             let id = &key.minion;
@@ -367,24 +382,24 @@ async fn decide(
         };
         let body = KeyDecision {
             select,
-            include_decided: action != Verb::Delete && key.state != KeyState::Pending,
+            include_decided: action != KeyAction::Delete && key.state != KeyState::Pending,
         };
 
         match session.client.post(action.path(), &body).await.map_err(CliError::from) {
             Ok(response) => {
-                let changes: KeyChanges = session.fresh(response)?;
+                let changes: KeyChanges = session.unwrap_response(response)?;
                 if !arguments.quiet {
                     for key in &changes.changed {
                         let minion = style::paint(KEY, key.minion.as_str());
-                        let message = format!("Key for minion {minion} {}.", action.done());
-                        arguments.common.say(&message, session)?;
+                        let message = format!("Key for minion {minion} {}.", action.past_tense());
+                        arguments.common.print_message(&message, session)?;
                     }
                 }
                 decided.extend(changes.changed.into_iter().map(|key| key.minion));
             }
             Err(error)
                 if matches!(
-                    error.refusal(),
+                    error.api_error_code(),
                     Some(ApiErrorCode::NotFound | ApiErrorCode::Conflict)
                 ) =>
             {
@@ -395,13 +410,13 @@ async fn decide(
         }
     }
 
-    arguments.common.document(&json!({ action.done(): decided }), session)?;
+    arguments.common.print_if_json(&json!({ action.past_tense(): decided }), session)?;
     Ok(code)
 }
 
 /// Returns the text that lists, by section, the keys that are about to be changed.
-fn question(action: Verb, selected: &[&KeyView]) -> String {
-    let mut text = format!("The following keys are going to be {}:\n", action.done());
+fn confirmation_text(action: KeyAction, selected: &[&KeyView]) -> String {
+    let mut text = format!("The following keys are going to be {}:\n", action.past_tense());
     for section in &SECTIONS {
         let section_keys: Vec<&&KeyView> =
             selected.iter().filter(|key| key.state == section.state).collect();

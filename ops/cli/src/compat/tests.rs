@@ -7,11 +7,14 @@ const DIFFERENCES: &str = include_str!("../../../docs/reference/differences-from
 
 fn parse(line: &str) -> Result<clap::ArgMatches, clap::Error> {
     let arguments: Vec<&str> = line.split(' ').collect();
-    of(arguments[0]).expect("a Salt command").command().try_get_matches_from(arguments)
+    salt_command_from_path(arguments[0])
+        .expect("a Salt command")
+        .command()
+        .try_get_matches_from(arguments)
 }
 
 #[test]
-fn the_name_decides() {
+fn file_name_selects_the_salt_command() {
     for (argument, expect) in [
         ("/usr/bin/salt", Some(SaltCommand::Salt)),
         ("salt-key", Some(SaltCommand::SaltKey)),
@@ -21,12 +24,12 @@ fn the_name_decides() {
         ("salt-ssh", None),
         ("", None),
     ] {
-        assert_eq!(of(argument), expect, "{argument}");
+        assert_eq!(salt_command_from_path(argument), expect, "{argument}");
     }
 }
 
 #[test]
-fn the_command_lines_are_sound() {
+fn clap_definitions_are_valid_and_have_examples() {
     for salt_command in SaltCommand::ALL {
         salt_command.command().debug_assert();
         let help = salt_command.command().render_long_help().to_string();
@@ -35,7 +38,7 @@ fn the_command_lines_are_sound() {
 }
 
 #[test]
-fn what_salts_operators_type_is_taken() {
+fn common_salt_command_lines_parse_and_invalid_ones_fail() {
     for line in [
         "salt * test.ping",
         "salt * test.ping --out=json --static",
@@ -84,7 +87,7 @@ fn what_salts_operators_type_is_taken() {
 }
 
 #[test]
-fn a_flag_of_salts_that_means_nothing_is_named_with_what_to_do() {
+fn unsupported_salt_flag_is_rejected_with_advice() {
     for (line, flag, expected_advice) in [
         ("salt --return=mysql * test.ping", "--return", "jobs.lookup_jid"),
         ("salt -N group1 test.ping", "-N", "-G"),
@@ -98,9 +101,10 @@ fn a_flag_of_salts_that_means_nothing_is_named_with_what_to_do() {
             panic!("{line}: {error}")
         };
 
-        let salt_command = of(line.split(' ').next().expect("a word")).expect("a Salt command");
-        let refused =
-            refused(salt_command, found).unwrap_or_else(|| panic!("{line}: {found} is not known"));
+        let salt_command = salt_command_from_path(line.split(' ').next().expect("a word"))
+            .expect("a Salt command");
+        let refused = find_unsupported_flag(salt_command, found)
+            .unwrap_or_else(|| panic!("{line}: {found} is not known"));
         assert!(
             refused.flags.contains(&flag) && refused.instead.contains(expected_advice),
             "{line}: {refused:?}"
@@ -109,7 +113,7 @@ fn a_flag_of_salts_that_means_nothing_is_named_with_what_to_do() {
 }
 
 #[test]
-fn no_flag_is_both_taken_and_refused() {
+fn no_flag_is_both_supported_and_listed_as_unsupported() {
     for salt_command in SaltCommand::ALL {
         let command = salt_command.command();
         let mut supported: Vec<String> = vec!["-h".into(), "--help".into(), "--version".into()];
@@ -131,7 +135,7 @@ fn no_flag_is_both_taken_and_refused() {
             );
         }
 
-        for flag in salt_command.refused().iter().flat_map(|refused| refused.flags) {
+        for flag in salt_command.unsupported_flags().iter().flat_map(|refused| refused.flags) {
             assert!(
                 !supported.contains(&(*flag).to_owned()),
                 "{} takes {flag} and refuses it",
@@ -144,7 +148,7 @@ fn no_flag_is_both_taken_and_refused() {
 /// Checks that `differences-from-salt.md` lists exactly the flags that the programs reject as
 /// unsupported, with the same advice.
 #[test]
-fn the_file_of_differences_names_every_refused_flag() {
+fn differences_page_lists_exactly_the_unsupported_flags() {
     // Parse the page's table rows of the form ``| `PROGRAM FLAGS` | ADVICE |``.
     let listed: Vec<(String, String)> = DIFFERENCES
         .lines()
@@ -158,7 +162,7 @@ fn the_file_of_differences_names_every_refused_flag() {
     let mut expected = Vec::new();
     for (name, refused) in SaltCommand::ALL
         .iter()
-        .map(|command| (command.name(), command.refused()))
+        .map(|command| (command.name(), command.unsupported_flags()))
         .chain([("all", REFUSED_BY_ALL)])
     {
         expected.extend(

@@ -22,11 +22,11 @@ pub mod states;
 pub mod storm;
 pub mod tour;
 
-use crate::ending::asked_to_end;
+use crate::ending::termination_signal;
 use crate::output::Format;
-use report::Report;
+use report::FailoverReport;
 use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::{DIR_PLACEHOLDER, Plan};
+use saltern_lab::fleet::{DIR_PLACEHOLDER, FleetPlan};
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::time::Duration;
@@ -65,20 +65,20 @@ pub struct DemoArguments {
 
 /// The printer for the demo's narration. It writes to stdout, or to stderr if stdout is reserved
 /// for the JSON report.
-pub struct Voice {
-    quiet_stdout: bool,
+pub struct DemoNarrator {
+    use_stderr: bool,
     spinner: Option<indicatif::ProgressBar>,
 }
 
-impl Voice {
+impl DemoNarrator {
     fn new(format: Format) -> Self {
-        Self { quiet_stdout: !format.is_for_people(), spinner: None }
+        Self { use_stderr: !format.is_human_readable(), spinner: None }
     }
 
     /// Removes the spinner, if any, and prints one line.
-    pub fn say(&mut self, line: &str) {
-        self.hush();
-        if self.quiet_stdout {
+    pub fn print_line(&mut self, line: &str) {
+        self.clear_spinner();
+        if self.use_stderr {
             eprintln!("{line}");
         } else {
             println!("{line}");
@@ -87,7 +87,7 @@ impl Voice {
 
     /// Shows what the demo is waiting for. On a terminal this is a spinner that the next output
     /// replaces. Otherwise it is a line on stderr.
-    pub fn wait(&mut self, activity: &str) {
+    pub fn show_progress(&mut self, activity: &str) {
         let spinner = self.spinner.get_or_insert_with(|| {
             let spinner = indicatif::ProgressBar::new_spinner();
             spinner.enable_steady_tick(Duration::from_millis(100));
@@ -100,7 +100,7 @@ impl Voice {
         }
     }
 
-    fn hush(&mut self) {
+    fn clear_spinner(&mut self) {
         if let Some(spinner) = self.spinner.take() {
             spinner.finish_and_clear();
         }
@@ -115,14 +115,14 @@ impl Voice {
 pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8> {
     let dir = tempfile::Builder::new().prefix("saltern-demo-").tempdir()?;
     let clock = SystemClock::new();
-    let mut narrator = Voice::new(format);
+    let mut narrator = DemoNarrator::new(format);
 
-    let demo = show(&arguments, dir.path(), &clock, &mut narrator);
+    let demo = start_and_demonstrate(&arguments, dir.path(), &clock, &mut narrator);
     let time_limit = if arguments.rtt.is_empty() { ONCE_TIMEOUT } else { REGIONS_TIMEOUT };
-    let mut interrupt = asked_to_end();
+    let mut interrupt = termination_signal();
     let (outcome, mut cluster) = tokio::select! {
         result = demo => result?,
-        () = time_is_up(arguments.once, time_limit) => {
+        () = timeout_if_once(arguments.once, time_limit) => {
             anyhow::bail!(
                 "the demo did not finish within {time_limit:?}; is the machine very busy?"
             )
@@ -132,12 +132,15 @@ pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8>
 
     // Check that signing in to the web UI works, then print the report with the UI's address.
     let login = page::sign_in(&cluster).await?;
-    if format.is_for_people() {
-        outcome.tell(&mut narrator);
-        narrator.say("");
-        narrator.say(&format!("The web page, where signing in was just tried:  {}", login.address));
-        narrator.say(&format!("  token  {}", login.token));
-        narrator.say(
+    if format.is_human_readable() {
+        outcome.print(&mut narrator);
+        narrator.print_line("");
+        narrator.print_line(&format!(
+            "The web page, where signing in was just tried:  {}",
+            login.address
+        ));
+        narrator.print_line(&format!("  token  {}", login.token));
+        narrator.print_line(
             "  A browser warns once: it does not know the CA that this cluster made for itself.",
         );
     } else {
@@ -147,58 +150,58 @@ pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8>
     }
 
     if !arguments.once {
-        tour::how_to_go_on(&cluster, &mut narrator);
+        tour::print_next_steps(&cluster, &mut narrator);
         interrupt.await;
-        narrator.say("stopping everything");
+        narrator.print_line("stopping everything");
     }
 
     // Dropping the masters and minions stops their processes.
     cluster.fleet.masters.clear();
     cluster.fleet.minions.clear();
-    Ok(if outcome.kept() { 0 } else { 1 })
+    Ok(if outcome.passed() { 0 } else { 1 })
 }
 
 /// The report of whichever variant of the demo was run.
 #[derive(Debug, serde::Serialize)]
 #[serde(untagged)]
 #[expect(clippy::large_enum_variant, reason = "the demo creates only one report")]
-enum Outcome {
+enum DemoOutcome {
     /// The report on killing the leader during a burst of jobs.
-    Storm(Report),
+    Storm(FailoverReport),
     /// The report on killing all masters of the leader's region.
     Regions(regions::RegionsReport),
 }
 
-impl Outcome {
-    fn tell(&self, narrator: &mut Voice) {
+impl DemoOutcome {
+    fn print(&self, narrator: &mut DemoNarrator) {
         match self {
-            Self::Storm(report) => report.tell(narrator),
-            Self::Regions(report) => report.tell(narrator),
+            Self::Storm(report) => report.print(narrator),
+            Self::Regions(report) => report.print(narrator),
         }
     }
 
     /// Returns whether all the guarantees that the demo checks held.
-    fn kept(&self) -> bool {
+    fn passed(&self) -> bool {
         match self {
-            Self::Storm(report) => report.kept(),
-            Self::Regions(report) => report.kept(),
+            Self::Storm(report) => report.passed(),
+            Self::Regions(report) => report.passed(),
         }
     }
 }
 
 /// Completes after `timeout` if `once` is set. Never completes otherwise.
-async fn time_is_up(once: bool, timeout: Duration) {
+async fn timeout_if_once(once: bool, timeout: Duration) {
     if once { tokio::time::sleep(timeout).await } else { std::future::pending().await }
 }
 
 /// Starts a cluster in `dir` and runs all steps of the demo on it. Returns the report and the
 /// cluster, which is still running.
-async fn show(
+async fn start_and_demonstrate(
     arguments: &DemoArguments,
     dir: &std::path::Path,
     clock: &SystemClock,
-    narrator: &mut Voice,
-) -> anyhow::Result<(Outcome, Cluster)> {
+    narrator: &mut DemoNarrator,
+) -> anyhow::Result<(DemoOutcome, Cluster)> {
     let started = clock.monotonic();
     let masters = usize::from(arguments.masters);
 
@@ -210,7 +213,7 @@ async fn show(
 
     let master_extra =
         geography.as_ref().map(|(_, profile)| format!("profile: {profile}\n")).unwrap_or_default();
-    let plan = Plan {
+    let plan = FleetPlan {
         masters,
         minions: usize::from(arguments.minions),
         regions: arguments.regions.clone(),
@@ -223,29 +226,30 @@ async fn show(
             format!("{DIR_PLACEHOLDER}/{}", states::ROOT),
         )]
         .into(),
-        ..Plan::default()
+        ..FleetPlan::default()
     };
 
-    narrator.say(&format!(
+    narrator.print_line(&format!(
         "A cluster of {} masters and {} minions, in {}",
         plan.masters,
         plan.minions,
         dir.display()
     ));
 
-    let mut cluster = Cluster::bring_up(plan, &mut |step| narrator.wait(step)).await?;
+    let mut cluster = Cluster::bring_up(plan, &mut |step| narrator.show_progress(step)).await?;
     let startup_time = clock.monotonic().saturating_sub(started);
-    narrator.say(&format!("It is up after {:.1} s.", startup_time.as_secs_f64()));
+    narrator.print_line(&format!("It is up after {:.1} s.", startup_time.as_secs_f64()));
 
     // The multi-region demo replaces the usual tour.
     if geography.is_some() {
-        let report = regions::tell(&mut cluster, clock, narrator).await?;
-        return Ok((Outcome::Regions(report), cluster));
+        let report = regions::demonstrate_region_loss(&mut cluster, clock, narrator).await?;
+        return Ok((DemoOutcome::Regions(report), cluster));
     }
 
-    tour::tell(&mut cluster, narrator).await?;
-    let mut states = states::States::plan(&cluster, narrator).await?;
-    let report = storm::rage(&mut cluster, &mut states, clock, narrator).await?;
+    tour::run_tour(&mut cluster, narrator).await?;
+    let mut states = states::StatesDemo::plan(&cluster, narrator).await?;
+    let report =
+        storm::kill_leader_during_burst(&mut cluster, &mut states, clock, narrator).await?;
     states.finish(narrator).await?;
-    Ok((Outcome::Storm(report), cluster))
+    Ok((DemoOutcome::Storm(report), cluster))
 }

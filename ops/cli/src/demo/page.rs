@@ -12,14 +12,14 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 /// The timeout for one HTTP request to the web UI, including the connection.
-const PATIENCE: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The maximum number of bytes that are read from one HTTP response.
 const PAGE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The address of a web UI and a token with which signing in succeeded.
 #[derive(Debug, Clone, serde::Serialize)]
-pub struct Shown {
+pub struct WebLogin {
     /// The URL of the web UI.
     pub address: String,
     /// The API token to sign in with.
@@ -30,7 +30,7 @@ pub struct Shown {
 /// start page loads. Returns the address and the token that were used.
 ///
 /// Fails if no master is running, its token file cannot be read, or signing in does not work.
-pub async fn sign_in(cluster: &Cluster) -> anyhow::Result<Shown> {
+pub async fn sign_in(cluster: &Cluster) -> anyhow::Result<WebLogin> {
     let running = cluster.fleet.masters.iter().find(|master| master.process.is_some());
     let master = running.context("no master runs")?;
     let file = master.data().join("api.token");
@@ -54,7 +54,7 @@ pub async fn sign_in(cluster: &Cluster) -> anyhow::Result<Shown> {
         form.len()
     );
 
-    let login_response = ask(cluster, &host, &post)
+    let login_response = send_request(cluster, &host, &post)
         .await
         .with_context(|| format!("signing in at https://{host}/ui/"))?;
 
@@ -67,19 +67,19 @@ pub async fn sign_in(cluster: &Cluster) -> anyhow::Result<Shown> {
     let get = format!(
         "GET /ui/ HTTP/1.1\r\nhost: {host}\r\ncookie: {cookie}\r\nconnection: close\r\n\r\n"
     );
-    let page = ask(cluster, &host, &get)
+    let page = send_request(cluster, &host, &get)
         .await
         .with_context(|| format!("looking at https://{host}/ui/"))?;
     ensure!(
         page.starts_with("HTTP/1.1 200") && page.contains("<h1>Cluster</h1>"),
         "https://{host}/ui/ says: {page}"
     );
-    Ok(Shown { address: format!("https://{host}/ui/"), token })
+    Ok(WebLogin { address: format!("https://{host}/ui/"), token })
 }
 
 /// Sends the raw HTTP `request` to `host` over TLS and returns the whole response, with its
 /// headers.
-async fn ask(cluster: &Cluster, host: &str, request: &str) -> anyhow::Result<String> {
+async fn send_request(cluster: &Cluster, host: &str, request: &str) -> anyhow::Result<String> {
     let fingerprint = cluster.ca_fingerprint.parse()?;
     let connector = TlsConnector::from(Arc::new(tls::client(&Trust::Fingerprint(fingerprint))?));
     let name = host.rsplit_once(':').map_or(host, |(name, _)| name).to_owned();
@@ -92,7 +92,7 @@ async fn ask(cluster: &Cluster, host: &str, request: &str) -> anyhow::Result<Str
         anyhow::Ok(String::from_utf8_lossy(&response).into_owned())
     };
 
-    tokio::time::timeout(PATIENCE, exchange)
+    tokio::time::timeout(REQUEST_TIMEOUT, exchange)
         .await
-        .with_context(|| format!("no answer within {PATIENCE:?}"))?
+        .with_context(|| format!("no answer within {REQUEST_TIMEOUT:?}"))?
 }

@@ -11,7 +11,7 @@
 //! The report shows the measured pause next to the predicted one, and states plainly if the
 //! forecast was wrong.
 
-use super::Voice;
+use super::DemoNarrator;
 use anyhow::Context;
 use saltern_client::query;
 use saltern_lab::fleet::bring_up::Cluster;
@@ -27,14 +27,14 @@ use std::time::Duration;
 
 /// The number of writes in one latency measurement. The median of nine is not affected by two
 /// writes that were slowed by a busy machine.
-const WRITES: usize = 9;
+const WRITES_PER_MEASUREMENT: usize = 9;
 
 /// The maximum time to wait for the masters to measure the round-trip times of all their links.
-const MEASURED_WITHIN: Duration = Duration::from_secs(60);
+const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The number of milliseconds by which the pause in writes may exceed the forecast, to allow for a
 /// busy machine.
-const LATE_MS: u64 = 1_500;
+const FORECAST_TOLERANCE_MS: u64 = 1_500;
 
 /// Converts the `--regions` and `--rtt` arguments into the delays to simulate between regions, and
 /// the fastest Raft timing profile that tolerates them.
@@ -98,7 +98,7 @@ impl RegionsReport {
     /// Returns whether the forecast came true. Writes must have resumed within the predicted time
     /// (plus a tolerance for a busy machine), under a leader in another region that the forecast
     /// named as a candidate.
-    pub fn kept(&self) -> bool {
+    pub fn passed(&self) -> bool {
         let Some((_, max_gap_ms)) = self.forecast.write_gap_ms else { return false };
         let leader_was_predicted = self
             .forecast
@@ -106,17 +106,17 @@ impl RegionsReport {
             .candidates
             .iter()
             .any(|candidate| candidate.region == self.leader_region_after);
-        self.write_gap_ms <= (max_gap_ms + LATE_MS) as f64
+        self.write_gap_ms <= (max_gap_ms + FORECAST_TOLERANCE_MS) as f64
             && leader_was_predicted
             && self.leader_region_after != self.leader_region
     }
 
     /// Prints the predicted and the measured pause in writes, and whether the forecast was right.
-    pub fn tell(&self, narrator: &mut Voice) {
+    pub fn print(&self, narrator: &mut DemoNarrator) {
         let (from, to) = self.forecast.write_gap_ms.unwrap_or_default();
-        narrator.say("");
+        narrator.print_line("");
 
-        narrator.say(&format!(
+        narrator.print_line(&format!(
             "Foretold: no writes for {:.1} to {:.1} s. Measured: {:.1} s. {} leads now. \
              Load {:.1}.",
             from as f64 / 1e3,
@@ -126,7 +126,7 @@ impl RegionsReport {
             self.load
         ));
 
-        narrator.say(if self.kept() {
+        narrator.print_line(if self.passed() {
             "The forecast was true."
         } else {
             "THE FORECAST WAS WRONG: see the figures above."
@@ -139,22 +139,22 @@ impl RegionsReport {
 ///
 /// Fails if the masters do not measure their links in time, the other regions would have no
 /// majority, or a request fails.
-pub async fn tell(
+pub async fn demonstrate_region_loss(
     cluster: &mut Cluster,
     clock: &(impl Clock + Clone),
-    narrator: &mut Voice,
+    narrator: &mut DemoNarrator,
 ) -> anyhow::Result<RegionsReport> {
     // Show the leader, the distance to each master, and the write latency from each region.
-    narrator.wait("waiting until every link is measured");
-    let status = measured(cluster).await?;
+    narrator.show_progress("waiting until every link is measured");
+    let status = wait_until_links_are_measured(cluster).await?;
     let profile = status
         .timing
         .as_ref()
         .map(|timing| timing.timing)
         .context("the masters tell their timing")?;
     let leader_region_before = region_of_leader(cluster, &status)?;
-    narrator.say("");
-    narrator.say(&format!(
+    narrator.print_line("");
+    narrator.print_line(&format!(
         "{} leads; the profile is {profile}. As {} measures it:",
         leader_region_before, cluster.fleet.masters[0].name
     ));
@@ -163,19 +163,20 @@ pub async fn tell(
         let round_trip_text = member
             .round_trip
             .map_or_else(|| "-".into(), |link| format!("{} ms", link.p50_us / 1_000));
-        narrator.say(&format!(
+        narrator.print_line(&format!(
             "  {:<10} {:<6} {:<9} {round_trip_text}",
             member.name, member.region, member.role
         ));
     }
 
     let all: Vec<usize> = (0..cluster.fleet.masters.len()).collect();
-    let write_ms = writes(cluster, &all, clock, narrator).await?;
+    let write_ms = measure_write_latency(cluster, &all, clock, narrator).await?;
 
     // Show what the cluster predicts for the loss of the leader's region.
-    let forecast = foretold(cluster, &leader_region_before).await?;
-    narrator.say("");
-    narrator.say(&format!("$ saltern cluster forecast --lose region:{leader_region_before}"));
+    let forecast = forecast_region_loss(cluster, &leader_region_before).await?;
+    narrator.print_line("");
+    narrator
+        .print_line(&format!("$ saltern cluster forecast --lose region:{leader_region_before}"));
 
     let (from, to) = forecast.write_gap_ms.with_context(|| {
         format!(
@@ -184,7 +185,7 @@ pub async fn tell(
         )
     })?;
 
-    narrator.say(&format!(
+    narrator.print_line(&format!(
         "  no writes for {:.1} to {:.1} s, then:",
         from as f64 / 1e3,
         to as f64 / 1e3
@@ -194,7 +195,7 @@ pub async fn tell(
         let commit = candidate
             .commit_us
             .map_or_else(|| "not known".into(), |us| format!("{} ms", us / 1_000));
-        narrator.say(&format!("  {} may lead, with commits in {commit}", candidate.name));
+        narrator.print_line(&format!("  {} may lead, with commits in {commit}", candidate.name));
     }
 
     // Kill that region's masters while a probe keeps writing through the others.
@@ -205,9 +206,9 @@ pub async fn tell(
         .collect();
     let survivors: Vec<usize> = all.iter().copied().filter(|index| !lost.contains(index)).collect();
     let probe = WriteProbe::start(cluster.client_of(&survivors), clock.clone());
-    probe.has_written(1).await?;
-    narrator.say("");
-    narrator.say(&format!(
+    probe.wait_for_writes(1).await?;
+    narrator.print_line("");
+    narrator.print_line(&format!(
         "The region {leader_region_before} is lost: kill -9 of {} masters",
         lost.len()
     ));
@@ -219,14 +220,14 @@ pub async fn tell(
 
     // Once 20 more writes have succeeded, stop the probe and take its longest pause.
     let before = probe.written();
-    probe.has_written(before + 20).await?;
+    probe.wait_for_writes(before + 20).await?;
     let write_gap_ms = probe.end().await.as_secs_f64() * 1e3;
 
     // Find the new leader and measure the write latency again.
     let status: Answer<ClusterStatus> =
         cluster.client(survivors[0]).get("/v1/cluster/status", "consistent=true").await?;
     let leader_region_after = region_of_leader(cluster, &status.value)?;
-    let write_ms_after = writes(cluster, &survivors, clock, narrator).await?;
+    let write_ms_after = measure_write_latency(cluster, &survivors, clock, narrator).await?;
     Ok(RegionsReport {
         regions: cluster.fleet.masters.iter().map(|master| master.region.clone()).collect(),
         profile,
@@ -242,7 +243,7 @@ pub async fn tell(
 
 /// Waits until the first master has measured all links well enough for a forecast, and returns its
 /// cluster status.
-async fn measured(cluster: &Cluster) -> anyhow::Result<ClusterStatus> {
+async fn wait_until_links_are_measured(cluster: &Cluster) -> anyhow::Result<ClusterStatus> {
     let poll = async {
         loop {
             let leader =
@@ -254,7 +255,7 @@ async fn measured(cluster: &Cluster) -> anyhow::Result<ClusterStatus> {
                 };
 
             if let Some((status, leader)) = leader
-                && let Ok(forecast) = foretold(cluster, &leader).await
+                && let Ok(forecast) = forecast_region_loss(cluster, &leader).await
                 && forecast.after.candidates.iter().all(|candidate| candidate.commit_us.is_some())
             {
                 // Require five samples for every master but the one that reports the status.
@@ -272,7 +273,7 @@ async fn measured(cluster: &Cluster) -> anyhow::Result<ClusterStatus> {
         }
     };
 
-    tokio::time::timeout(MEASURED_WITHIN, poll)
+    tokio::time::timeout(MEASUREMENT_TIMEOUT, poll)
         .await
         .context("the masters did not measure their distances in time")
 }
@@ -286,7 +287,7 @@ fn region_of_leader(cluster: &Cluster, status: &ClusterStatus) -> anyhow::Result
 /// Requests the first master's forecast of what would happen if `region` were lost.
 ///
 /// Fails if the request fails.
-pub async fn foretold(cluster: &Cluster, region: &str) -> anyhow::Result<Forecast> {
+pub async fn forecast_region_loss(cluster: &Cluster, region: &str) -> anyhow::Result<Forecast> {
     let parameters = query(&[("lose", &format!("region:{region}"))]);
     let response = cluster.client(0).get("/v1/cluster/forecast", &parameters).await?;
     Ok(response.value)
@@ -294,14 +295,14 @@ pub async fn foretold(cluster: &Cluster, region: &str) -> anyhow::Result<Forecas
 
 /// Measures, prints and returns the median write latency of each region, in milliseconds. The
 /// writes go through the first of `masters` (indexes into the fleet) in each region.
-async fn writes(
+async fn measure_write_latency(
     cluster: &Cluster,
     masters: &[usize],
     clock: &impl Clock,
-    narrator: &mut Voice,
+    narrator: &mut DemoNarrator,
 ) -> anyhow::Result<BTreeMap<String, f64>> {
     let mut by_region = BTreeMap::new();
-    narrator.say("");
+    narrator.print_line("");
 
     for index in masters {
         let master = &cluster.fleet.masters[*index];
@@ -309,20 +310,20 @@ async fn writes(
             continue;
         }
 
-        narrator.wait(&format!("writing through {}", master.name));
+        narrator.show_progress(&format!("writing through {}", master.name));
         let mut client = cluster.client(*index);
 
         // The first write also opens the connection, so it is not timed.
         write(&mut client).await?;
         let mut times = Vec::new();
-        for _ in 0..WRITES {
+        for _ in 0..WRITES_PER_MEASUREMENT {
             let began = clock.monotonic();
             write(&mut client).await?;
             times.push(clock.monotonic().saturating_sub(began).as_secs_f64() * 1e3);
         }
 
         let median = percentile(times, 50);
-        narrator.say(&format!(
+        narrator.print_line(&format!(
             "  a write through {:<10} ({}): {median:.0} ms",
             master.name, master.region
         ));
@@ -341,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn the_profile_follows_the_longest_way() {
+    fn profile_is_chosen_by_the_longest_round_trip() {
         let chosen =
             |rtt: &[u64]| distances(&regions("eu,us,ap"), rtt, 3).map(|(_, profile)| profile);
         assert_eq!(chosen(&[80, 150, 220]).expect("fits"), Profile::Geo);
@@ -352,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_numbers_are_said_plainly() {
+    fn too_few_round_trips_or_masters_give_clear_errors() {
         let refused =
             distances(&regions("eu,us,ap"), &[80, 150], 3).expect_err("one lacks").to_string();
         assert!(refused.contains("write one each for eu-us, eu-ap, us-ap"), "{refused}");

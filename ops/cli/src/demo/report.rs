@@ -1,11 +1,11 @@
 //! The report on killing the leader during a burst of jobs.
 
-use super::Voice;
+use super::DemoNarrator;
 use serde::Serialize;
 
 /// The measurements of the demo in which the leader is killed during a burst of jobs.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Report {
+pub struct FailoverReport {
     /// The number of masters that were started.
     pub masters: usize,
     /// The number of minions that were started.
@@ -34,10 +34,10 @@ pub struct Report {
     pub load: f64,
 }
 
-impl Report {
+impl FailoverReport {
     /// Returns whether the demo passed: at least 100 returns were expected, none was lost or
     /// executed twice, and all surviving masters store the same returns.
-    pub fn kept(&self) -> bool {
+    pub fn passed(&self) -> bool {
         self.returned == self.targeted
             && self.targeted >= 100
             && self.duplicates == 0
@@ -46,9 +46,9 @@ impl Report {
     }
 
     /// Prints the measurements as sentences, followed by the verdict.
-    pub fn tell(&self, narrator: &mut Voice) {
-        narrator.say("");
-        narrator.say(&format!(
+    pub fn print(&self, narrator: &mut DemoNarrator) {
+        narrator.print_line("");
+        narrator.print_line(&format!(
             "{} jobs, {} returns due, {} recorded; {} lost, {} started twice.",
             self.jobs, self.targeted, self.returned, self.lost, self.duplicates
         ));
@@ -58,14 +58,14 @@ impl Report {
         } else {
             "NOT the same on every master"
         };
-        narrator.say(&format!("Read from the survivors, they are {agreement}."));
-        narrator.say(&format!(
+        narrator.print_line(&format!("Read from the survivors, they are {agreement}."));
+        narrator.print_line(&format!(
             "Writes were away for {:.0} ms; the {} minions of the dead master for {:.0} ms (99th \
              percentile). Load {:.1}.",
             self.write_gap_ms, self.minions_moved, self.minion_gap_ms_p99, self.load
         ));
 
-        narrator.say(if self.kept() {
+        narrator.print_line(if self.passed() {
             "Every promise was kept."
         } else {
             "A PROMISE WAS BROKEN: see the figures above."
@@ -86,8 +86,8 @@ mod tests {
     }
 
     #[test]
-    fn a_report_with_a_lost_or_doubled_return_is_not_kept() {
-        let good = Report {
+    fn report_with_a_lost_or_duplicated_return_does_not_pass() {
+        let good = FailoverReport {
             masters: 3,
             minions: 8,
             jobs: 16,
@@ -102,10 +102,10 @@ mod tests {
             load: 1.0,
         };
 
-        assert!(good.kept());
-        assert!(!Report { returned: 127, lost: 1, ..good.clone() }.kept());
-        assert!(!Report { duplicates: 1, ..good.clone() }.kept());
-        assert!(!Report { identical: false, ..good.clone() }.kept());
-        assert!(!Report { targeted: 99, returned: 99, ..good }.kept());
+        assert!(good.passed());
+        assert!(!FailoverReport { returned: 127, lost: 1, ..good.clone() }.passed());
+        assert!(!FailoverReport { duplicates: 1, ..good.clone() }.passed());
+        assert!(!FailoverReport { identical: false, ..good.clone() }.passed());
+        assert!(!FailoverReport { targeted: 99, returned: 99, ..good }.passed());
     }
 }

@@ -4,7 +4,7 @@
 //! Every printed line that begins with `$` is run with the real `saltern` program. Each minion uses
 //! a directory of its own in place of `/`, and the demo checks the effects of the states there.
 
-use super::Voice;
+use super::DemoNarrator;
 use anyhow::{Context, ensure};
 use saltern_lab::fleet::bring_up::Cluster;
 use std::path::PathBuf;
@@ -32,9 +32,9 @@ reload:
 ";
 
 /// The file that the states manage, relative to a minion's [`ROOT`].
-const FILE: &str = "etc/shop.conf";
+const CONFIG_FILE: &str = "etc/shop.conf";
 /// The content that the states give the managed file.
-const WANTED: &str = "port = 8080\nworkers = 4\n";
+const DESIRED_CONFIG: &str = "port = 8080\nworkers = 4\n";
 
 /// A stand-in for the operator's terminal, which runs `saltern` commands against the demo's
 /// cluster.
@@ -46,7 +46,7 @@ struct Terminal {
 }
 
 /// The progress of the states demo, from making the plan to verifying that it was applied.
-pub struct States {
+pub struct StatesDemo {
     terminal: Terminal,
     /// The directory that each minion uses in place of `/`.
     roots: Vec<PathBuf>,
@@ -56,11 +56,11 @@ pub struct States {
     applying: Option<Child>,
 }
 
-impl States {
+impl StatesDemo {
     /// Writes the demo's state tree, pushes it to the masters and makes a plan for all minions.
     ///
     /// Fails if the tree cannot be written or a `saltern` command fails.
-    pub async fn plan(cluster: &Cluster, narrator: &mut Voice) -> anyhow::Result<Self> {
+    pub async fn plan(cluster: &Cluster, narrator: &mut DemoNarrator) -> anyhow::Result<Self> {
         let fleet = &cluster.fleet;
         let dir = fleet.masters[0].dir.with_file_name("");
         let roots: Vec<PathBuf> =
@@ -72,7 +72,7 @@ impl States {
         }
         std::fs::create_dir_all(dir.join("salt"))?;
         for (name, text) in
-            [("top.sls", "base: {'*': [shop]}\n"), ("shop.sls", SLS), ("shop.conf", WANTED)]
+            [("top.sls", "base: {'*': [shop]}\n"), ("shop.sls", SLS), ("shop.conf", DESIRED_CONFIG)]
         {
             std::fs::write(dir.join("salt").join(name), text)?;
         }
@@ -91,10 +91,10 @@ impl States {
     /// and is therefore in the middle of the run, or once the command has exited.
     ///
     /// Fails if the command cannot be started or polled.
-    pub async fn begin(&mut self, narrator: &mut Voice) -> anyhow::Result<()> {
+    pub async fn start_applying(&mut self, narrator: &mut DemoNarrator) -> anyhow::Result<()> {
         let applying =
             self.applying.insert(self.terminal.start(&format!("apply {}", self.plan), narrator)?);
-        while !self.roots.iter().any(|root| root.join(FILE).exists())
+        while !self.roots.iter().any(|root| root.join(CONFIG_FILE).exists())
             && applying.try_wait()?.is_none()
         {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -107,33 +107,42 @@ impl States {
     ///
     /// Fails if a command exits with an unexpected code, a state did not run exactly once on every
     /// minion, or the drift was not fixed.
-    pub async fn finish(self, narrator: &mut Voice) -> anyhow::Result<()> {
-        show(self.applying.context("the plan is being applied")?, 0, narrator).await?;
+    pub async fn finish(self, narrator: &mut DemoNarrator) -> anyhow::Result<()> {
+        wait_and_print_output(self.applying.context("the plan is being applied")?, 0, narrator)
+            .await?;
 
         // Each run of the `reload` state appends one line to the file `reloads`.
         let read =
             |root: &PathBuf, file| std::fs::read_to_string(root.join(file)).unwrap_or_default();
         for root in &self.roots {
-            let is_exact = read(root, FILE) == WANTED && read(root, "reloads").lines().count() == 1;
+            let is_exact = read(root, CONFIG_FILE) == DESIRED_CONFIG
+                && read(root, "reloads").lines().count() == 1;
             ensure!(is_exact, "the plan was not applied exactly once in {}", root.display());
         }
 
         // Cause drift on the last minion. `saltern drift` then exits with 1 and makes a plan to fix
         // it.
         let edited = self.roots.last().context("there is a minion")?;
-        narrator.say(&format!("\nOn minion-{}, /{FILE} is edited by hand.", self.roots.len()));
-        std::fs::write(edited.join(FILE), WANTED.replace("= 4", "= 64"))?;
+        narrator.print_line(&format!(
+            "\nOn minion-{}, /{CONFIG_FILE} is edited by hand.",
+            self.roots.len()
+        ));
+        std::fs::write(edited.join(CONFIG_FILE), DESIRED_CONFIG.replace("= 4", "= 64"))?;
         let plan = self.terminal.run("drift '*'", 1, narrator).await?;
         self.terminal.run(&format!("apply {plan}"), 0, narrator).await?;
-        ensure!(read(edited, FILE) == WANTED, "the drift in {} was not mended", edited.display());
+        ensure!(
+            read(edited, CONFIG_FILE) == DESIRED_CONFIG,
+            "the drift in {} was not mended",
+            edited.display()
+        );
         Ok(())
     }
 }
 
 impl Terminal {
     /// Prints `saltern <line>` as if it had been typed, and starts that command with piped output.
-    fn start(&self, line: &str, narrator: &mut Voice) -> anyhow::Result<Child> {
-        narrator.say(&format!("\n$ saltern {line}"));
+    fn start(&self, line: &str, narrator: &mut DemoNarrator) -> anyhow::Result<Child> {
+        narrator.print_line(&format!("\n$ saltern {line}"));
         let mut command = Command::new(&self.program);
         command.args(line.split(' ').map(|word| word.trim_matches('\''))).current_dir(&self.dir);
         command.env_clear().env("SALTERN_SERVER", &self.servers).kill_on_drop(true);
@@ -146,22 +155,26 @@ impl Terminal {
         &self,
         line: &str,
         exit_code: i32,
-        narrator: &mut Voice,
+        narrator: &mut DemoNarrator,
     ) -> anyhow::Result<String> {
-        show(self.start(line, narrator)?, exit_code, narrator).await
+        wait_and_print_output(self.start(line, narrator)?, exit_code, narrator).await
     }
 }
 
 /// Waits for `command`, prints its output, and fails unless it exits with `exit_code`. Returns the
 /// last word on its stderr, which is the plan id if the command made a plan.
-async fn show(command: Child, exit_code: i32, narrator: &mut Voice) -> anyhow::Result<String> {
+async fn wait_and_print_output(
+    command: Child,
+    exit_code: i32,
+    narrator: &mut DemoNarrator,
+) -> anyhow::Result<String> {
     let output = command.wait_with_output().await?;
     let stdout = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
 
     // Print only the last line of stderr. The earlier lines are outdated progress messages.
     for line in stdout.lines().chain(stderr.lines().last()) {
-        narrator.say(line);
+        narrator.print_line(line);
     }
 
     ensure!(

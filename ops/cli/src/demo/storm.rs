@@ -5,14 +5,14 @@
 //! independently of what the cluster reports. Probes on the surviving masters measure how long
 //! writes pause, and how long the leader's minions take to reconnect.
 
-use super::Voice;
-use super::report::Report;
-use super::states::States;
+use super::DemoNarrator;
+use super::report::FailoverReport;
+use super::states::StatesDemo;
 use anyhow::Context;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::burst::Burst;
 use saltern_lab::measure::{load, percentile};
-use saltern_lab::probe::{FailoverProbe, Seen, attached_to, leader_of};
+use saltern_lab::probe::{FailoverObservations, FailoverProbe, attached_to, leader_of};
 use saltern_wire::io::Clock;
 use std::time::Duration;
 
@@ -20,10 +20,10 @@ use std::time::Duration;
 const RETURNS_MIN: usize = 120;
 
 /// The maximum time to wait for all returns to be recorded after the leader was killed.
-const PATIENCE: Duration = Duration::from_secs(25);
+const RETURNS_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The maximum time to wait for a follower to apply the returns that another master already has.
-const CATCH_UP: Duration = Duration::from_secs(2);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The run time of each job in the burst, in seconds.
 const JOB_SECONDS: f64 = 0.2;
@@ -35,12 +35,12 @@ const JOB_PAUSE: Duration = Duration::from_millis(60);
 /// being applied. Returns a report on lost and duplicated returns and on the length of the outage.
 ///
 /// Fails if the cluster has only one master, or if a request to the surviving masters fails.
-pub async fn rage(
+pub async fn kill_leader_during_burst(
     cluster: &mut Cluster,
-    states: &mut States,
+    states: &mut StatesDemo,
     clock: &(impl Clock + Clone),
-    narrator: &mut Voice,
-) -> anyhow::Result<Report> {
+    narrator: &mut DemoNarrator,
+) -> anyhow::Result<FailoverReport> {
     let minion_count = cluster.fleet.minions.len();
     let job_count = RETURNS_MIN.div_ceil(minion_count).max(4);
 
@@ -57,8 +57,8 @@ pub async fn rage(
     let mut burst =
         Burst::new(&cluster.fleet.masters[leader].dir.with_file_name("starts"), JOB_SECONDS)?;
 
-    narrator.say("");
-    narrator.say(&format!(
+    narrator.print_line("");
+    narrator.print_line(&format!(
         "Now {job_count} jobs of {minion_count} returns each, and the plan; \
          {} leads and dies in the middle.",
         cluster.fleet.masters[leader].name.as_str()
@@ -70,10 +70,10 @@ pub async fn rage(
     let mut killed_at = None;
     for index in 0..job_count {
         if index == job_count / 2 {
-            states.begin(narrator).await?;
+            states.start_applying(narrator).await?;
             let process =
                 cluster.fleet.masters[leader].process.take().context("the leader was running")?;
-            narrator.say(&format!(
+            narrator.print_line(&format!(
                 "kill -9 {} ({})",
                 process.id(),
                 cluster.fleet.masters[leader].name.as_str()
@@ -88,13 +88,13 @@ pub async fn rage(
 
     let killed_at = killed_at.context("the leader was killed")?;
 
-    narrator.wait("waiting for every return");
-    burst.settle(&mut client, PATIENCE).await?;
-    let Seen { longest_gap: write_gap, moves } = probe.end().await;
+    narrator.show_progress("waiting for every return");
+    burst.settle(&mut client, RETURNS_TIMEOUT).await?;
+    let FailoverObservations { longest_gap: write_gap, moves } = probe.end().await;
 
     // A minion that never reconnected is counted with the full timeout.
     let reconnect_ms = orphaned.iter().map(|minion| {
-        let reconnected_at = moves.get(minion).copied().unwrap_or(killed_at + PATIENCE);
+        let reconnected_at = moves.get(minion).copied().unwrap_or(killed_at + RETURNS_TIMEOUT);
         reconnected_at.saturating_sub(killed_at).as_secs_f64() * 1e3
     });
     let reconnect_ms: Vec<f64> = reconnect_ms.collect();
@@ -103,11 +103,11 @@ pub async fn rage(
     let mut tallies = Vec::new();
     for index in &survivors {
         let mut client = cluster.client(*index);
-        burst.settle(&mut client, CATCH_UP).await?;
+        burst.settle(&mut client, CATCH_UP_TIMEOUT).await?;
         tallies.push(burst.tally(&mut client).await?);
     }
 
-    Ok(Report {
+    Ok(FailoverReport {
         masters: cluster.fleet.masters.len(),
         minions: minion_count,
         jobs: job_count,

@@ -1,31 +1,33 @@
 //! Renders the result of a plan or a state run on many minions. Identical changes are grouped, so
 //! that each is printed once with its minions and its diff.
 
-use super::style::{BAD, HEAD, KEY, PLAIN, TEXT, WARN, clean, paint};
+use super::style::{BAD, HEAD, KEY, PLAIN, TEXT, WARN, paint, sanitize};
 use super::table::Table;
-use super::{Page, document};
-use saltern_wire::api::changes::{Change, Changes};
+use super::{Printable, document};
+use saltern_wire::api::changes::{GroupedChange, JobChanges};
 use saltern_wire::{MinionId, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of minions that are named for one change. `-o json` lists all of them.
 const NAMES_MAX: usize = 10;
 
-impl Page for Changes {
+impl Printable for JobChanges {
     fn document(&self) -> Value {
         document(self)
     }
 
     fn nested(&self) -> String {
-        let mut text: String = self.changes.iter().map(entry).collect();
+        let mut text: String = self.changes.iter().map(format_change).collect();
         for (message, minions) in &self.errors {
-            text += &format!("{} {}\n", paint(BAD, "no state ran:"), names(minions));
-            text.extend(message.lines().map(detail));
+            text += &format!("{} {}\n", paint(BAD, "no state ran:"), format_minion_list(minions));
+            text.extend(message.lines().map(format_detail_line));
         }
 
         if !self.commands.is_empty() {
             text += "commands that the tree ran to find out:\n";
-            text.extend(self.commands.keys().flat_map(|command| command.lines()).map(detail));
+            text.extend(
+                self.commands.keys().flat_map(|command| command.lines()).map(format_detail_line),
+            );
         }
 
         // Group the minions that did not return by the reason.
@@ -34,8 +36,12 @@ impl Page for Changes {
             missing_by_reason.entry(&missing.reason).or_default().push(missing.minion.clone());
         }
         for (reason, minions) in missing_by_reason {
-            text +=
-                &format!("{} {} ({})\n", paint(WARN, "no answer:"), names(&minions), clean(reason));
+            text += &format!(
+                "{} {} ({})\n",
+                paint(WARN, "no answer:"),
+                format_minion_list(&minions),
+                sanitize(reason)
+            );
         }
 
         text + &summary(self) + "\n"
@@ -46,7 +52,7 @@ impl Page for Changes {
 
         // Collect a row per minion and change, then rows for errors and for missing returns.
         let mut rows = Vec::new();
-        for Change { state, minions } in &self.changes {
+        for GroupedChange { state, minions } in &self.changes {
             let row = |minion| {
                 [
                     MinionId::as_str(minion),
@@ -82,32 +88,37 @@ impl Page for Changes {
 }
 
 /// Formats one change: a heading with its state, the minions that it affects, and its diff.
-fn entry(Change { state, minions }: &Change) -> String {
+fn format_change(GroupedChange { state, minions }: &GroupedChange) -> String {
     let style = match (state.status.is_failure(), state.is_drift()) {
         (true, _) => BAD,
         (false, true) => WARN,
         (false, false) => TEXT,
     };
     let label = paint(style, state.label());
-    let title = paint(HEAD, &clean(&format!("{} {}", state.function, state.name)));
-    let details: String = state.details(usize::MAX).iter().map(|line| detail(line)).collect();
-    format!("{label}: {title} ({})\n  on {}\n{details}", clean(&state.source), names(minions))
+    let title = paint(HEAD, &sanitize(&format!("{} {}", state.function, state.name)));
+    let details: String =
+        state.details(usize::MAX).iter().map(|line| format_detail_line(line)).collect();
+    format!(
+        "{label}: {title} ({})\n  on {}\n{details}",
+        sanitize(&state.source),
+        format_minion_list(minions)
+    )
 }
 
 /// Formats one indented line of details. Lines that a diff adds are green, and lines that it
 /// removes are red.
-fn detail(line: &str) -> String {
+fn format_detail_line(line: &str) -> String {
     let style = match line.chars().next() {
         Some('+') => TEXT,
         Some('-') => BAD,
         Some(_) | None => PLAIN,
     };
-    format!("    {}\n", paint(style, &clean(line)))
+    format!("    {}\n", paint(style, &sanitize(line)))
 }
 
 /// Joins the ids of the first [`NAMES_MAX`] minions with commas, and appends the number of the
 /// others.
-fn names(minions: &[MinionId]) -> String {
+fn format_minion_list(minions: &[MinionId]) -> String {
     let named: Vec<_> = minions.iter().take(NAMES_MAX).map(MinionId::as_str).collect();
     let more =
         (minions.len() > NAMES_MAX).then(|| format!(" and {} more", minions.len() - NAMES_MAX));
@@ -116,7 +127,7 @@ fn names(minions: &[MinionId]) -> String {
 
 /// Returns the closing line, which counts the minions by outcome and names the revisions used. A
 /// minion with both failures and changes counts only as failed.
-fn summary(report: &Changes) -> String {
+fn summary(report: &JobChanges) -> String {
     let minions = |failed: bool| {
         let entries =
             report.changes.iter().filter(move |change| change.state.status.is_failure() == failed);
@@ -137,7 +148,7 @@ fn summary(report: &Changes) -> String {
         .filter(|(count, _)| *count > 0)
         .map(|(count, label)| format!("{count} {label}"))
         .collect();
-    let revisions = Some(report.revisions_in_words()).filter(|text| !text.is_empty());
+    let revisions = Some(report.format_revisions()).filter(|text| !text.is_empty());
     format!(
         "Minions: {}.{}",
         counts.join(", "),

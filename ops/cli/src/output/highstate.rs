@@ -18,7 +18,7 @@ const INDENT: usize = 14;
 /// its name.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 #[value(rename_all = "snake_case")]
-pub enum Mode {
+pub enum StateOutputMode {
     /// Show every state in full
     #[default]
     #[value(alias = "filter")]
@@ -52,7 +52,7 @@ pub struct Highstate {
         default_value = "full",
         help_heading = "Output Options"
     )]
-    state_output: Mode,
+    state_output: StateOutputMode,
     /// If False, omit states that succeeded without changes
     #[arg(long, alias = "state_verbose", value_name = "BOOL", help_heading = "Output Options")]
     #[arg(value_parser = BoolishValueParser::new())]
@@ -62,13 +62,13 @@ pub struct Highstate {
     output_diff: bool,
     /// Omit states with these results (a comma-separated list of True, False and None)
     #[arg(long, value_name = "RESULTS", help_heading = "Output Options")]
-    #[arg(value_parser = Results::parse)]
-    state_output_exclude: Option<Results>,
+    #[arg(value_parser = ResultFilter::parse)]
+    state_output_exclude: Option<ResultFilter>,
     /// Show only one line for states with these results (a comma-separated list of True, False and
     /// None)
     #[arg(long, value_name = "RESULTS", help_heading = "Output Options")]
-    #[arg(value_parser = Results::parse)]
-    state_output_terse: Option<Results>,
+    #[arg(value_parser = ResultFilter::parse)]
+    state_output_terse: Option<ResultFilter>,
     /// Add the percentages of succeeded and failed states to the summary
     #[arg(long, help_heading = "Output Options")]
     state_output_pct: bool,
@@ -84,10 +84,10 @@ pub struct Highstate {
 /// A subset of the three results that a state can have: `True`, `False` and `None`. Each has one
 /// slot, which is filled if the result is in the set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Results([Option<&'static str>; 3]);
+struct ResultFilter([Option<&'static str>; 3]);
 
 /// The result of one state, parsed from a minion's return.
-struct State<'a> {
+struct ParsedState<'a> {
     id: &'a str,
     name: &'a str,
     function: String,
@@ -101,7 +101,7 @@ struct State<'a> {
 impl Highstate {
     /// Returns these options adapted to the returns of `function`. For a `state.*` function, a
     /// failed return that is a list is printed as compile errors.
-    pub fn of(self, function: &str) -> Self {
+    pub fn for_function(self, function: &str) -> Self {
         Self { compiles: catalog::is_in_state_module(function), ..self }
     }
 
@@ -114,36 +114,43 @@ impl Highstate {
     /// job failed on that minion.
     ///
     /// Returns `None` if `value` is not the return of a state run.
-    pub fn entry(self, minion: &str, value: &Value, failed: bool) -> Option<String> {
+    pub fn format_return(self, minion: &str, value: &Value, failed: bool) -> Option<String> {
         if failed
             && self.compiles
             && let Some(errors) = value.as_array()
         {
-            let errors: String =
-                errors.iter().map(|error| format!("\n----------\n    {}", plain(error))).collect();
-            return Some(lines(BAD, &format!("{minion}:\n    Data failed to compile:{errors}")));
+            let errors: String = errors
+                .iter()
+                .map(|error| format!("\n----------\n    {}", value_to_text(error)))
+                .collect();
+            return Some(paint_lines(
+                BAD,
+                &format!("{minion}:\n    Data failed to compile:{errors}"),
+            ));
         }
 
         let entries = value.as_object().filter(|entries| !entries.is_empty())?;
-        let mut states =
-            entries.iter().map(|(tag, data)| State::read(tag, data)).collect::<Option<Vec<_>>>()?;
+        let mut states = entries
+            .iter()
+            .map(|(tag, data)| ParsedState::parse(tag, data))
+            .collect::<Option<Vec<_>>>()?;
         states.sort_by_key(|state| state.data["__run_num__"].as_u64());
 
         // The minion's name takes the colour of a failed state, or else of a pending one.
         let worst = ["False", "None"]
             .iter()
             .find_map(|result| states.iter().find(|state| state.result == *result));
-        let heading = lines(worst.map_or(TEXT, State::style), &format!("{minion}:"));
-        let body: String = states.iter().map(|state| self.state(state)).collect();
+        let heading = paint_lines(worst.map_or(TEXT, ParsedState::style), &format!("{minion}:"));
+        let body: String = states.iter().map(|state| self.format_state(state)).collect();
         Some(heading + &body + &self.summary(minion, &states))
     }
 
     /// Formats one state in full or as one line, depending on the options. Returns an empty string
     /// if the options hide the state.
-    fn state(self, state: &State<'_>) -> String {
+    fn format_state(self, state: &ParsedState<'_>) -> String {
         let is_clean =
             state.result == "True" && !state.changed && state.data["__may_run__"] != true;
-        let result_is_in = |results: Option<Results>| {
+        let result_is_in = |results: Option<ResultFilter>| {
             results.is_some_and(|results| results.0.contains(&Some(state.result)))
         };
 
@@ -155,15 +162,18 @@ impl Highstate {
         }
 
         let terse = match self.state_output {
-            Mode::Full | Mode::FullId => false,
-            Mode::Terse | Mode::TerseId => true,
-            Mode::Mixed | Mode::MixedId => state.result != "False",
-            Mode::Changes | Mode::ChangesId => is_clean,
+            StateOutputMode::Full | StateOutputMode::FullId => false,
+            StateOutputMode::Terse | StateOutputMode::TerseId => true,
+            StateOutputMode::Mixed | StateOutputMode::MixedId => state.result != "False",
+            StateOutputMode::Changes | StateOutputMode::ChangesId => is_clean,
         };
 
         let by_id = matches!(
             self.state_output,
-            Mode::FullId | Mode::TerseId | Mode::MixedId | Mode::ChangesId
+            StateOutputMode::FullId
+                | StateOutputMode::TerseId
+                | StateOutputMode::MixedId
+                | StateOutputMode::ChangesId
         );
         let name = if by_id { state.id } else { state.name };
         let mut text = if terse || result_is_in(self.state_output_terse) {
@@ -181,7 +191,7 @@ impl Highstate {
         ];
         for (label, key, style) in notes {
             if state.data[key].is_array() && (!terse || key == "warnings") {
-                text += &lines(style, &field(label, &plain(&state.data[key])));
+                text += &paint_lines(style, &field(label, &value_to_text(&state.data[key])));
             }
         }
         text
@@ -189,8 +199,8 @@ impl Highstate {
 
     /// Formats the "Summary for <minion>" block, with the numbers of succeeded and failed states
     /// and the total run time.
-    fn summary(self, minion: &str, states: &[State<'_>]) -> String {
-        let count = |predicate: &dyn Fn(&State<'_>) -> bool| {
+    fn summary(self, minion: &str, states: &[ParsedState<'_>]) -> String {
+        let count = |predicate: &dyn Fn(&ParsedState<'_>) -> bool| {
             states.iter().filter(|state| predicate(state)).count()
         };
         let [succeeded, failed, pending] =
@@ -214,27 +224,28 @@ impl Highstate {
 
         let rule = "-".repeat(width);
         let failed_style = if failed > 0 { BAD } else { KEY };
-        let mut out = lines(KEY, &format!("\nSummary for {minion}\n{rule}"));
-        out += &lines(TEXT, &(row("Succeeded", (succeeded + pending).to_string()) + &details));
-        out += &lines(failed_style, &row("Failed", failed.to_string()));
+        let mut out = paint_lines(KEY, &format!("\nSummary for {minion}\n{rule}"));
+        out +=
+            &paint_lines(TEXT, &(row("Succeeded", (succeeded + pending).to_string()) + &details));
+        out += &paint_lines(failed_style, &row("Failed", failed.to_string()));
 
         if self.state_output_pct {
             let percentage = |count: usize| {
                 format!("{:?}", (count as f64 * 10_000.0 / states.len() as f64).round() / 100.0)
             };
-            out += &(lines(TEXT, &row("Success %", percentage(succeeded + pending)))
-                + &lines(failed_style, &row("Failure %", percentage(failed))));
+            out += &(paint_lines(TEXT, &row("Success %", percentage(succeeded + pending)))
+                + &paint_lines(failed_style, &row("Failure %", percentage(failed))));
         }
 
         if warnings > 0 {
-            out += &lines(BAD, &row("Warnings", warnings.to_string()));
+            out += &paint_lines(BAD, &row("Warnings", warnings.to_string()));
         }
 
         let total_ms: f64 = states.iter().filter_map(|state| state.data["duration"].as_f64()).sum();
         let total = states.len();
         let (time, unit) =
             if total_ms > 999.0 { (total_ms / 1000.0, "s") } else { (total_ms, "ms") };
-        out + &lines(
+        out + &paint_lines(
             KEY,
             &format!(
                 "{rule}\nTotal states run: {total:>0$}\nTotal run time: {time:>1$.3} {unit}",
@@ -245,7 +256,7 @@ impl Highstate {
     }
 }
 
-impl Results {
+impl ResultFilter {
     /// Parses a comma-separated list of `True`, `False` and `None`. Fails on any other word.
     fn parse(text: &str) -> Result<Self, String> {
         let all = ["True", "False", "None"];
@@ -256,11 +267,11 @@ impl Results {
     }
 }
 
-impl<'a> State<'a> {
+impl<'a> ParsedState<'a> {
     /// Parses one entry of a state run's return. `tag` is Salt's key for it,
     /// `module_|-id_|-name_|-function`. Returns `None` if the tag is malformed or `data` has no
     /// `result`.
-    fn read(tag: &'a str, data: &'a Value) -> Option<Self> {
+    fn parse(tag: &'a str, data: &'a Value) -> Option<Self> {
         let (module, rest) = tag.split_once("_|-")?;
         let (id, rest) = rest.split_once("_|-")?;
         let (name, function) = rest.rsplit_once("_|-")?;
@@ -291,8 +302,8 @@ impl<'a> State<'a> {
     fn terse(&self, name: &str) -> String {
         let function = &self.function;
         let (verdict, style) = self.verdict();
-        let [started, ms] = ["start_time", "duration"].map(|key| plain(&self.data[key]));
-        lines(
+        let [started, ms] = ["start_time", "duration"].map(|key| value_to_text(&self.data[key]));
+        paint_lines(
             style,
             &format!(
                 "  Name: {name} - Function: {function} - Result: {verdict} - Started: \
@@ -305,7 +316,7 @@ impl<'a> State<'a> {
     /// if it differs from the ID, and `with_source` adds the state's file, line and revision.
     fn full(&self, name: &str, with_source: bool) -> String {
         let [comment, started, ms] =
-            ["comment", "start_time", "duration"].map(|key| plain(&self.data[key]));
+            ["comment", "start_time", "duration"].map(|key| value_to_text(&self.data[key]));
         let mut rows =
             vec!["----------".into(), field("ID", self.id), field("Function", &self.function)];
 
@@ -335,7 +346,7 @@ impl<'a> State<'a> {
         } else {
             String::new()
         };
-        lines(self.style(), &rows.join("\n")) + &changes
+        paint_lines(self.style(), &rows.join("\n")) + &changes
     }
 }
 
@@ -347,10 +358,10 @@ fn field(label: &str, text: &str) -> String {
 
 /// Converts `value` to text without quotes. A list gives one line per item, and null gives an empty
 /// string.
-fn plain(value: &Value) -> String {
+fn value_to_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
-        Value::Array(items) => items.iter().map(plain).collect::<Vec<_>>().join("\n"),
+        Value::Array(items) => items.iter().map(value_to_text).collect::<Vec<_>>().join("\n"),
         Value::Null => String::new(),
         Value::Bool(_) | Value::Number(_) | Value::Object(_) => value.to_string(),
     }
@@ -358,6 +369,6 @@ fn plain(value: &Value) -> String {
 
 /// Colours each line of `text` with `style`, replaces its invisible characters and ends it with a
 /// newline.
-fn lines(style: Style, text: &str) -> String {
-    text.lines().map(|line| style::paint(style, &style::clean(line)) + "\n").collect()
+fn paint_lines(style: Style, text: &str) -> String {
+    text.lines().map(|line| style::paint(style, &style::sanitize(line)) + "\n").collect()
 }

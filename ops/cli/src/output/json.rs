@@ -14,7 +14,7 @@ pub fn text(value: &Value) -> String {
     let mut bytes = Vec::new();
     let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, formatter);
     match value.serialize(&mut serializer) {
-        Ok(()) => visible(&String::from_utf8_lossy(&bytes)) + "\n",
+        Ok(()) => escape_invisible(&String::from_utf8_lossy(&bytes)) + "\n",
         // This cannot happen, since any `Value` can be serialized and writing to a `Vec` never
         // fails. Fall back to compact JSON instead of panicking.
         Err(_) => format!("{value}\n"),
@@ -23,7 +23,7 @@ pub fn text(value: &Value) -> String {
 
 /// Replaces every invisible character in the JSON text with a `\uXXXX` escape. Newlines are kept,
 /// because in JSON they occur only between values.
-pub(crate) fn visible(json: &str) -> String {
+pub(crate) fn escape_invisible(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
     for character in json.chars() {
         if character == '\n' || !is_hidden(character) {
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hidden_letters_are_written_by_number_and_read_as_they_were() {
+    fn invisible_characters_are_escaped_and_parse_back_unchanged() {
         let value = json!({"a": "\u{9b}31m exe.\u{202e}gpj \u{e0041}\u{7f}\r\né"});
         for shown in [text(&value), super::super::ndjson::line(&value)] {
             assert!(

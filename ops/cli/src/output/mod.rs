@@ -48,7 +48,7 @@ pub enum Format {
 impl Format {
     /// Returns whether the format is meant for people rather than programs, so that notes may be
     /// printed between the data.
-    pub fn is_for_people(self) -> bool {
+    pub fn is_human_readable(self) -> bool {
         matches!(self, Self::Nested | Self::Table)
     }
 }
@@ -66,7 +66,7 @@ pub enum ColorWhen {
 }
 
 /// A command's result that can be rendered in every output [`Format`].
-pub trait Page {
+pub trait Printable {
     /// Returns the document that the `json` and `yaml` formats print.
     fn document(&self) -> Value;
     /// Returns the items that the `ndjson` format prints, one per line. By default the whole
@@ -87,7 +87,7 @@ pub fn document<T: Serialize>(value: &T) -> Value {
 }
 
 /// Renders a command's result in `format`. Every line ends with a newline.
-pub fn text(page: &dyn Page, format: Format) -> String {
+pub fn text(page: &dyn Printable, format: Format) -> String {
     match format {
         Format::Nested => page.nested(),
         Format::Json => json::text(&page.document()),

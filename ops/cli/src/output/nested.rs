@@ -102,7 +102,7 @@ impl Writer {
 
     /// Appends one key of an object, with its value indented below it.
     fn entry(&mut self, name: &str, value: &Value, indent: usize) {
-        self.line(indent, self.key_style(KEY), &style::clean(name), ":");
+        self.line(indent, self.key_style(KEY), &style::sanitize(name), ":");
         self.value(value, indent + 4, "");
     }
 
@@ -128,7 +128,7 @@ impl Writer {
         for (number, line) in text.lines().enumerate() {
             let line_prefix =
                 if number == 0 { prefix.to_owned() } else { " ".repeat(prefix.len()) };
-            self.line(indent, TEXT, &format!("{line_prefix}{}", style::clean(line)), "");
+            self.line(indent, TEXT, &format!("{line_prefix}{}", style::sanitize(line)), "");
         }
     }
 }
@@ -138,38 +138,38 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn check(value: &Value, expect: &str) {
-        assert_eq!(style::plain(&text(value, SALT)), expect, "{value}");
+    fn assert_nested(value: &Value, expect: &str) {
+        assert_eq!(style::strip_colors(&text(value, SALT)), expect, "{value}");
     }
 
     #[test]
-    fn prints_as_in_the_transcripts() {
-        check(&json!({"web-a": true}), "web-a:\n    True\n");
+    fn output_matches_the_salt_transcripts() {
+        assert_nested(&json!({"web-a": true}), "web-a:\n    True\n");
 
         // An empty string prints no line at all.
-        check(&json!({"web-b": ""}), "web-b:\n");
-        check(
+        assert_nested(&json!({"web-b": ""}), "web-b:\n");
+        assert_nested(
             &json!({"web-a": "'no.such_fn' is not available."}),
             "web-a:\n    'no.such_fn' is not available.\n",
         );
 
         // Keys are sorted, and an inner object begins with a line of dashes.
-        check(
+        assert_nested(
             &json!({"web-a": {"stdout": "hi", "pid": 24984, "stderr": "", "retcode": 0}}),
             "web-a:\n    ----------\n    pid:\n        24984\n    retcode:\n        0\n    \
              stderr:\n    stdout:\n        hi\n",
         );
-        check(
+        assert_nested(
             &json!({"web-a": {"os": "Debian", "osrelease": "12"}}),
             "web-a:\n    ----------\n    os:\n        Debian\n    osrelease:\n        12\n",
         );
-        check(
+        assert_nested(
             &json!({"down": [], "up": ["web-a", "web-b"]}),
             "down:\nup:\n    - web-a\n    - web-b\n",
         );
 
         // An entry of `jobs.list_jobs`.
-        check(
+        assert_nested(
             &json!({"20261123000528429535": {
                 "Arguments": ["20261123000523274339"],
                 "Function": "saltutil.find_job",
@@ -199,18 +199,21 @@ mod tests {
 
     #[test]
     fn lists_nest_and_text_keeps_its_lines() {
-        check(
+        assert_nested(
             &json!({"a": [1, null, "x\ny", ["in", "ner"], {"k": false}, ""]}),
             "a:\n    - 1\n    - None\n    - x\n      y\n    |_\n      - in\n      - ner\n    |_\n      ----------\n      k:\n          False\n    -\n",
         );
-        check(&json!({"a": "one\r\ntwo\n\nfour\n"}), "a:\n    one\n    two\n    \n    four\n");
-        check(&json!({}), "");
-        check(&json!({"a": {}}), "a:\n    ----------\n");
-        check(&json!("text"), "text\n");
+        assert_nested(
+            &json!({"a": "one\r\ntwo\n\nfour\n"}),
+            "a:\n    one\n    two\n    \n    four\n",
+        );
+        assert_nested(&json!({}), "");
+        assert_nested(&json!({"a": {}}), "a:\n    ----------\n");
+        assert_nested(&json!("text"), "text\n");
     }
 
     #[test]
-    fn colours_are_salts_and_escapes_of_others_do_not_pass() {
+    fn colours_match_salt_and_escape_codes_in_values_are_replaced() {
         assert_eq!(
             text(&json!({"a": true}), SALT),
             "\u{1b}[36ma\u{1b}[0m:\n    \u{1b}[1m\u{1b}[33mTrue\u{1b}[0m\n"
@@ -219,6 +222,6 @@ mod tests {
             text(&json!({"a": "x"}), FAILED),
             "\u{1b}[31ma\u{1b}[0m:\n    \u{1b}[32mx\u{1b}[0m\n"
         );
-        check(&json!({"a": "\u{1b}]0;title\u{7}\u{9b}31m"}), "a:\n    ?]0;title??31m\n");
+        assert_nested(&json!({"a": "\u{1b}]0;title\u{7}\u{9b}31m"}), "a:\n    ?]0;title??31m\n");
     }
 }

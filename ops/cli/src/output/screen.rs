@@ -1,7 +1,7 @@
 //! The program's two output streams. Data goes to stdout, and all other messages go to stderr.
 
 use super::table::Table;
-use super::{ColorWhen, Format, Page, style};
+use super::{ColorWhen, Format, Printable, style};
 use saltern_wire::Value;
 use std::io::{self, Write};
 
@@ -57,7 +57,7 @@ impl Screen {
 
     /// Wraps all later JSON and YAML documents in `stamp`, an object that describes how fresh the
     /// data is. The document becomes that object's `value` field.
-    pub fn stamp(&mut self, stamp: Value) {
+    pub fn set_freshness_stamp(&mut self, stamp: Value) {
         self.stamp = Some(stamp);
     }
 
@@ -69,7 +69,7 @@ impl Screen {
     /// Writes a terminal control sequence to stdout, unchanged.
     ///
     /// Fails if stdout cannot be written.
-    pub fn control(&mut self, code: &str) -> io::Result<()> {
+    pub fn write_control_sequence(&mut self, code: &str) -> io::Result<()> {
         self.out.write_all(code.as_bytes())?;
         self.out.flush()
     }
@@ -82,7 +82,7 @@ impl Screen {
     /// Renders a command's result in the screen's format and writes it to stdout.
     ///
     /// Fails if stdout cannot be written.
-    pub fn show(&mut self, page: &dyn Page) -> io::Result<()> {
+    pub fn show(&mut self, page: &dyn Printable) -> io::Result<()> {
         let text = match (&self.stamp, self.format) {
             (Some(stamp), Format::Json | Format::Yaml) => {
                 super::text(&Stamped { stamp, page }, self.format)
@@ -91,21 +91,21 @@ impl Screen {
                 super::text(page, self.format)
             }
         };
-        self.data(&text)
+        self.write_data(&text)
     }
 
     /// Writes `text` to stdout and flushes it. If colours are disabled, they are stripped from the
     /// human-readable formats. The other formats have no colours and are written unchanged.
     ///
     /// Fails if stdout cannot be written.
-    pub fn data(&mut self, text: &str) -> io::Result<()> {
-        put(&mut self.out, text, self.color_out || !self.format.is_for_people())
+    pub fn write_data(&mut self, text: &str) -> io::Result<()> {
+        write_and_flush(&mut self.out, text, self.color_out || !self.format.is_human_readable())
     }
 
     /// Writes raw bytes, such as the content of a file, to stdout.
     ///
     /// Fails if stdout cannot be written.
-    pub fn bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub fn write_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.out.write_all(bytes)?;
         self.out.flush()
     }
@@ -126,7 +126,7 @@ impl Screen {
     ///
     /// Fails if stderr cannot be written.
     pub fn note(&mut self, line: &str) -> io::Result<()> {
-        put(&mut self.err, &format!("{line}\n"), self.color_err)
+        write_and_flush(&mut self.err, &format!("{line}\n"), self.color_err)
     }
 
     /// Writes `WARNING: <line>` to stderr.
@@ -146,8 +146,8 @@ impl Screen {
     /// Writes a question for the operator to stderr, without a newline.
     ///
     /// Fails if stderr cannot be written.
-    pub fn ask(&mut self, question: &str) -> io::Result<()> {
-        put(&mut self.err, question, self.color_err)
+    pub fn prompt(&mut self, question: &str) -> io::Result<()> {
+        write_and_flush(&mut self.err, question, self.color_err)
     }
 }
 
@@ -155,10 +155,10 @@ impl Screen {
 /// the `value` field of the metadata, as in the API's responses.
 struct Stamped<'a> {
     stamp: &'a Value,
-    page: &'a dyn Page,
+    page: &'a dyn Printable,
 }
 
-impl Page for Stamped<'_> {
+impl Printable for Stamped<'_> {
     fn document(&self) -> Value {
         let mut document = self.stamp.clone();
         if let Value::Object(map) = &mut document {
@@ -177,11 +177,11 @@ impl Page for Stamped<'_> {
 }
 
 /// Writes `text` to `stream` and flushes it. Colour codes are stripped unless `color` is set.
-fn put(stream: &mut dyn Write, text: &str, color: bool) -> io::Result<()> {
+fn write_and_flush(stream: &mut dyn Write, text: &str, color: bool) -> io::Result<()> {
     if color {
         stream.write_all(text.as_bytes())?;
     } else {
-        stream.write_all(style::plain(text).as_bytes())?;
+        stream.write_all(style::strip_colors(text).as_bytes())?;
     }
     stream.flush()
 }

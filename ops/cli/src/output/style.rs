@@ -29,13 +29,13 @@ pub fn paint(style: Style, text: &str) -> String {
 
 /// Replaces every invisible character in `text`, except tabs, with `?`. This keeps a minion's
 /// return from controlling the operator's terminal or disguising itself as other text.
-pub fn clean(text: &str) -> String {
+pub fn sanitize(text: &str) -> String {
     text.chars()
         .map(|character| if is_hidden(character) && character != '\t' { '?' } else { character })
         .collect()
 }
 
 /// Returns `text` without ANSI colour codes.
-pub fn plain(text: &str) -> String {
+pub fn strip_colors(text: &str) -> String {
     anstream::adapter::strip_str(text).to_string()
 }

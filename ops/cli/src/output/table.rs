@@ -22,11 +22,11 @@ impl Table {
     /// Adds a row, which must have one cell per heading. Newlines and control characters in the
     /// cells are replaced with `?`.
     pub fn row<const N: usize>(&mut self, cells: [String; N]) {
-        self.rows.push(cells.iter().map(|cell| style::clean(cell)).collect());
+        self.rows.push(cells.iter().map(|cell| style::sanitize(cell)).collect());
     }
 
     /// Adds lines to print above the headings.
-    pub fn lead<'a>(&mut self, lines: impl Iterator<Item = &'a str>) {
+    pub fn add_preamble<'a>(&mut self, lines: impl Iterator<Item = &'a str>) {
         self.lead.extend(lines.map(str::to_owned));
     }
 
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_stand_below_each_other() {
+    fn columns_are_aligned() {
         let mut table = Table::new(&["MINION", "STATE"]);
         table.row(["web-a".into(), "accepted".into()]);
         table.row(["a-much-longer-name".into(), String::new()]);

@@ -26,7 +26,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn reads_back_as_what_was_written() {
+    fn output_parses_back_to_the_same_value() {
         for value in [
             json!({"web-a": {"return": true, "retcode": 0}, "list": [1, "two", null, 3.5]}),
             json!({"tricky": [

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The suffixes that Prometheus appends to a histogram's name to form its series.
-const OF_HISTOGRAMS: [&str; 3] = ["_bucket", "_sum", "_count"];
+const HISTOGRAM_SUFFIXES: [&str; 3] = ["_bucket", "_sum", "_count"];
 
 /// Returns the location of `path`, which is relative to `ops/deploy`.
 fn deployment_file(path: &str) -> PathBuf {
@@ -23,7 +23,7 @@ fn read(path: &str) -> String {
 }
 
 /// Returns all words in `text` that look like the name of a Saltern metric or recording rule.
-fn named(text: &str) -> BTreeSet<String> {
+fn mentioned_metrics(text: &str) -> BTreeSet<String> {
     let is_name_character =
         |character: char| character.is_ascii_alphanumeric() || matches!(character, '_' | ':');
     let words = text.split(|character| !is_name_character(character));
@@ -42,7 +42,7 @@ fn metrics() -> BTreeSet<String> {
 }
 
 /// Returns the names of the series that the recording rules create.
-fn records() -> BTreeSet<String> {
+fn recording_rule_names() -> BTreeSet<String> {
     let text = read("prometheus/recording.yaml");
     text.lines()
         .filter_map(|line| line.trim().strip_prefix("- record: "))
@@ -52,21 +52,25 @@ fn records() -> BTreeSet<String> {
 
 /// Returns the metric names in `text` that are neither in `metrics` (with or without a histogram
 /// suffix) nor in `records`.
-fn unknown(text: &str, metrics: &BTreeSet<String>, records: &BTreeSet<String>) -> Vec<String> {
+fn unknown_metrics(
+    text: &str,
+    metrics: &BTreeSet<String>,
+    records: &BTreeSet<String>,
+) -> Vec<String> {
     let exists = |name: &String| {
         metrics.contains(name)
             || records.contains(name)
-            || OF_HISTOGRAMS
+            || HISTOGRAM_SUFFIXES
                 .iter()
                 .any(|suffix| name.strip_suffix(suffix).is_some_and(|name| metrics.contains(name)))
     };
-    named(text).into_iter().filter(|name| !exists(name)).collect()
+    mentioned_metrics(text).into_iter().filter(|name| !exists(name)).collect()
 }
 
 #[test]
-fn dashboards_and_rules_name_only_what_there_is() {
+fn dashboard_and_rules_refer_only_to_existing_metrics() {
     let metrics = metrics();
-    let records = records();
+    let records = recording_rule_names();
     assert!(metrics.len() > 50 && records.len() > 5, "{metrics:?} {records:?}");
 
     for path in [
@@ -76,21 +80,21 @@ fn dashboards_and_rules_name_only_what_there_is() {
         "prometheus/rules_test.yaml",
     ] {
         let text = read(path);
-        assert!(named(&text).len() > 5, "{path} speaks of nothing");
-        assert_eq!(unknown(&text, &metrics, &records), Vec::<String>::new(), "{path}");
+        assert!(mentioned_metrics(&text).len() > 5, "{path} speaks of nothing");
+        assert_eq!(unknown_metrics(&text, &metrics, &records), Vec::<String>::new(), "{path}");
     }
 
     // Verify that the check itself detects a metric that does not exist.
     let made_up = "rate(saltern_nothing_total[5m]) + saltern_api_request_duration_seconds_bucket";
     assert_eq!(
-        unknown(made_up, &metrics, &records),
+        unknown_metrics(made_up, &metrics, &records),
         ["saltern_nothing_total"],
         "it would be noticed"
     );
 }
 
 #[test]
-fn the_dashboard_is_whole() {
+fn dashboard_panels_have_unique_ids_and_queries_and_fit_the_grid() {
     let dashboard: serde_json::Value =
         serde_json::from_str(&read("grafana/saltern.json")).expect("JSON");
     let panels = dashboard["panels"].as_array().expect("panels");
@@ -120,7 +124,7 @@ fn the_dashboard_is_whole() {
 }
 
 #[test]
-fn every_alert_says_what_to_do() {
+fn every_alert_has_a_severity_a_runbook_and_a_test() {
     let alerts: serde_json::Value =
         serde_saphyr::from_str(&read("prometheus/alerts.yaml")).expect("YAML");
     let rules = alerts["groups"]

@@ -1,8 +1,8 @@
 //! Tests how `saltern` reacts to Ctrl-C, SIGTERM, a closed terminal (SIGHUP) and a closed stdout.
 //! In each case it must stop promptly, clean up, and exit with the matching code.
 
-use crate::master::{Asked, Master, Reply, Then, answer, refuse};
-use crate::waiting::{JID, returned, script};
+use crate::master::{FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply};
+use crate::waiting::{JID, job_handler, return_event};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use std::path::Path;
@@ -12,7 +12,7 @@ use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
 /// The timeout for any step of these tests. It is generous because the machine may be busy.
-const PATIENCE: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts `program` against the master at `server`, with a clean environment and piped output.
 fn start(program: &Path, server: &str, arguments: &[&str]) -> Child {
@@ -32,14 +32,14 @@ fn start(program: &Path, server: &str, arguments: &[&str]) -> Child {
         .expect("it starts")
 }
 
-fn send(child: &Child, signal: Signal) {
+fn send_signal(child: &Child, signal: Signal) {
     let id = i32::try_from(child.id().expect("it runs")).expect("a process");
     kill_process(Pid::from_raw(id).expect("a process"), signal).expect("it runs");
 }
 
 /// Waits for `child` to exit. Returns its exit code (`None` if a signal killed it) and its stderr.
-async fn ended(child: Child) -> (Option<i32>, String) {
-    let output = tokio::time::timeout(PATIENCE, child.wait_with_output())
+async fn wait_for_exit(child: Child) -> (Option<i32>, String) {
+    let output = tokio::time::timeout(STEP_TIMEOUT, child.wait_with_output())
         .await
         .expect("it ends")
         .expect("it ran");
@@ -49,13 +49,14 @@ async fn ended(child: Child) -> (Option<i32>, String) {
 /// Interrupts `saltern run` and `salt` while one of two minions has not returned. Both programs
 /// must have printed the other minion's return already, and must show how to look up the job later.
 #[tokio::test]
-async fn a_job_that_goes_on_is_named() {
+async fn interrupted_run_prints_how_to_look_up_the_job() {
     let dir = tempfile::tempdir().expect("a directory");
-    let stream = || Reply::Events(vec![returned("web-a", json!(true), 0)], Then::Silence);
-    let master = Master::start(
+    let stream =
+        || Reply::Events(vec![return_event("web-a", json!(true), 0)], StreamEnding::Silence);
+    let master = FakeMaster::start(
         dir.path(),
         "m1",
-        script(&["web-a", "web-b"], stream, || refuse("busy", "later")),
+        job_handler(&["web-a", "web-b"], stream, || error_reply("busy", "later")),
     );
     let server = format!("unix://{}", master.path.display());
     let salt = dir.path().join("salt");
@@ -72,12 +73,12 @@ async fn a_job_that_goes_on_is_named() {
             let mut child = start(program, &server, &arguments);
             let mut out = vec![0; first_return.len()];
             let read = child.stdout.as_mut().expect("piped").read_exact(&mut out);
-            tokio::time::timeout(PATIENCE, read).await.expect("in time").expect("a return");
+            tokio::time::timeout(STEP_TIMEOUT, read).await.expect("in time").expect("a return");
             assert_eq!(String::from_utf8_lossy(&out), first_return);
 
             // The exit code is 128 plus the number of the signal.
-            send(&child, signal);
-            let (exit_code, stderr) = ended(child).await;
+            send_signal(&child, signal);
+            let (exit_code, stderr) = wait_for_exit(child).await;
             assert!(
                 exit_code == Some(code) && stderr.contains(&lookup_hint),
                 "{arguments:?} {signal:?}: {exit_code:?} {stderr}"
@@ -89,17 +90,18 @@ async fn a_job_that_goes_on_is_named() {
 /// A signal is the normal way to stop a command that watches, so the command exits with 0 and
 /// prints no error.
 #[tokio::test]
-async fn what_is_watched_ends_well() {
+async fn watch_commands_exit_with_0_on_a_signal() {
     let dir = tempfile::tempdir().expect("a directory");
     let event = json!({
         "tag": "salt/job/new", "revision": 7, "position": 0,
         "time": 1_795_392_398_296_430_u64, "data": {},
     });
-    let master =
-        Master::start(dir.path(), "m1", move |request| match request.line.contains("/v1/events") {
-            true => Reply::Events(vec![event.clone()], Then::Silence),
-            false => answer(json!([])),
-        });
+    let master = FakeMaster::start(dir.path(), "m1", move |request| {
+        match request.line.contains("/v1/events") {
+            true => Reply::Events(vec![event.clone()], StreamEnding::Silence),
+            false => ok_reply(json!([])),
+        }
+    });
     let server = format!("unix://{}", master.path.display());
     let salt_run = dir.path().join("salt-run");
     let saltern = Path::new(env!("CARGO_BIN_EXE_saltern"));
@@ -115,13 +117,13 @@ async fn what_is_watched_ends_well() {
             // running.
             let mut child = start(program, &server, &arguments);
             let read = child.stdout.as_mut().expect("piped").read_u8();
-            tokio::time::timeout(PATIENCE, read)
+            tokio::time::timeout(STEP_TIMEOUT, read)
                 .await
                 .expect("in time")
                 .expect("it shows something");
-            send(&child, signal);
+            send_signal(&child, signal);
 
-            let (exit_code, stderr) = ended(child).await;
+            let (exit_code, stderr) = wait_for_exit(child).await;
             assert_eq!((exit_code, stderr.as_str()), (Some(0), ""), "{arguments:?} {signal:?}");
         }
     }
@@ -130,35 +132,37 @@ async fn what_is_watched_ends_well() {
 /// If `saltern` is started with SIGHUP ignored, as under `nohup`, it keeps running when the
 /// terminal closes. SIGTERM still stops it.
 #[tokio::test]
-async fn what_was_told_to_outlive_its_terminal_does() {
+async fn sighup_stays_ignored_under_nohup() {
     let dir = tempfile::tempdir().expect("a directory");
     let event = json!({
         "tag": "salt/job/new", "revision": 7, "position": 0,
         "time": 1_795_392_398_296_430_u64, "data": {},
     });
-    let events = move |_: &Asked| Reply::Events(vec![event.clone()], Then::Silence);
-    let master = Master::start(dir.path(), "m1", events);
+    let events =
+        move |_: &RecordedRequest| Reply::Events(vec![event.clone()], StreamEnding::Silence);
+    let master = FakeMaster::start(dir.path(), "m1", events);
     let server = format!("unix://{}", master.path.display());
 
     let script = "trap '' HUP; exec \"$0\" event watch";
     let mut child =
         start(Path::new("/bin/sh"), &server, &["-c", script, env!("CARGO_BIN_EXE_saltern")]);
     let read = child.stdout.as_mut().expect("piped").read_u8();
-    tokio::time::timeout(PATIENCE, read).await.expect("in time").expect("it shows something");
+    tokio::time::timeout(STEP_TIMEOUT, read).await.expect("in time").expect("it shows something");
 
-    send(&child, Signal::HUP);
+    send_signal(&child, Signal::HUP);
     let exit = tokio::time::timeout(Duration::from_secs(1), child.wait()).await;
     assert!(exit.is_err(), "it ended: {exit:?}");
 
-    send(&child, Signal::TERM);
-    assert_eq!(ended(child).await, (Some(0), String::new()));
+    send_signal(&child, Signal::TERM);
+    assert_eq!(wait_for_exit(child).await, (Some(0), String::new()));
 }
 
 /// Interrupting `snapshot save` during the download leaves neither the backup nor its `.part` file.
 #[tokio::test]
-async fn half_an_archive_is_taken_away() {
+async fn interrupted_snapshot_save_removes_the_partial_file() {
     let dir = tempfile::tempdir().expect("a directory");
-    let master = Master::start(dir.path(), "m1", |_| Reply::Events(Vec::new(), Then::Silence));
+    let master =
+        FakeMaster::start(dir.path(), "m1", |_| Reply::Events(Vec::new(), StreamEnding::Silence));
     let server = format!("unix://{}", master.path.display());
     let file = dir.path().join("saved");
     let part = dir.path().join("saved.part");
@@ -173,10 +177,10 @@ async fn half_an_archive_is_taken_away() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, download_started).await.expect("it begins");
-    send(&child, Signal::TERM);
+    tokio::time::timeout(STEP_TIMEOUT, download_started).await.expect("it begins");
+    send_signal(&child, Signal::TERM);
 
-    let (exit_code, stderr) = ended(child).await;
+    let (exit_code, stderr) = wait_for_exit(child).await;
     assert!(
         exit_code == Some(143) && stderr.contains("interrupted: nothing was kept"),
         "{exit_code:?} {stderr}"
@@ -187,9 +191,9 @@ async fn half_an_archive_is_taken_away() {
 /// If the reader of its stdout is gone, `saltern` exits with 141 (as for SIGPIPE) and prints no
 /// error.
 #[tokio::test]
-async fn a_reader_who_has_gone_is_no_error_to_talk_about() {
+async fn closed_stdout_exits_silently_with_141() {
     let dir = tempfile::tempdir().expect("a directory");
-    let master = Master::start(dir.path(), "m1", |_| answer(json!([])));
+    let master = FakeMaster::start(dir.path(), "m1", |_| ok_reply(json!([])));
     for arguments in [
         &["completion", "bash"][..],
         &["key", "list", "-o", "json"],
@@ -209,6 +213,6 @@ async fn a_reader_who_has_gone_is_no_error_to_talk_about() {
             .stderr(Stdio::piped())
             .spawn()
             .expect("it starts");
-        assert_eq!(ended(child).await, (Some(141), String::new()), "{arguments:?}");
+        assert_eq!(wait_for_exit(child).await, (Some(141), String::new()), "{arguments:?}");
     }
 }

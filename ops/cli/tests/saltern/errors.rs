@@ -1,35 +1,35 @@
 //! Tests the error messages that no other test file triggers. Each error must explain what to do
 //! and exit with the right code.
 
-use crate::master::{Master, Reply, Then, answer, refuse};
-use crate::shell::{saltern, saltern_with};
-use crate::waiting::{returned, script};
+use crate::master::{FakeMaster, Reply, StreamEnding, error_reply, ok_reply};
+use crate::shell::{saltern, saltern_with_env};
+use crate::waiting::{job_handler, return_event};
 use serde_json::json;
 use std::process::Stdio;
 
 #[tokio::test]
-async fn files_that_are_there_already_are_not_written_over() {
+async fn existing_files_are_not_overwritten() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("there");
     std::fs::write(&file, "kept").expect("written");
 
     let path = file.display().to_string();
-    let master = Master::start(dir.path(), "m1", |_| answer(json!({})));
-    let server = master.server();
+    let master = FakeMaster::start(dir.path(), "m1", |_| ok_reply(json!({})));
+    let server = master.server_option();
     for (arguments, message) in [
         (vec!["snapshot", "save", &path], "exists: choose another name, or add --force"),
         (vec!["debug", "bundle", &path], "exists: choose another name"),
     ] {
         saltern(&[&[server.as_str()], arguments.as_slice()].concat())
             .await
-            .is(64, "")
-            .says(message);
+            .assert_code_and_stdout(64, "")
+            .assert_stderr_contains(message);
     }
     assert_eq!(std::fs::read_to_string(&file).expect("there"), "kept");
 }
 
 #[tokio::test]
-async fn what_cannot_be_used_is_named_with_the_remedy() {
+async fn invalid_options_exit_with_64_and_explain_the_fix() {
     let dir = tempfile::tempdir().expect("a directory");
     let empty = dir.path().join("empty");
     std::fs::write(&empty, "").expect("written");
@@ -40,49 +40,52 @@ async fn what_cannot_be_used_is_named_with_the_remedy() {
     // An empty token file, a malformed token and a missing CA file.
     saltern(&[&https[..], &["--token-file", &empty, "key", "list"]].concat())
         .await
-        .is(64, "")
-        .says("it holds no token; it holds one word of visible ASCII");
-    saltern_with(&[("SALTERN_TOKEN", "two words")], &[&https[..], &["key", "list"]].concat())
+        .assert_code_and_stdout(64, "")
+        .assert_stderr_contains("it holds no token; it holds one word of visible ASCII");
+    saltern_with_env(&[("SALTERN_TOKEN", "two words")], &[&https[..], &["key", "list"]].concat())
         .await
-        .is(64, "")
-        .says("SALTERN_TOKEN holds no token: one word of visible ASCII");
+        .assert_code_and_stdout(64, "")
+        .assert_stderr_contains("SALTERN_TOKEN holds no token: one word of visible ASCII");
     saltern(&["--server=https://m1", "--ca-file", "/nonexistent/ca.pem", "key", "list"])
         .await
-        .is(64, "")
-        .says("give a PEM file with the cluster's CA certificate");
+        .assert_code_and_stdout(64, "")
+        .assert_stderr_contains("give a PEM file with the cluster's CA certificate");
 
     // Too many servers.
     let many = vec!["/a"; 65].join(",");
     saltern(&["--server", &many, "key", "list"])
         .await
-        .is(64, "")
-        .says("servers are named; name 1 to");
+        .assert_code_and_stdout(64, "")
+        .assert_stderr_contains("servers are named; name 1 to");
 
     // An unknown setting.
-    let master = Master::start(dir.path(), "m1", |_| answer(json!({"job_ttl_ms": 1})));
-    saltern(&[&master.server(), "config", "get", "jobttl"])
+    let master = FakeMaster::start(dir.path(), "m1", |_| ok_reply(json!({"job_ttl_ms": 1})));
+    saltern(&[&master.server_option(), "config", "get", "jobttl"])
         .await
-        .is(64, "")
-        .says("there is no setting");
+        .assert_code_and_stdout(64, "")
+        .assert_stderr_contains("there is no setting");
 
     // Options that do not apply to the command, and `top` without a terminal.
-    saltern(&[&master.server(), "key", "accept", "web-a", "--watch"])
+    saltern(&[&master.server_option(), "key", "accept", "web-a", "--watch"])
         .await
-        .is(64, "")
-        .says("--watch repeats what only reads");
+        .assert_code_and_stdout(64, "")
+        .assert_stderr_contains("--watch repeats what only reads");
     saltern(&["completion", "bash", "--watch"])
         .await
-        .is(64, "")
-        .says("--watch repeats what only reads");
-    saltern(&[&master.server(), "doctor", "--as-of"])
+        .assert_code_and_stdout(64, "")
+        .assert_stderr_contains("--watch repeats what only reads");
+    saltern(&[&master.server_option(), "doctor", "--as-of"])
         .await
-        .is(64, "")
-        .says("--as-of is for commands that show one answer");
-    saltern(&[&master.server(), "top"]).await.is(64, "").says("saltern top needs a terminal");
+        .assert_code_and_stdout(64, "")
+        .assert_stderr_contains("--as-of is for commands that show one answer");
+    saltern(&[&master.server_option(), "top"])
+        .await
+        .assert_code_and_stdout(64, "")
+        .assert_stderr_contains("saltern top needs a terminal");
 }
 
 #[tokio::test]
-async fn a_full_disk_behind_stdout_is_an_error_of_its_own() {
+async fn full_disk_on_stdout_exits_with_74() {
     let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_saltern"));
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").expect("Linux has it");
     command
@@ -103,22 +106,22 @@ async fn a_full_disk_behind_stdout_is_an_error_of_its_own() {
 /// With `-v`, `saltern run` reports that a job's event stream broke and that it tries the next
 /// master.
 #[tokio::test]
-async fn a_stream_that_breaks_off_is_said() {
+async fn verbose_run_reports_a_broken_event_stream() {
     let dir = tempfile::tempdir().expect("a directory");
-    let stream = || Reply::Events(vec![returned("web-a", json!(true), 0)], Then::Break);
-    let master = Master::start(
+    let stream = || Reply::Events(vec![return_event("web-a", json!(true), 0)], StreamEnding::Break);
+    let master = FakeMaster::start(
         dir.path(),
         "m1",
-        script(&["web-a", "web-b"], stream, || refuse("not_found", "no job")),
+        job_handler(&["web-a", "web-b"], stream, || error_reply("not_found", "no job")),
     );
-    saltern(&[&master.server(), "run", "-v", "-t", "2", "*", "test.ping"])
+    saltern(&[&master.server_option(), "run", "-v", "-t", "2", "*", "test.ping"])
         .await
-        .says("the stream broke off: ")
-        .says("; asking the next master");
+        .assert_stderr_contains("the stream broke off: ")
+        .assert_stderr_contains("; asking the next master");
 }
 
 #[tokio::test]
-async fn the_doctor_counts_what_is_wrong() {
+async fn doctor_reports_and_counts_problems() {
     let dir = tempfile::tempdir().expect("a directory");
 
     // The fake cluster has two problems: no quorum, and a master whose ports are closed.
@@ -137,28 +140,28 @@ async fn the_doctor_counts_what_is_wrong() {
         "master_list": [1, 4],
     });
     let minions = json!({"minions": [], "masters_heard": 1, "masters_all": 1});
-    let script = move |request: &crate::master::Asked| {
-        answer(if request.line.contains("/v1/minions") { &minions } else { &status }.clone())
+    let script = move |request: &crate::master::RecordedRequest| {
+        ok_reply(if request.line.contains("/v1/minions") { &minions } else { &status }.clone())
     };
-    let master = Master::start(dir.path(), "m1", script);
+    let master = FakeMaster::start(dir.path(), "m1", script);
 
-    let output = saltern(&[&master.server(), "doctor", "--no-local"]).await;
+    let output = saltern(&[&master.server_option(), "doctor", "--no-local"]).await;
     assert!(
         output.code == 1 && output.out.contains("ERROR quorum of cluster: quorum NO"),
         "{output:?}"
     );
     assert!(output.out.contains("ERROR ports of m1: not reached from here"), "{output:?}");
-    output.says("ERROR: 2 things are wrong");
+    output.assert_stderr_contains("ERROR: 2 things are wrong");
 }
 
 /// With `--watch` and JSON output, a read-only command runs repeatedly and prints one document per
 /// run.
 #[tokio::test]
-async fn a_watched_read_is_repeated() {
+async fn watch_repeats_a_read_only_command() {
     use tokio::io::{AsyncBufReadExt, BufReader};
 
     let dir = tempfile::tempdir().expect("a directory");
-    let master = Master::start(dir.path(), "m1", |_| answer(json!([])));
+    let master = FakeMaster::start(dir.path(), "m1", |_| ok_reply(json!([])));
     let reports = dir.path().join("reports").display().to_string();
 
     // `key list` sends a request for each repetition over one shared session. `drill report` reads
@@ -168,7 +171,7 @@ async fn a_watched_read_is_repeated() {
     {
         let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_saltern"));
         command
-            .args([&master.server(), "-o", "json", "--watch=300ms"])
+            .args([&master.server_option(), "-o", "json", "--watch=300ms"])
             .args(&arguments)
             .env_clear();
 
@@ -189,7 +192,7 @@ async fn a_watched_read_is_repeated() {
             );
         }
 
-        assert!(master.asked().len() >= min_requests);
+        assert!(master.requests().len() >= min_requests);
         child.kill().await.expect("it runs");
     }
 }

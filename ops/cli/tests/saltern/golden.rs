@@ -7,8 +7,8 @@
 //!
 //! A command's transcript consists of its stdout, its stderr and its exit code, in that order.
 
-use crate::master::{Asked, Master, Reply, Then, answer, refuse};
-use crate::waiting::{done, returned};
+use crate::master::{FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply};
+use crate::waiting::{done_event, return_event};
 use saltern_wire::batch::{BatchPolicy, BatchSize, BatchView, JobStatus};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -31,20 +31,21 @@ const JIDS: [(&str, &str); 5] = [
 ];
 
 /// One command from a Salt transcript, with its recorded output and exit code.
-struct Block {
+struct RecordedCommand {
     command: String,
     output: String,
 }
 
 /// Splits the transcripts into commands. A command begins with a `$ ` line, and its output ends
 /// with an `[rc=N]` line.
-fn blocks() -> Vec<Block> {
+fn recorded_commands() -> Vec<RecordedCommand> {
     let mut blocks = Vec::new();
     for transcript in TRANSCRIPTS {
-        let mut current: Option<Block> = None;
+        let mut current: Option<RecordedCommand> = None;
         for line in transcript.lines() {
             if let Some(command) = line.strip_prefix("$ ") {
-                current = Some(Block { command: command.to_owned(), output: String::new() });
+                current =
+                    Some(RecordedCommand { command: command.to_owned(), output: String::new() });
             } else if let Some(mut block) = current.take() {
                 // Drop Python's warnings about unclosed resources.
                 if !line.starts_with("[WARNING ] unclosed")
@@ -79,7 +80,7 @@ fn without_runners(output: &str) -> String {
 
 /// Returns the commands for which `differences-from-salt.md` documents a difference, each with
 /// Saltern's expected output. The output is `None` if the command is not to be compared at all.
-fn replaced() -> BTreeMap<String, Option<String>> {
+fn documented_differences() -> BTreeMap<String, Option<String>> {
     let sections = DIFFERENCES.split("\n### $ ").skip(1);
     sections
         .map(|section| {
@@ -93,7 +94,7 @@ fn replaced() -> BTreeMap<String, Option<String>> {
 
 /// Splits a recorded command into arguments. The transcript omits quotes, so everything after
 /// `cmd.run` or `cmd.run_all` is joined into one argument.
-fn words(command: &str) -> Vec<String> {
+fn split_command(command: &str) -> Vec<String> {
     let words: Vec<String> = command.split(' ').map(str::to_owned).collect();
     match words.iter().position(|word| word.starts_with("cmd.run")) {
         Some(at) => [&words[..=at], &[words[at + 1..].join(" ")]].concat(),
@@ -103,9 +104,9 @@ fn words(command: &str) -> Vec<String> {
 
 /// Returns the `return` events that the fake master sends for `command`, in the order in which the
 /// transcript shows the minions.
-fn returns(command: &str) -> Vec<Value> {
+fn return_events(command: &str) -> Vec<Value> {
     let both = |first: &str, second: &str, value: Value, code: i32| {
-        vec![returned(first, value.clone(), code), returned(second, value, code)]
+        vec![return_event(first, value.clone(), code), return_event(second, value, code)]
     };
     let unknown = |function: &str| json!(format!("'{function}' is not available."));
     match command {
@@ -113,7 +114,7 @@ fn returns(command: &str) -> Vec<Value> {
         "salt * no.such_fn" => both("web-b", "web-a", unknown("no.such_fn"), 254),
         "salt -v web-a cmd.run_all echo hi" => {
             let value = json!({"pid": 24984, "retcode": 0, "stderr": "", "stdout": "hi"});
-            vec![returned("web-a", value, 0)]
+            vec![return_event("web-a", value, 0)]
         }
         "salt web-a state.apply" => state_run(
             json!({"diff": "New file"}),
@@ -122,14 +123,14 @@ fn returns(command: &str) -> Vec<Value> {
         "salt web-a state.apply --state-output=terse" => {
             state_run(json!({}), [("52.169951", 52.021), ("52.223249", 0.254), ("52.223584", 0.33)])
         }
-        "salt web-a test.version --out=json" => vec![returned("web-a", json!("3008.3"), 0)],
+        "salt web-a test.version --out=json" => vec![return_event("web-a", json!("3008.3"), 0)],
         "salt * grains.item os osrelease" => {
             both("web-a", "web-b", json!({"os": "Debian", "osrelease": "12"}), 0)
         }
         "salt --summary * test.ping" | "salt -b 1 * test.ping" => {
             both("web-b", "web-a", json!(true), 0)
         }
-        timed if timed.starts_with("salt -t 5") => vec![returned("web-a", json!(true), 0)],
+        timed if timed.starts_with("salt -t 5") => vec![return_event("web-a", json!(true), 0)],
         _ => both("web-a", "web-b", json!(true), 0),
     }
 }
@@ -161,12 +162,12 @@ fn state_run(file_changes: Value, times: [(&str, f64); 3]) -> Vec<Value> {
         },
     );
 
-    vec![returned("web-a", run.collect(), 2)]
+    vec![return_event("web-a", run.collect(), 2)]
 }
 
 /// Returns a progress event for a batch of size 1, in which `held` minions wait for a slot and
 /// `running` minions have one.
-fn batch(held: u32, running: u32) -> Value {
+fn batch_event(held: u32, running: u32) -> Value {
     let policy = BatchPolicy {
         size: BatchSize::Minions(1),
         wait_ms: 0,
@@ -192,7 +193,7 @@ fn batch(held: u32, running: u32) -> Value {
 ///
 /// In a batch, the first lookup shows `web-b` started and `web-a` held back, and later lookups show
 /// `web-a` started. For other commands, `web-b` has not returned.
-fn record(command: &str, jid: &str, lookups: &AtomicUsize) -> Reply {
+fn job_lookup_reply(command: &str, jid: &str, lookups: &AtomicUsize) -> Reply {
     let earlier_lookups = lookups.fetch_add(1, Ordering::SeqCst);
     let waiting =
         |minion: &str| json!({"minion": minion, "state": "waiting", "reason": "not delivered yet"});
@@ -207,7 +208,7 @@ fn record(command: &str, jid: &str, lookups: &AtomicUsize) -> Reply {
         (false, _) => vec![waiting("web-b")],
     };
 
-    answer(json!({
+    ok_reply(json!({
         "jid": jid, "fun": "test.ping", "arguments": [],
         "target": {"kind": "glob", "expression": "*"}, "user": "root",
         "opened": 1_795_392_398_296_430_u64, "state": "open", "targeted": 2, "returned": 1,
@@ -217,7 +218,10 @@ fn record(command: &str, jid: &str, lookups: &AtomicUsize) -> Reply {
 
 /// Returns the request handler of a fake master that serves the data Salt had when it printed
 /// `output` for `command`.
-fn script(command: String, output: String) -> impl Fn(&Asked) -> Reply + Send + Sync + 'static {
+fn transcript_handler(
+    command: String,
+    output: String,
+) -> impl Fn(&RecordedRequest) -> Reply + Send + Sync + 'static {
     let jid = JIDS
         .iter()
         .find(|(recorded, _)| *recorded == command)
@@ -225,37 +229,37 @@ fn script(command: String, output: String) -> impl Fn(&Asked) -> Reply + Send + 
 
     let lookups = AtomicUsize::new(0);
     move |request| match request.line.split('?').next().unwrap_or_default() {
-        "GET /v1/keys" => answer(json!([key("web-a"), key("web-b")])),
+        "GET /v1/keys" => ok_reply(json!([key("web-a"), key("web-b")])),
         "GET /v1/minions" => {
             minions(if output.contains("\"down\": [\n") { "disconnected" } else { "connected" })
         }
         "GET /v1/cluster/status" => status(),
-        "GET /v1/jobs" if request.line.contains("active=true") => answer(json!({"jobs": []})),
-        "GET /v1/jobs" => answer(json!({"jobs": listed(&output)})),
+        "GET /v1/jobs" if request.line.contains("active=true") => ok_reply(json!({"jobs": []})),
+        "GET /v1/jobs" => ok_reply(json!({"jobs": parse_job_list(&output)})),
         "POST /v1/jobs" if request.body["target"]["expression"] == "nope*" => {
-            refuse("no_match", "absent")
+            error_reply("no_match", "absent")
         }
         "POST /v1/jobs" => {
             let targets_all = request.body["target"]["expression"] == "*";
             let targeted = if targets_all { vec!["web-a", "web-b"] } else { vec!["web-a"] };
-            answer(json!({"jid": jid, "targeted": targeted}))
+            ok_reply(json!({"jid": jid, "targeted": targeted}))
         }
         line if line.ends_with("/events") => {
-            let mut events = returns(&command);
+            let mut events = return_events(&command);
             if command.starts_with("salt -b") {
-                events = [vec![batch(1, 1), batch(0, 1)], events].concat();
+                events = [vec![batch_event(1, 1), batch_event(0, 1)], events].concat();
             }
 
             // In the commands with a timeout, `web-b` never returns and the stream stays open.
             if command.starts_with("salt -t 5") {
-                return Reply::Events(events, Then::Silence);
+                return Reply::Events(events, StreamEnding::Silence);
             }
 
-            events.push(done());
-            Reply::Events(events, Then::End)
+            events.push(done_event());
+            Reply::Events(events, StreamEnding::End)
         }
-        line if line == format!("GET /v1/jobs/{jid}") => record(&command, jid, &lookups),
-        _ => refuse("not_found", &request.line),
+        line if line == format!("GET /v1/jobs/{jid}") => job_lookup_reply(&command, jid, &lookups),
+        _ => error_reply("not_found", &request.line),
     }
 }
 
@@ -271,7 +275,7 @@ fn key(minion: &str) -> Value {
 fn minions(web_b_presence: &str) -> Reply {
     let minion = |id: &str, presence: &str| json!({"id": id, "ordinal": 1, "presence": presence});
     let minions = json!([minion("web-a", "connected"), minion("web-b", web_b_presence)]);
-    answer(json!({"minions": minions, "masters_heard": 1, "masters_all": 1}))
+    ok_reply(json!({"minions": minions, "masters_heard": 1, "masters_all": 1}))
 }
 
 fn status() -> Reply {
@@ -299,7 +303,7 @@ fn status() -> Reply {
 }
 
 /// Parses Salt's recorded `jobs.list_jobs` output into the API's job summaries, newest first.
-fn listed(output: &str) -> Vec<Value> {
+fn parse_job_list(output: &str) -> Vec<Value> {
     let mut jobs: Vec<Value> = Vec::new();
     let mut heading = String::new();
     for line in output.lines().filter(|line| !line.starts_with('[')) {
@@ -348,7 +352,7 @@ fn micros(text: &str) -> i64 {
 /// Runs the compiled program against the socket `server`, through a symlink in `dir` that is named
 /// `arguments[0]` (such as `salt-key`). Returns stdout, stderr and the exit code in the format of a
 /// transcript.
-async fn transcript(dir: &Path, server: &Path, arguments: &[String]) -> String {
+async fn run_as_salt_command(dir: &Path, server: &Path, arguments: &[String]) -> String {
     let program = dir.join(&arguments[0]);
     if !program.exists() {
         std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_saltern"), &program).expect("a link");
@@ -368,13 +372,13 @@ async fn transcript(dir: &Path, server: &Path, arguments: &[String]) -> String {
 }
 
 #[tokio::test]
-async fn every_transcript_is_met_or_replaced() {
-    let mut differences = replaced();
-    let blocks = blocks();
+async fn output_matches_every_salt_transcript_or_its_documented_difference() {
+    let mut differences = documented_differences();
+    let blocks = recorded_commands();
     assert_eq!(blocks.len(), 26, "the transcripts have changed");
 
     let dir = tempfile::tempdir().expect("a directory");
-    for (number, Block { command, output }) in blocks.into_iter().enumerate() {
+    for (number, RecordedCommand { command, output }) in blocks.into_iter().enumerate() {
         // Expect Salt's output, unless the documentation gives another one or excludes the command.
         let expect = match differences.remove(&command) {
             Some(None) => continue,
@@ -388,15 +392,18 @@ async fn every_transcript_is_met_or_replaced() {
             None => output.clone(),
         };
 
-        let master =
-            Master::start(dir.path(), &format!("m{number}"), script(command.clone(), output));
-        let mut words = words(&command);
+        let master = FakeMaster::start(
+            dir.path(),
+            &format!("m{number}"),
+            transcript_handler(command.clone(), output),
+        );
+        let mut words = split_command(&command);
         if command.contains("-t 5") {
             // `web-b` never returns, so shorten the timeout from five seconds to one.
             words.iter_mut().filter(|word| *word == "5").for_each(|word| *word = "1".into());
         }
 
-        let got = transcript(dir.path(), &master.path, &words).await;
+        let got = run_as_salt_command(dir.path(), &master.path, &words).await;
         assert_eq!(got, expect, "$ {command}");
     }
 
@@ -413,9 +420,9 @@ async fn every_transcript_is_met_or_replaced() {
 /// `salt-key` lists the keys that it is about to change and selects each by id and fingerprint.
 /// Without `-y` it needs a terminal to ask for confirmation.
 #[tokio::test]
-async fn salt_key_says_what_it_would_do_and_decides_by_id_and_fingerprint() {
+async fn salt_key_previews_changes_and_selects_keys_by_id_and_fingerprint() {
     let dir = tempfile::tempdir().expect("a directory");
-    let master = Master::start(dir.path(), "m1", |asked| match asked.line.as_str() {
+    let master = FakeMaster::start(dir.path(), "m1", |asked| match asked.line.as_str() {
         "GET /v1/keys" => {
             let pending = |minion: &str, digit: &str| {
                 json!({
@@ -423,23 +430,23 @@ async fn salt_key_says_what_it_would_do_and_decides_by_id_and_fingerprint() {
                     "submitted": 1,
                 })
             };
-            answer(json!([key("old"), pending("web-a", "1"), pending("db", "2")]))
+            ok_reply(json!([key("old"), pending("web-a", "1"), pending("db", "2")]))
         }
         _ => {
             let mut key = key("web-a");
             key["fingerprint"] = asked.body["select"]["key"]["fingerprint"].clone();
-            answer(json!({"changed": [key]}))
+            ok_reply(json!({"changed": [key]}))
         }
     });
 
     let words = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
     let preview = "The following keys are going to be accepted:\nUnaccepted Keys:\nweb-a\n";
-    let output = transcript(dir.path(), &master.path, &words("salt-key -y -a web*")).await;
+    let output = run_as_salt_command(dir.path(), &master.path, &words("salt-key -y -a web*")).await;
     assert_eq!(output, format!("{preview}Key for minion web-a accepted.\n[rc=0]\n"));
 
     // The request names the exact key that was shown, not the glob.
     let requests: Vec<_> =
-        master.asked().into_iter().map(|request| (request.line, request.body)).collect();
+        master.requests().into_iter().map(|request| (request.line, request.body)).collect();
     let body = json!({
         "select": {"key": {"minion": "web-a", "fingerprint": "1".repeat(64)}},
         "include_decided": false,
@@ -447,7 +454,7 @@ async fn salt_key_says_what_it_would_do_and_decides_by_id_and_fingerprint() {
     assert_eq!(requests[1], ("POST /v1/keys/accept".to_owned(), body));
 
     // Without `-y` and without a terminal, nothing is accepted.
-    let output = transcript(dir.path(), &master.path, &words("salt-key -a web*")).await;
+    let output = run_as_salt_command(dir.path(), &master.path, &words("salt-key -a web*")).await;
     assert!(
         output.starts_with(preview)
             && output.contains("stdin is not a terminal")
@@ -455,31 +462,33 @@ async fn salt_key_says_what_it_would_do_and_decides_by_id_and_fingerprint() {
         "{output}"
     );
 
-    let output = transcript(dir.path(), &master.path, &words("salt-key -y -d absent")).await;
+    let output =
+        run_as_salt_command(dir.path(), &master.path, &words("salt-key -y -d absent")).await;
     assert_eq!(
         output,
         "The key glob 'absent' does not match any accepted, unaccepted or rejected keys.\n[rc=2]\n"
     );
 
-    let output = transcript(dir.path(), &master.path, &words("salt-key -l pre --out=json")).await;
+    let output =
+        run_as_salt_command(dir.path(), &master.path, &words("salt-key -l pre --out=json")).await;
     assert_eq!(
         output,
         "{\n    \"minions_pre\": [\n        \"web-a\",\n        \"db\"\n    ]\n}\n[rc=0]\n"
     );
 
-    let output = transcript(dir.path(), &master.path, &words("salt-key -f db")).await;
+    let output = run_as_salt_command(dir.path(), &master.path, &words("salt-key -f db")).await;
     assert_eq!(output, format!("Unaccepted Keys:\ndb:  {}\n[rc=0]\n", ["22"; 32].join(":")));
 
     // Only the first command sent a write.
-    assert_eq!(master.asked().iter().filter(|asked| asked.line.starts_with("POST")).count(), 1);
+    assert_eq!(master.requests().iter().filter(|asked| asked.line.starts_with("POST")).count(), 1);
 }
 
 /// Covers errors that no Salt transcript shows. Each message must name the offending value or the
 /// fix.
 #[tokio::test]
-async fn what_salts_programs_refuse_is_named_with_what_to_do() {
+async fn salt_commands_explain_invalid_arguments() {
     let dir = tempfile::tempdir().expect("a directory");
-    let master = Master::start(dir.path(), "m1", |_| answer(json!([])));
+    let master = FakeMaster::start(dir.path(), "m1", |_| ok_reply(json!([])));
     for (line, code, message) in [
         ("salt -N group * test.ping", 64, "does not take -N here: target by glob"),
         ("salt * test.ping -c /etc/other", 64, "SALTERN_SERVER"),
@@ -501,7 +510,7 @@ async fn what_salts_programs_refuse_is_named_with_what_to_do() {
             .split(' ')
             .map(|word| word.replace('\u{1}', " "))
             .collect();
-        let output = transcript(dir.path(), &master.path, &words).await;
+        let output = run_as_salt_command(dir.path(), &master.path, &words).await;
         assert!(
             output.ends_with(&format!("[rc={code}]\n")) && output.contains(message),
             "{line}:\n{output}"
@@ -511,6 +520,7 @@ async fn what_salts_programs_refuse_is_named_with_what_to_do() {
     // A master that cannot be reached exits with 69.
     let absent = dir.path().join("absent");
     let output =
-        transcript(dir.path(), &absent, &["salt".into(), "*".into(), "test.ping".into()]).await;
+        run_as_salt_command(dir.path(), &absent, &["salt".into(), "*".into(), "test.ping".into()])
+            .await;
     assert!(output.contains("no master is reachable") && output.ends_with("[rc=69]\n"), "{output}");
 }

@@ -3,7 +3,7 @@
 
 use clap::Parser;
 use saltern_cli::output::highstate::Highstate;
-use saltern_cli::output::style::plain;
+use saltern_cli::output::style::strip_colors;
 use serde_json::{Value, json};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -16,7 +16,7 @@ struct Flags {
 }
 
 #[test]
-fn a_run_is_printed_as_salt_printed_it() {
+fn state_runs_are_printed_exactly_as_by_salt() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../jepsen/salt/cases/output");
     let cases: Vec<_> = std::fs::read_dir(dir).expect("cases").flatten().collect();
     assert!(cases.len() >= 7);
@@ -54,20 +54,20 @@ fn a_run_is_printed_as_salt_printed_it() {
         });
 
         let outputter = Flags::parse_from(["salt".into()].into_iter().chain(flags)).states;
-        let printed = outputter.entry("local", &states.collect(), false);
-        assert_eq!(plain(&printed.expect("a run")), section("text\n"), "{:?}", file.path());
+        let printed = outputter.format_return("local", &states.collect(), false);
+        assert_eq!(strip_colors(&printed.expect("a run")), section("text\n"), "{:?}", file.path());
     }
 }
 
 #[test]
-fn a_minion_does_not_steer_the_terminal_by_its_states() {
+fn control_characters_in_state_results_are_not_printed() {
     let bell = "\u{7}";
     let run = json!({
         "a\u{7}_|-\u{7}_|-b\u{7}_|-c": {
             "result": 5, "comment": [bell], "duration": bell, "changes": {bell: bell},
         },
     });
-    assert!(!Highstate::default().entry("web", &run, false).expect("a run").contains(bell));
+    assert!(!Highstate::default().format_return("web", &run, false).expect("a run").contains(bell));
 }
 
 #[test]

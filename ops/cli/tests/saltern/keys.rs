@@ -1,8 +1,8 @@
 //! Tests the `saltern key` commands, and the behaviour that all commands share: output formats,
 //! exit codes for API errors, and warnings about stale data.
 
-use crate::master::{Master, answer, refuse};
-use crate::shell::{saltern, saltern_with};
+use crate::master::{FakeMaster, error_reply, ok_reply};
+use crate::shell::{saltern, saltern_with_env};
 use serde_json::{Value, json};
 
 fn key(minion: &str, state: &str) -> Value {
@@ -13,27 +13,29 @@ fn key(minion: &str, state: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_key_list_is_salts_to_the_letter() {
+async fn key_list_matches_salt_and_supports_every_format() {
     let dir = tempfile::tempdir().expect("a directory");
-    let master = Master::start(dir.path(), "m1", |_| {
-        answer(json!([key("web-a", "accepted"), key("web-b", "accepted"), key("new", "pending")]))
+    let master = FakeMaster::start(dir.path(), "m1", |_| {
+        ok_reply(json!([key("web-a", "accepted"), key("web-b", "accepted"), key("new", "pending")]))
     });
-    let server = master.server();
+    let server = master.server_option();
 
     // The default format is exactly that of `salt-key`.
     let expect =
         "Accepted Keys:\nweb-a\nweb-b\nDenied Keys:\nUnaccepted Keys:\nnew\nRejected Keys:\n";
-    saltern(&[&server, "key", "list"]).await.is(0, expect);
-    saltern(&[&server, "key", "list", "--state", "pending"]).await.is(0, "Unaccepted Keys:\nnew\n");
+    saltern(&[&server, "key", "list"]).await.assert_code_and_stdout(0, expect);
+    saltern(&[&server, "key", "list", "--state", "pending"])
+        .await
+        .assert_code_and_stdout(0, "Unaccepted Keys:\nnew\n");
 
     let colored = saltern(&[&server, "key", "list", "--color", "always"]).await;
     assert!(colored.out.contains("\u{1b}[32mAccepted Keys:\u{1b}[0m\n"), "{:?}", colored.out);
 
     // Without `--color`, `NO_COLOR` takes precedence over `CLICOLOR_FORCE`.
     let plain =
-        saltern_with(&[("NO_COLOR", "1"), ("CLICOLOR_FORCE", "1")], &[&server, "key", "list"])
+        saltern_with_env(&[("NO_COLOR", "1"), ("CLICOLOR_FORCE", "1")], &[&server, "key", "list"])
             .await;
-    plain.is(0, expect);
+    plain.assert_code_and_stdout(0, expect);
 
     // The other output formats.
     let json = saltern(&[&server, "key", "list", "-o", "json"]).await;
@@ -55,7 +57,10 @@ async fn a_key_list_is_salts_to_the_letter() {
     assert!(table.out.starts_with("MINION  STATE     FINGERPRINT"), "{}", table.out);
 
     // `key show` selects keys by glob or by the beginning of a fingerprint.
-    saltern(&[&server, "key", "show", "nope*"]).await.is(2, "").says("does not match any keys");
+    saltern(&[&server, "key", "show", "nope*"])
+        .await
+        .assert_code_and_stdout(2, "")
+        .assert_stderr_contains("does not match any keys");
     let shown = saltern(&[&server, "key", "show", "--fingerprint", "abab"]).await;
     assert!(
         shown.out.contains(&format!(
@@ -69,39 +74,43 @@ async fn a_key_list_is_salts_to_the_letter() {
 }
 
 #[tokio::test]
-async fn decisions_say_what_they_changed() {
+async fn accept_and_reject_send_the_selection_and_print_the_changed_keys() {
     let dir = tempfile::tempdir().expect("a directory");
-    let master = Master::start(dir.path(), "m1", |request| {
+    let master = FakeMaster::start(dir.path(), "m1", |request| {
         let no_match = request.body["select"]["glob"] == "nope*";
-        answer(json!({"changed": if no_match { vec![] } else { vec![key("web-a", "accepted")] }}))
+        ok_reply(json!({"changed": if no_match { vec![] } else { vec![key("web-a", "accepted")] }}))
     });
-    let server = master.server();
+    let server = master.server_option();
 
     // Select keys by glob, by fingerprint, and all at once.
-    saltern(&[&server, "key", "accept", "web-*"]).await.is(0, "Key for minion web-a accepted.\n");
+    saltern(&[&server, "key", "accept", "web-*"])
+        .await
+        .assert_code_and_stdout(0, "Key for minion web-a accepted.\n");
     saltern(&[&server, "key", "accept", "nope*"])
         .await
-        .is(2, "")
-        .says("does not match any unaccepted keys");
+        .assert_code_and_stdout(2, "")
+        .assert_stderr_contains("does not match any unaccepted keys");
     saltern(&[&server, "key", "reject", "--fingerprint", "AB:AB:AB:AB", "--include-decided"])
         .await
-        .is(0, "Key for minion web-a rejected.\n");
-    saltern(&[&server, "key", "accept", "--all"]).await.is(0, "Key for minion web-a accepted.\n");
+        .assert_code_and_stdout(0, "Key for minion web-a rejected.\n");
+    saltern(&[&server, "key", "accept", "--all"])
+        .await
+        .assert_code_and_stdout(0, "Key for minion web-a accepted.\n");
 
     // Cloned machines share a key, so a fingerprint can be combined with one minion id, but not
     // with a glob.
     let by_id_and_fingerprint = ["key", "accept", "web-a", "--fingerprint", "ABABABAB"];
     saltern(&[&[server.as_str()], &by_id_and_fingerprint[..]].concat())
         .await
-        .is(0, "Key for minion web-a accepted.\n");
+        .assert_code_and_stdout(0, "Key for minion web-a accepted.\n");
     saltern(&[&server, "key", "accept", "web-*", "--fingerprint", "abababab"])
         .await
-        .is(64, "")
-        .says("with --fingerprint, give the id of one minion");
+        .assert_code_and_stdout(64, "")
+        .assert_stderr_contains("with --fingerprint, give the id of one minion");
 
     // Every valid command sent one request with its selection.
     let requests: Vec<(String, Value)> =
-        master.asked().into_iter().map(|request| (request.line, request.body)).collect();
+        master.requests().into_iter().map(|request| (request.line, request.body)).collect();
     let line = |verb: &str| format!("POST /v1/keys/{verb}");
     assert_eq!(
         requests,
@@ -125,88 +134,95 @@ async fn decisions_say_what_they_changed() {
 }
 
 #[tokio::test]
-async fn every_key_is_not_thrown_away_without_a_word() {
+async fn deleting_or_rejecting_all_keys_needs_confirmation() {
     let dir = tempfile::tempdir().expect("a directory");
-    let master =
-        Master::start(dir.path(), "m1", |_| answer(json!({"changed": [key("web-a", "accepted")]})));
-    let server = master.server();
+    let master = FakeMaster::start(dir.path(), "m1", |_| {
+        ok_reply(json!({"changed": [key("web-a", "accepted")]}))
+    });
+    let server = master.server_option();
     for arguments in [["delete", "--all"], ["reject", "--all"], ["delete", "*"]] {
         saltern(&[&server, "key", arguments[0], arguments[1]])
             .await
-            .is(64, "")
-            .says("stdin is not a terminal")
-            .says("--yes");
+            .assert_code_and_stdout(64, "")
+            .assert_stderr_contains("stdin is not a terminal")
+            .assert_stderr_contains("--yes");
     }
 
-    assert!(master.asked().is_empty(), "a master was asked: {:?}", master.asked());
+    assert!(master.requests().is_empty(), "a master was asked: {:?}", master.requests());
     saltern(&[&server, "key", "delete", "--all", "--yes"])
         .await
-        .is(0, "Key for minion web-a deleted.\n");
+        .assert_code_and_stdout(0, "Key for minion web-a deleted.\n");
 }
 
 #[tokio::test]
-async fn refusals_have_their_exit_codes_and_stale_answers_say_so() {
+async fn api_errors_map_to_exit_codes_and_stale_responses_warn() {
     let dir = tempfile::tempdir().expect("a directory");
     for (code, exit_code) in
         [("no_quorum", 75), ("denied", 77), ("not_found", 2), ("invalid", 64), ("conflict", 1)]
     {
-        let master =
-            Master::start(dir.path(), code, move |_| refuse(code, "the reason and the remedy"));
-        saltern(&[&master.server(), "key", "accept", "web-a"])
+        let master = FakeMaster::start(dir.path(), code, move |_| {
+            error_reply(code, "the reason and the remedy")
+        });
+        saltern(&[&master.server_option(), "key", "accept", "web-a"])
             .await
-            .is(exit_code, "")
-            .says("ERROR: the reason and the remedy");
+            .assert_code_and_stdout(exit_code, "")
+            .assert_stderr_contains("ERROR: the reason and the remedy");
     }
 
     // A permission error on the Unix socket comes with a hint.
-    let denied = Master::start(dir.path(), "denier", |_| refuse("denied", "uid 1000 may not ask"));
-    saltern(&[&denied.server(), "key", "list"])
+    let denied =
+        FakeMaster::start(dir.path(), "denier", |_| error_reply("denied", "uid 1000 may not ask"));
+    saltern(&[&denied.server_option(), "key", "list"])
         .await
-        .is(77, "")
-        .says("uid 1000 may not ask\nOn the unix socket, ");
+        .assert_code_and_stdout(77, "")
+        .assert_stderr_contains("uid 1000 may not ask\nOn the unix socket, ");
 
     // A server that is not a master is recognized by its response.
     let not_a_master =
-        Master::start(dir.path(), "odd", |_| crate::master::Reply::Json(200, json!("hello")));
-    saltern(&[&not_a_master.server(), "key", "list"])
+        FakeMaster::start(dir.path(), "odd", |_| crate::master::Reply::Json(200, json!("hello")));
+    saltern(&[&not_a_master.server_option(), "key", "list"])
         .await
-        .is(70, "")
-        .says("does not answer as a saltern-master does");
+        .assert_code_and_stdout(70, "")
+        .assert_stderr_contains("does not answer as a saltern-master does");
 
     // A stale response is still printed, with a warning.
-    let stale = Master::start(dir.path(), "stale", |_| {
+    let stale = FakeMaster::start(dir.path(), "stale", |_| {
         let body =
             json!({"revision": 7, "as_of": 5, "stale_ms": 42_500, "master": "m3", "value": []});
         crate::master::Reply::Json(200, body)
     });
     let expect = "Accepted Keys:\nDenied Keys:\nUnaccepted Keys:\nRejected Keys:\n";
-    saltern(&[&stale.server(), "key", "list"])
+    saltern(&[&stale.server_option(), "key", "list"])
         .await
-        .is(0, expect)
-        .says("WARNING: this answer is 42 s old: no quorum (asked m3)");
+        .assert_code_and_stdout(0, expect)
+        .assert_stderr_contains("WARNING: this answer is 42 s old: no quorum (asked m3)");
 }
 
 #[tokio::test]
-async fn settings_and_the_mine_go_through_as_they_are() {
+async fn config_and_mine_commands_pass_their_values_to_the_api() {
     let dir = tempfile::tempdir().expect("a directory");
-    let master = Master::start(dir.path(), "m1", |request| match request.line.split('?').next() {
-        Some("GET /v1/mine") => answer(json!([{
-            "minion": "web-a", "function": "ips", "value": ["10.0.0.1"],
-            "stamp": {"incarnation": 1, "counter": 2},
-        }])),
-        _ => answer(json!({"job_ttl_ms": 120_000})),
-    });
+    let master =
+        FakeMaster::start(dir.path(), "m1", |request| match request.line.split('?').next() {
+            Some("GET /v1/mine") => ok_reply(json!([{
+                "minion": "web-a", "function": "ips", "value": ["10.0.0.1"],
+                "stamp": {"incarnation": 1, "counter": 2},
+            }])),
+            _ => ok_reply(json!({"job_ttl_ms": 120_000})),
+        });
 
-    let server = master.server();
+    let server = master.server_option();
     saltern(&[&server, "config", "set", "job_ttl_ms", "120000"])
         .await
-        .is(0, "job_ttl_ms:\n    120000\n");
-    saltern(&[&server, "config", "get", "jobttl"]).await.is(64, "").says("job_ttl_ms");
+        .assert_code_and_stdout(0, "job_ttl_ms:\n    120000\n");
+    saltern(&[&server, "config", "get", "jobttl"])
+        .await
+        .assert_code_and_stdout(64, "")
+        .assert_stderr_contains("job_ttl_ms");
     saltern(&[&server, "mine", "get", "-C", "web* and G@os:é", "ips"])
         .await
-        .is(0, "web-a:\n    - 10.0.0.1\n");
+        .assert_code_and_stdout(0, "web-a:\n    - 10.0.0.1\n");
 
-    let requests = master.asked();
+    let requests = master.requests();
     assert_eq!(
         (requests[0].line.as_str(), &requests[0].body),
         ("PUT /v1/config/job_ttl_ms", &json!(120_000))

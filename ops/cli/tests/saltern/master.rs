@@ -19,11 +19,11 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// An HTTP request that the fake master received.
 #[derive(Debug, Clone)]
-pub struct Asked {
+pub struct RecordedRequest {
     /// The method and URI, as `METHOD /path?query`.
     pub line: String,
     /// The `saltern-request` header, which identifies a write so that retries can be deduplicated.
-    pub request: Option<String>,
+    pub request_id: Option<String>,
     /// The value of the `authorization` header.
     pub bearer: Option<String>,
     /// The JSON body, or null if the body is empty.
@@ -35,7 +35,7 @@ pub enum Reply {
     /// A response with this HTTP status and JSON body.
     Json(u16, Value),
     /// A stream of server-sent events, and the way in which the stream continues after them.
-    Events(Vec<Value>, Then),
+    Events(Vec<Value>, StreamEnding),
     /// No response at all, as from a frozen master.
     Silence,
     /// A connection that is closed without a response, as when a master dies.
@@ -43,7 +43,7 @@ pub enum Reply {
 }
 
 /// The behaviour of a fake event stream after its last event.
-pub enum Then {
+pub enum StreamEnding {
     /// The connection breaks before the response is complete.
     Break,
     /// The stream stays open but sends nothing more.
@@ -53,25 +53,25 @@ pub enum Then {
 }
 
 /// A fake master that listens on a Unix socket. It stops accepting connections when dropped.
-pub struct Master {
+pub struct FakeMaster {
     /// The path of the Unix socket.
     pub path: PathBuf,
-    asked: Arc<Mutex<Vec<Asked>>>,
+    requests: Arc<Mutex<Vec<RecordedRequest>>>,
     _task: AbortOnDropHandle<()>,
 }
 
-impl Master {
+impl FakeMaster {
     /// Starts a fake master on the Unix socket `dir/name`. `handler` chooses the reply to each
     /// request.
     pub fn start(
         dir: &Path,
         name: &str,
-        handler: impl Fn(&Asked) -> Reply + Send + Sync + 'static,
+        handler: impl Fn(&RecordedRequest) -> Reply + Send + Sync + 'static,
     ) -> Self {
         let path = dir.join(name);
         let listener = tokio::net::UnixListener::bind(&path).expect("the socket is free");
-        let service = Play::new(handler);
-        let asked = service.asked.clone();
+        let service = FakeApiService::new(handler);
+        let asked = service.requests.clone();
 
         let task = tokio::spawn(async move {
             loop {
@@ -79,38 +79,38 @@ impl Master {
                 tokio::spawn(service.clone().serve(stream));
             }
         });
-        Self { path, asked, _task: AbortOnDropHandle::new(task) }
+        Self { path, requests: asked, _task: AbortOnDropHandle::new(task) }
     }
 
     /// Returns the `--server=…` option that points `saltern` at this fake master.
-    pub fn server(&self) -> String {
+    pub fn server_option(&self) -> String {
         format!("--server=unix://{}", self.path.display())
     }
 
     /// Returns the requests that this fake master has received, oldest first.
-    pub fn asked(&self) -> Vec<Asked> {
-        self.asked.lock().clone()
+    pub fn requests(&self) -> Vec<RecordedRequest> {
+        self.requests.lock().clone()
     }
 }
 
 /// The HTTP service of a fake master: a request handler and a record of the requests. Clones share
 /// both.
 #[derive(Clone)]
-pub struct Play {
-    script: Arc<dyn Fn(&Asked) -> Reply + Send + Sync>,
+pub struct FakeApiService {
+    handler: Arc<dyn Fn(&RecordedRequest) -> Reply + Send + Sync>,
     /// The requests received so far, oldest first.
-    pub asked: Arc<Mutex<Vec<Asked>>>,
+    pub requests: Arc<Mutex<Vec<RecordedRequest>>>,
 }
 
-impl Play {
+impl FakeApiService {
     /// Creates a service that replies with `handler` and has recorded no requests yet.
-    pub fn new(handler: impl Fn(&Asked) -> Reply + Send + Sync + 'static) -> Self {
-        Self { script: Arc::new(handler), asked: Arc::default() }
+    pub fn new(handler: impl Fn(&RecordedRequest) -> Reply + Send + Sync + 'static) -> Self {
+        Self { handler: Arc::new(handler), requests: Arc::default() }
     }
 
     /// Serves HTTP requests on `stream` until the connection closes.
     pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(self, stream: S) {
-        let service = service_fn(move |request| self.clone().answer(request));
+        let service = service_fn(move |request| self.clone().respond(request));
         // Ignore connection errors, since a client may disconnect at any time.
         let _ = hyper::server::conn::http1::Builder::new()
             .serve_connection(TokioIo::new(stream), service)
@@ -119,7 +119,7 @@ impl Play {
 
     /// Records `request` and produces the reply that the handler chooses. Returning an error makes
     /// hyper close the connection.
-    async fn answer(
+    async fn respond(
         self,
         request: Request<Incoming>,
     ) -> Result<Response<UnsyncBoxBody<Bytes, io::Error>>, io::Error> {
@@ -136,10 +136,10 @@ impl Play {
             serde_json::from_slice(&body).expect("JSON")
         };
 
-        let recorded = Asked { line, request: request_id, bearer, body };
-        self.asked.lock().push(recorded.clone());
+        let recorded = RecordedRequest { line, request_id, bearer, body };
+        self.requests.lock().push(recorded.clone());
 
-        match (self.script)(&recorded) {
+        match (self.handler)(&recorded) {
             Reply::Json(status, value) => {
                 let body = Full::new(Bytes::from(value.to_string()))
                     .map_err(|never| match never {})
@@ -152,9 +152,11 @@ impl Play {
                 let events =
                     futures::stream::iter(events.into_iter().map(to_frame).collect::<Vec<_>>());
                 let ending = match then {
-                    Then::Break => futures::stream::iter([Err(io::Error::other("dies"))]).boxed(),
-                    Then::Silence => futures::stream::pending().boxed(),
-                    Then::End => futures::stream::empty().boxed(),
+                    StreamEnding::Break => {
+                        futures::stream::iter([Err(io::Error::other("dies"))]).boxed()
+                    }
+                    StreamEnding::Silence => futures::stream::pending().boxed(),
+                    StreamEnding::End => futures::stream::empty().boxed(),
                 };
 
                 // A pause lets the events reach the client before the connection breaks.
@@ -170,7 +172,7 @@ impl Play {
 }
 
 /// Returns a successful API response with `value` in the usual envelope, at revision 7.
-pub fn answer(value: Value) -> Reply {
+pub fn ok_reply(value: Value) -> Reply {
     Reply::Json(
         200,
         json!({"revision": 7, "as_of": 1_795_392_390_290_128_u64, "master": "m1", "value": value}),
@@ -178,7 +180,7 @@ pub fn answer(value: Value) -> Reply {
 }
 
 /// Returns an API error response with the error `code`, the `message` and a matching HTTP status.
-pub fn refuse(code: &str, message: &str) -> Reply {
+pub fn error_reply(code: &str, message: &str) -> Reply {
     let status = match code {
         "invalid" => 400,
         "denied" => 401,

@@ -1,8 +1,8 @@
 //! Tests the client over HTTPS. It trusts only the cluster's CA, given as a fingerprint or a file,
 //! and never sends the token itself to a server.
 
-use crate::master::{Play, answer};
-use crate::shell::{saltern, saltern_with};
+use crate::master::{FakeApiService, ok_reply};
+use crate::shell::{saltern, saltern_with_env};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, PKCS_ED25519};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use saltern_wire::access::proof::TokenProof;
@@ -29,16 +29,16 @@ impl Ca {
 }
 
 /// A fake master that serves an empty key list over TLS.
-struct Https {
+struct FakeHttpsMaster {
     /// The `--server=https://…` option that points `saltern` at this master.
-    url: String,
-    play: Play,
+    server_option: String,
+    service: FakeApiService,
     _task: AbortOnDropHandle<()>,
 }
 
 /// Starts a fake HTTPS master on a free local port, with a certificate for `name` that `ca` has
 /// signed.
-async fn https(ca: &Ca, name: &str) -> Https {
+async fn start_https_master(ca: &Ca, name: &str) -> FakeHttpsMaster {
     let key = KeyPair::generate_for(&PKCS_ED25519).expect("a key");
     let leaf = CertificateParams::new(vec![name.to_owned()])
         .expect("a name")
@@ -58,7 +58,7 @@ async fn https(ca: &Ca, name: &str) -> Https {
 
     // Serve every connection whose TLS handshake succeeds.
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
-    let service = Play::new(|_| answer(json!([])));
+    let service = FakeApiService::new(|_| ok_reply(json!([])));
     let task_service = service.clone();
     let task = tokio::spawn(async move {
         loop {
@@ -69,63 +69,70 @@ async fn https(ca: &Ca, name: &str) -> Https {
         }
     });
 
-    Https { url, play: service, _task: AbortOnDropHandle::new(task) }
+    FakeHttpsMaster { server_option: url, service, _task: AbortOnDropHandle::new(task) }
 }
 
 /// The output of `key list` if there are no keys.
-const EMPTY: &str = "Accepted Keys:\nDenied Keys:\nUnaccepted Keys:\nRejected Keys:\n";
+const EMPTY_KEY_LIST: &str = "Accepted Keys:\nDenied Keys:\nUnaccepted Keys:\nRejected Keys:\n";
 
 #[tokio::test]
-async fn the_pinned_ca_is_believed_under_any_name_and_gets_a_proof_instead_of_the_token() {
+async fn pinned_ca_is_trusted_for_any_host_name_and_only_a_token_proof_is_sent() {
     let ca = Ca::new();
-    let master = https(&ca, "master-1.cluster.saltern").await;
+    let master = start_https_master(&ca, "master-1.cluster.saltern").await;
     let pin = format!("--ca-fingerprint={}", ca.fingerprint());
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("token");
     std::fs::write(&file, "s3cret\n").expect("written");
     let token = format!("--token-file={}", file.display());
 
-    saltern(&[&master.url, &pin, &token, "key", "list"]).await.is(0, EMPTY);
-    saltern_with(&[("SALTERN_TOKEN", "s3cret")], &[&master.url, &pin, "key", "list"])
+    saltern(&[&master.server_option, &pin, &token, "key", "list"])
         .await
-        .is(0, EMPTY);
+        .assert_code_and_stdout(0, EMPTY_KEY_LIST);
+    saltern_with_env(&[("SALTERN_TOKEN", "s3cret")], &[&master.server_option, &pin, "key", "list"])
+        .await
+        .assert_code_and_stdout(0, EMPTY_KEY_LIST);
 
     let bearers: Vec<_> =
-        master.play.asked.lock().iter().map(|request| request.bearer.clone()).collect();
+        master.service.requests.lock().iter().map(|request| request.bearer.clone()).collect();
     let proofs: Vec<_> =
         bearers.iter().flatten().filter_map(|header| TokenProof::parse(header)).collect();
     assert!(proofs.len() == 2 && proofs[0] != proofs[1], "one for each connection: {bearers:?}");
 }
 
 #[tokio::test]
-async fn another_ca_is_refused_before_anything_is_said() {
+async fn server_with_another_ca_receives_no_request() {
     let ca = Ca::new();
     let other = Ca::new();
-    let master = https(&other, "master-1.cluster.saltern").await;
+    let master = start_https_master(&other, "master-1.cluster.saltern").await;
     let pin = format!("--ca-fingerprint={}", ca.fingerprint());
-    saltern_with(&[("SALTERN_TOKEN", "secret")], &[&master.url, &pin, "key", "list"])
+    saltern_with_env(&[("SALTERN_TOKEN", "secret")], &[&master.server_option, &pin, "key", "list"])
         .await
-        .is(69, "")
-        .says("UnknownIssuer");
-    assert!(master.play.asked.lock().is_empty());
+        .assert_code_and_stdout(69, "")
+        .assert_stderr_contains("UnknownIssuer");
+    assert!(master.service.requests.lock().is_empty());
 }
 
 #[tokio::test]
-async fn a_ca_file_is_believed_for_the_names_in_the_certificate() {
+async fn ca_file_is_trusted_only_for_the_names_in_the_certificate() {
     let ca = Ca::new();
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("ca.pem");
     std::fs::write(&file, ca.0.pem()).expect("written");
     let trust = format!("--ca-file={}", file.display());
 
-    let right = https(&ca, "127.0.0.1").await;
-    saltern(&[&right.url, &trust, "key", "list"]).await.is(0, EMPTY);
-
-    let wrong = https(&ca, "elsewhere.example.org").await;
-    saltern(&[&wrong.url, &trust, "key", "list"]).await.is(69, "").says("not valid for name");
-
-    saltern(&[&right.url, "--ca-file=/nonexistent", "key", "list"])
+    let right = start_https_master(&ca, "127.0.0.1").await;
+    saltern(&[&right.server_option, &trust, "key", "list"])
         .await
-        .is(64, "")
-        .says("/nonexistent");
+        .assert_code_and_stdout(0, EMPTY_KEY_LIST);
+
+    let wrong = start_https_master(&ca, "elsewhere.example.org").await;
+    saltern(&[&wrong.server_option, &trust, "key", "list"])
+        .await
+        .assert_code_and_stdout(69, "")
+        .assert_stderr_contains("not valid for name");
+
+    saltern(&[&right.server_option, "--ca-file=/nonexistent", "key", "list"])
+        .await
+        .assert_code_and_stdout(64, "")
+        .assert_stderr_contains("/nonexistent");
 }

@@ -1,15 +1,15 @@
 //! Tests the output of `saltern run` as returns arrive, and its report on minions that do not
 //! return.
 
-use crate::master::{Asked, Master, Reply, Then, answer, refuse};
-use crate::shell::{Ended, saltern};
+use crate::master::{FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply};
+use crate::shell::{CliOutput, saltern};
 use serde_json::{Value, json};
 
 /// The jid that the fake master gives to every job.
 pub const JID: &str = "20261123000638296430";
 
 /// Builds the job event for a minion's return. The return is successful if `retcode` is 0.
-pub fn returned(minion: &str, value: Value, retcode: i32) -> Value {
+pub fn return_event(minion: &str, value: Value, retcode: i32) -> Value {
     json!({
         "event": "return", "minion": minion, "return": value, "retcode": retcode,
         "success": retcode == 0, "state": if retcode == 0 { "returned" } else { "failed" },
@@ -18,18 +18,18 @@ pub fn returned(minion: &str, value: Value, retcode: i32) -> Value {
 }
 
 /// Builds the event that ends a job's event stream.
-pub fn done() -> Value {
+pub fn done_event() -> Value {
     json!({"event": "done", "revision": 9})
 }
 
 fn submitted(targeted: &[&str]) -> Reply {
-    answer(json!({"jid": JID, "targeted": targeted}))
+    ok_reply(json!({"jid": JID, "targeted": targeted}))
 }
 
 /// Builds the response to a lookup of an unfinished job for `web-a` and `web-b`, with the given
 /// `returns` and `missing` minions.
-fn job(returns: Value, missing: Value) -> Reply {
-    answer(json!({
+fn job_lookup_reply(returns: Value, missing: Value) -> Reply {
+    ok_reply(json!({
         "jid": JID, "fun": "test.ping", "arguments": [],
         "target": {"kind": "glob", "expression": "*"}, "user": "root",
         "opened": 1_795_392_398_296_430_u64, "state": "open", "targeted": 2, "returned": 1,
@@ -39,79 +39,91 @@ fn job(returns: Value, missing: Value) -> Reply {
 
 /// Returns a request handler for a fake master that runs one job on the `targeted` minions.
 /// `events` produces the job's event stream, and `lookup` the response to a lookup of the job.
-pub fn script(
+pub fn job_handler(
     targeted: &'static [&'static str],
     events: impl Fn() -> Reply + Send + Sync + 'static,
     lookup: impl Fn() -> Reply + Send + Sync + 'static,
-) -> impl Fn(&Asked) -> Reply + Send + Sync + 'static {
+) -> impl Fn(&RecordedRequest) -> Reply + Send + Sync + 'static {
     move |request| match request.line.split('?').next().unwrap_or_default() {
         "POST /v1/jobs" => submitted(targeted),
         line if line.ends_with("/events") => events(),
         line if line == format!("GET /v1/jobs/{JID}") => lookup(),
-        _ => refuse("not_found", &request.line),
+        _ => error_reply("not_found", &request.line),
     }
 }
 
 /// Runs `saltern run <arguments>` against a fake master that targets `web-a` and `web-b` and
 /// streams `events` for the job.
-async fn run(events: Vec<Value>, arguments: &[&str]) -> Ended {
+async fn run(events: Vec<Value>, arguments: &[&str]) -> CliOutput {
     let dir = tempfile::tempdir().expect("a directory");
-    let stream = move || Reply::Events(events.clone(), Then::End);
-    let master = Master::start(
+    let stream = move || Reply::Events(events.clone(), StreamEnding::End);
+    let master = FakeMaster::start(
         dir.path(),
         "m1",
-        script(&["web-a", "web-b"], stream, || refuse("not_found", "no job")),
+        job_handler(&["web-a", "web-b"], stream, || error_reply("not_found", "no job")),
     );
-    let server = master.server();
+    let server = master.server_option();
     saltern(&[&[server.as_str(), "run"], arguments].concat()).await
 }
 
 /// Returns the events of a job in which first `web-b` and then `web-a` return `True`.
-fn both() -> Vec<Value> {
-    vec![returned("web-b", json!(true), 0), returned("web-a", json!(true), 0), done()]
+fn both_minions_succeed() -> Vec<Value> {
+    vec![return_event("web-b", json!(true), 0), return_event("web-a", json!(true), 0), done_event()]
 }
 
 #[tokio::test]
 async fn returns_are_printed_in_the_order_of_their_arrival() {
-    run(both(), &["*", "test.ping"]).await.is(0, "web-b:\n    True\nweb-a:\n    True\n");
-    run(both(), &["*", "test.ping", "--static"])
+    run(both_minions_succeed(), &["*", "test.ping"])
         .await
-        .is(0, "web-a:\n    True\nweb-b:\n    True\n");
+        .assert_code_and_stdout(0, "web-b:\n    True\nweb-a:\n    True\n");
+    run(both_minions_succeed(), &["*", "test.ping", "--static"])
+        .await
+        .assert_code_and_stdout(0, "web-a:\n    True\nweb-b:\n    True\n");
 
     // A failed return makes the command exit with 1.
-    let failed = vec![returned("web-b", json!(""), 3), returned("web-a", json!(""), 3), done()];
+    let failed = vec![
+        return_event("web-b", json!(""), 3),
+        return_event("web-a", json!(""), 3),
+        done_event(),
+    ];
     let output = run(failed, &["*", "cmd.run", "exit 3"]).await;
-    output.is(1, "web-b:\nweb-a:\n").says("ERROR: Minions returned with non-zero exit code\n");
+    output
+        .assert_code_and_stdout(1, "web-b:\nweb-a:\n")
+        .assert_stderr_contains("ERROR: Minions returned with non-zero exit code\n");
 
     let unknown = json!("'no.such_fn' is not available.");
     let output = run(
-        vec![returned("web-b", unknown.clone(), 254), returned("web-a", unknown, 254), done()],
+        vec![
+            return_event("web-b", unknown.clone(), 254),
+            return_event("web-a", unknown, 254),
+            done_event(),
+        ],
         &["*", "no.such_fn"],
     );
-    output.await.is(
+    output.await.assert_code_and_stdout(
         1,
         "web-b:\n    'no.such_fn' is not available.\nweb-a:\n    'no.such_fn' is not available.\n",
     );
 }
 
 #[tokio::test]
-async fn words_about_the_job_stay_out_of_the_data() {
+async fn job_information_options_print_to_the_right_stream() {
     let rule = "-------------------------------------------";
 
     // `-v` and `--show-jid` write to stderr, so they do not disturb the data on stdout.
-    let output = run(both(), &["-v", "*", "test.ping"]).await;
-    output.is(0, "web-b:\n    True\nweb-a:\n    True\n");
+    let output = run(both_minions_succeed(), &["-v", "*", "test.ping"]).await;
+    output.assert_code_and_stdout(0, "web-b:\n    True\nweb-a:\n    True\n");
     assert_eq!(output.err, format!("Executing job with jid {JID}\n{rule}\n\n"));
 
-    run(both(), &["--show-jid", "*", "test.ping", "-o", "ndjson"])
+    run(both_minions_succeed(), &["--show-jid", "*", "test.ping", "-o", "ndjson"])
         .await
-        .says(&format!("jid: {JID}\n"));
+        .assert_stderr_contains(&format!("jid: {JID}\n"));
 
     // `--async` and `--summary` write to stdout.
-    run(both(), &["--async", "*", "test.ping"])
+    run(both_minions_succeed(), &["--async", "*", "test.ping"])
         .await
-        .is(0, &format!("Executed command with job ID: {JID}\n"));
-    let summary = run(both(), &["--summary", "*", "test.ping"]).await;
+        .assert_code_and_stdout(0, &format!("Executed command with job ID: {JID}\n"));
+    let summary = run(both_minions_succeed(), &["--summary", "*", "test.ping"]).await;
 
     let expect = format!(
         "web-b:\n    True\n\
@@ -126,12 +138,12 @@ async fn words_about_the_job_stay_out_of_the_data() {
          {rule}\n"
     );
 
-    summary.is(0, &expect);
+    summary.assert_code_and_stdout(0, &expect);
 }
 
 #[tokio::test]
-async fn json_is_one_document_and_ndjson_one_line_a_minion() {
-    let output = run(both(), &["*", "test.ping", "-o", "json"]).await;
+async fn json_is_one_document_and_ndjson_one_line_per_minion() {
+    let output = run(both_minions_succeed(), &["*", "test.ping", "-o", "json"]).await;
     let view = json!({"return": true, "retcode": 0, "success": true, "master": "m1"});
     let expect = json!({
         "jid": JID, "fun": "test.ping", "targeted": ["web-a", "web-b"],
@@ -140,12 +152,12 @@ async fn json_is_one_document_and_ndjson_one_line_a_minion() {
     assert_eq!(serde_json::from_str::<Value>(&output.out).expect("one document"), expect);
     assert_eq!((output.code, output.err.as_str()), (0, ""));
 
-    let lines = run(both(), &["*", "test.ping", "-o", "ndjson"]).await;
+    let lines = run(both_minions_succeed(), &["*", "test.ping", "-o", "ndjson"]).await;
     let first = r#"{"minion":"web-b","return":true,"retcode":0,"success":true,"master":"m1"}"#;
     assert_eq!(lines.out.lines().next(), Some(first));
 
-    let table = run(both(), &["*", "test.ping", "-o", "table"]).await;
-    table.is(
+    let table = run(both_minions_succeed(), &["*", "test.ping", "-o", "table"]).await;
+    table.assert_code_and_stdout(
         0,
         "MINION  RESULT  RETCODE  RETURN\n\
          web-a   ok      0        true\n\
@@ -154,22 +166,27 @@ async fn json_is_one_document_and_ndjson_one_line_a_minion() {
 }
 
 #[tokio::test]
-async fn nothing_matched_is_2_and_says_that_nothing_was_sent() {
+async fn unmatched_target_exits_with_2_and_reports_that_nothing_was_sent() {
     let dir = tempfile::tempdir().expect("a directory");
-    let master =
-        Master::start(dir.path(), "m1", |_| refuse("no_match", "no accepted minion matches nope*"));
-    saltern(&[&master.server(), "run", "nope*", "test.ping"]).await.is(2, "").says(
-        "No minions matched the target. No command was sent, no jid was assigned.\n\
+    let master = FakeMaster::start(dir.path(), "m1", |_| {
+        error_reply("no_match", "no accepted minion matches nope*")
+    });
+    saltern(&[&master.server_option(), "run", "nope*", "test.ping"])
+        .await
+        .assert_code_and_stdout(2, "")
+        .assert_stderr_contains(
+            "No minions matched the target. No command was sent, no jid was assigned.\n\
          ERROR: No return received\n",
-    );
+        );
 }
 
 #[tokio::test]
-async fn who_does_not_return_is_named_with_the_reason() {
+async fn missing_minion_is_listed_with_the_reason() {
     let dir = tempfile::tempdir().expect("a directory");
 
     // Only `web-a` returns. A lookup of the job shows why `web-b` has not.
-    let stream = || Reply::Events(vec![returned("web-a", json!(true), 0)], Then::Silence);
+    let stream =
+        || Reply::Events(vec![return_event("web-a", json!(true), 0)], StreamEnding::Silence);
 
     let lookup = || {
         let missing =
@@ -178,16 +195,21 @@ async fn who_does_not_return_is_named_with_the_reason() {
             "return": true, "retcode": 0, "success": true, "state": "returned",
             "master": "m1", "duration_ms": 3,
         });
-        job(json!({"web-a": view}), missing)
+        job_lookup_reply(json!({"web-a": view}), missing)
     };
 
-    let master = Master::start(dir.path(), "m1", script(&["web-a", "web-b"], stream, lookup));
-    let server = master.server();
+    let master =
+        FakeMaster::start(dir.path(), "m1", job_handler(&["web-a", "web-b"], stream, lookup));
+    let server = master.server_option();
     let output = saltern(&[&server, "run", "-t", "1", "*", "test.ping"]).await;
-    output
-        .is(3, "web-a:\n    True\nweb-b:\n    Minion did not return. [disconnected since 00:06]\n");
-    output.says("run the following command:\n\nsaltern job show 20261123000638296430\n");
-    output.says("ERROR: 1 of 2 minions did not return");
+    output.assert_code_and_stdout(
+        3,
+        "web-a:\n    True\nweb-b:\n    Minion did not return. [disconnected since 00:06]\n",
+    );
+    output.assert_stderr_contains(
+        "run the following command:\n\nsaltern job show 20261123000638296430\n",
+    );
+    output.assert_stderr_contains("ERROR: 1 of 2 minions did not return");
 
     let json = saltern(&[&server, "run", "-t", "1", "*", "test.ping", "-o", "json"]).await;
     let document: Value = serde_json::from_str(&json.out).expect("one document");
@@ -199,31 +221,40 @@ async fn who_does_not_return_is_named_with_the_reason() {
 }
 
 #[tokio::test]
-async fn a_return_that_the_stream_did_not_tell_is_found_in_the_record() {
+async fn return_missing_from_the_stream_is_found_by_looking_up_the_job() {
     let dir = tempfile::tempdir().expect("a directory");
-    let stream = || Reply::Events(vec![returned("web-a", json!(true), 0), done()], Then::End);
+    let stream = || {
+        Reply::Events(vec![return_event("web-a", json!(true), 0), done_event()], StreamEnding::End)
+    };
 
     let lookup = || {
         let view = json!({
             "return": "late", "retcode": 0, "success": true, "state": "returned",
             "master": "m2", "duration_ms": 9,
         });
-        job(json!({"web-b": view}), json!([]))
+        job_lookup_reply(json!({"web-b": view}), json!([]))
     };
 
-    let master = Master::start(dir.path(), "m1", script(&["web-a", "web-b"], stream, lookup));
-    saltern(&[&master.server(), "run", "*", "test.ping"])
+    let master =
+        FakeMaster::start(dir.path(), "m1", job_handler(&["web-a", "web-b"], stream, lookup));
+    saltern(&[&master.server_option(), "run", "*", "test.ping"])
         .await
-        .is(0, "web-a:\n    True\nweb-b:\n    late\n");
+        .assert_code_and_stdout(0, "web-a:\n    True\nweb-b:\n    late\n");
 }
 
 #[tokio::test]
-async fn an_expired_minion_is_final() {
+async fn expired_job_does_not_suggest_a_later_lookup() {
     let expired = json!({
         "event": "missing", "minion": "web-b", "state": "expired", "reason": "expired after 60 s",
     });
-    let output =
-        run(vec![returned("web-a", json!(true), 0), expired, done()], &["*", "test.ping"]).await;
-    output.is(3, "web-a:\n    True\nweb-b:\n    Minion did not return. [expired after 60 s]\n");
+    let output = run(
+        vec![return_event("web-a", json!(true), 0), expired, done_event()],
+        &["*", "test.ping"],
+    )
+    .await;
+    output.assert_code_and_stdout(
+        3,
+        "web-a:\n    True\nweb-b:\n    Minion did not return. [expired after 60 s]\n",
+    );
     assert!(!output.err.contains("job show"), "nothing more will come: {}", output.err);
 }

@@ -11,12 +11,12 @@
 //! - An undo is not acknowledged.
 //! - The operator interrupts the drill.
 
-use crate::note::{MemberSeen, Note, Phase};
+use crate::note::{Note, ObservedMember, Phase};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The reason why a drill was aborted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Reason {
+pub enum AbortReason {
     /// Too many of the drill's test writes and reads kept failing after the faults were undone.
     #[error(
         "{percent} % of the canary operations failed over {seconds} s, more than {most} %, \
@@ -59,7 +59,7 @@ pub enum Reason {
     },
     /// Two masters have different replicated state at the same log index.
     #[error("the states of {one} and {other} differ at entry {entry}")]
-    Hashes {
+    StateMismatch {
         /// The master whose state hash was seen first.
         one: String,
         /// The master that reported a different hash.
@@ -72,7 +72,7 @@ pub enum Reason {
     Quarantine(String),
     /// A master's disk has too little free space.
     #[error("the disk of {master} has {percent} % of its reserve left, less than {least} %")]
-    Room {
+    LowDiskSpace {
         /// The master whose disk is low on space.
         master: String,
         /// The free space as a percentage of the reserve that the master must keep free.
@@ -96,7 +96,7 @@ pub enum Reason {
 
 /// The limits beyond which the guard aborts a drill.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Limits {
+pub struct GuardLimits {
     /// The objective for the longest pause in writes, in milliseconds. The drill is aborted at
     /// twice this value.
     pub write_gap_ms: u64,
@@ -115,22 +115,22 @@ pub struct Limits {
 /// A state machine that follows a drill's notes and decides whether the drill must be aborted.
 #[derive(Debug)]
 pub struct Guard {
-    limits: Limits,
+    limits: GuardLimits,
     phase: Option<Phase>,
     /// The end time (in milliseconds) and success of each test write and read in the last second.
-    ends: VecDeque<(u64, bool)>,
+    recent_outcomes: VecDeque<(u64, bool)>,
     /// The time since which the error rate has been above its limit, if it is.
     failing_since: Option<u64>,
     /// The time of the last acknowledged write, in milliseconds since the drill began.
     last_write: Option<u64>,
     /// The time since which fewer than a majority of voters have been healthy, if that is so.
-    short_since: Option<u64>,
+    below_quorum_since: Option<u64>,
     /// Each master's latest view of all members, with the time at which it was reported.
-    members: BTreeMap<String, (u64, BTreeMap<String, MemberSeen>)>,
+    views: BTreeMap<String, (u64, BTreeMap<String, ObservedMember>)>,
     /// The first state hash that was reported for each log index, as the master's name and the
     /// hash.
     hashes: BTreeMap<u64, (String, String)>,
-    reason: Option<Reason>,
+    reason: Option<AbortReason>,
 }
 
 /// The number of state hashes that are kept for comparison, which covers more than a minute.
@@ -138,22 +138,22 @@ const HASHES_MAX: usize = 4096;
 
 /// The time for which a majority of voters must be missing to abort the drill, in milliseconds. One
 /// late response on a busy machine is not an outage.
-const SHORT_MS: u64 = 3_000;
+const QUORUM_GRACE_MS: u64 = 3_000;
 
 /// The age in milliseconds after which a master's view of the members is ignored.
-const SIGHT_MS: u64 = 5_000;
+const VIEW_AGE_MAX_MS: u64 = 5_000;
 
 impl Guard {
     /// Creates a guard that enforces `limits` and has seen no notes yet.
-    pub fn new(limits: Limits) -> Self {
+    pub fn new(limits: GuardLimits) -> Self {
         Self {
             limits,
             phase: None,
-            ends: VecDeque::new(),
+            recent_outcomes: VecDeque::new(),
             failing_since: None,
             last_write: None,
-            short_since: None,
-            members: BTreeMap::new(),
+            below_quorum_since: None,
+            views: BTreeMap::new(),
             hashes: BTreeMap::new(),
             reason: None,
         }
@@ -161,18 +161,18 @@ impl Guard {
 
     /// Returns the first reason that was found for aborting the drill, or `None` if the drill may
     /// continue.
-    pub fn reason(&self) -> Option<&Reason> {
+    pub fn reason(&self) -> Option<&AbortReason> {
         self.reason.as_ref()
     }
 
     /// Records `reason` for aborting the drill, unless there is an earlier one.
-    fn stop(&mut self, reason: Reason) {
+    fn abort(&mut self, reason: AbortReason) {
         self.reason.get_or_insert(reason);
     }
 
     /// Aborts the drill because the operator interrupted it.
-    pub fn handle_operator(&mut self) {
-        self.stop(Reason::Operator);
+    pub fn handle_interrupt(&mut self) {
+        self.abort(AbortReason::Operator);
     }
 
     /// Updates the guard with a note. Aborts the drill at once if the note shows a quarantined
@@ -182,25 +182,27 @@ impl Guard {
             Note::Phase { phase, .. } => {
                 // Error rates are measured separately in each phase.
                 self.phase = Some(*phase);
-                self.ends.clear();
+                self.recent_outcomes.clear();
                 self.failing_since = None;
             }
             Note::Write { ended_ms, end, .. } => {
                 if end.is_done() {
                     self.last_write = Some(self.last_write.unwrap_or(0).max(*ended_ms));
                 }
-                self.ends.push_back((*ended_ms, end.is_done()));
+                self.recent_outcomes.push_back((*ended_ms, end.is_done()));
             }
-            Note::Read { ended_ms, end, .. } => self.ends.push_back((*ended_ms, end.is_done())),
+            Note::Read { ended_ms, end, .. } => {
+                self.recent_outcomes.push_back((*ended_ms, end.is_done()))
+            }
             Note::Status { at_ms, by, members, .. } => {
                 if let Some((name, _)) = members.iter().find(|(_, member)| member.quarantined) {
-                    self.stop(Reason::Quarantine(name.clone()));
+                    self.abort(AbortReason::Quarantine(name.clone()));
                 }
-                self.members.insert(by.clone(), (*at_ms, members.clone()));
+                self.views.insert(by.clone(), (*at_ms, members.clone()));
             }
             Note::Hash { master, entry, hash, .. } => match self.hashes.get(entry) {
                 Some((first_master, first_hash)) if first_hash != hash => {
-                    self.stop(Reason::Hashes {
+                    self.abort(AbortReason::StateMismatch {
                         one: first_master.clone(),
                         other: master.clone(),
                         entry: *entry,
@@ -214,10 +216,14 @@ impl Guard {
                     }
                 }
             },
-            Note::Room { master, percent, .. } => {
+            Note::FreeSpace { master, percent, .. } => {
                 let least = self.limits.free_space_percent_min;
                 if *percent < least && !self.limits.disks.contains(master) {
-                    self.stop(Reason::Room { master: master.clone(), percent: *percent, least });
+                    self.abort(AbortReason::LowDiskSpace {
+                        master: master.clone(),
+                        percent: *percent,
+                        least,
+                    });
                 }
             }
             Note::Fault { .. }
@@ -226,11 +232,11 @@ impl Guard {
             | Note::Moved { .. }
             | Note::Revoked { .. }
             | Note::Served { .. }
-            | Note::Truth { .. }
+            | Note::JobRecord { .. }
             | Note::Ran { .. }
             | Note::Restored { .. }
             | Note::Unwell { .. }
-            | Note::Said { .. } => {}
+            | Note::Remark { .. } => {}
         }
     }
 
@@ -242,39 +248,40 @@ impl Guard {
             return;
         }
 
-        self.look_at_writes(now_ms);
-        self.look_at_errors(now_ms);
+        self.check_write_gap(now_ms);
+        self.check_error_rate(now_ms);
         if self.phase == Some(Phase::Injection) && !self.limits.below_quorum {
-            self.look_at_voters(now_ms, downed);
+            self.check_quorum(now_ms, downed);
         }
     }
 
     /// Aborts the drill if no write has been acknowledged for more than twice the objective.
-    fn look_at_writes(&mut self, now_ms: u64) {
+    fn check_write_gap(&mut self, now_ms: u64) {
         let objective_ms = self.limits.write_gap_ms;
         let gap_ms = now_ms.saturating_sub(self.last_write.unwrap_or(0));
         if gap_ms > objective_ms.saturating_mul(2) {
-            self.stop(Reason::WriteGap { gap_ms, objective_ms });
+            self.abort(AbortReason::WriteGap { gap_ms, objective_ms });
         }
     }
 
     /// Aborts the drill if the share of failed test operations stays above its limit for the
     /// configured time. Errors count only in the recovery phase, because they are expected while
     /// faults are active.
-    fn look_at_errors(&mut self, now_ms: u64) {
+    fn check_error_rate(&mut self, now_ms: u64) {
         let window_ms = self.limits.error_s.saturating_mul(1_000);
 
         // The error rate is computed over the last second.
-        while self.ends.front().is_some_and(|(at, _)| at.saturating_add(1_000) < now_ms) {
-            self.ends.pop_front();
+        while self.recent_outcomes.front().is_some_and(|(at, _)| at.saturating_add(1_000) < now_ms)
+        {
+            self.recent_outcomes.pop_front();
         }
 
-        if self.phase != Some(Phase::Recovery) || self.ends.is_empty() {
+        if self.phase != Some(Phase::Recovery) || self.recent_outcomes.is_empty() {
             return;
         }
 
-        let failed = self.ends.iter().filter(|(_, succeeded)| !succeeded).count() as u64;
-        let percent = failed * 100 / self.ends.len() as u64;
+        let failed = self.recent_outcomes.iter().filter(|(_, succeeded)| !succeeded).count() as u64;
+        let percent = failed * 100 / self.recent_outcomes.len() as u64;
         if percent <= self.limits.error_percent {
             self.failing_since = None;
             return;
@@ -284,16 +291,17 @@ impl Guard {
         if now_ms.saturating_sub(since) >= window_ms {
             let seconds = self.limits.error_s;
             let most = self.limits.error_percent;
-            self.stop(Reason::Errors { percent, seconds, most });
+            self.abort(AbortReason::Errors { percent, seconds, most });
         }
     }
 
     /// Aborts the drill if fewer than a majority of voters stay healthy because of a failure that
     /// the drill did not cause. `downed` are the masters that the drill has taken down.
-    fn look_at_voters(&mut self, now_ms: u64, downed: &BTreeSet<String>) {
+    fn check_quorum(&mut self, now_ms: u64, downed: &BTreeSet<String>) {
         // Use the recent view with the most reachable voters, because a master that is cut off
         // reports all others as unreachable.
-        let fresh = self.members.values().filter(|(at, _)| at.saturating_add(SIGHT_MS) >= now_ms);
+        let fresh =
+            self.views.values().filter(|(at, _)| at.saturating_add(VIEW_AGE_MAX_MS) >= now_ms);
         let best = fresh.max_by_key(|(_, members)| {
             members.values().filter(|member| member.votes && member.reachable).count()
         });
@@ -313,13 +321,13 @@ impl Guard {
         let unplanned = missing.iter().any(|name| !downed.contains(name));
         let healthy = voter_count - missing.len();
         if healthy >= majority || !unplanned {
-            self.short_since = None;
+            self.below_quorum_since = None;
             return;
         }
 
-        let since = *self.short_since.get_or_insert(now_ms);
-        if now_ms.saturating_sub(since) >= SHORT_MS {
-            self.stop(Reason::Quorum { healthy, voters: voter_count, majority, missing });
+        let since = *self.below_quorum_since.get_or_insert(now_ms);
+        if now_ms.saturating_sub(since) >= QUORUM_GRACE_MS {
+            self.abort(AbortReason::Quorum { healthy, voters: voter_count, majority, missing });
         }
     }
 }

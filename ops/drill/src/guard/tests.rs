@@ -1,11 +1,11 @@
 //! Tests the conditions under which the guard aborts a drill.
 
 use super::*;
-use crate::note::End;
+use crate::note::OperationOutcome;
 
 /// Returns a guard in the injection phase, for a scenario that fills the disk of m3.
 fn guard(below_quorum: bool) -> Guard {
-    let mut guard = Guard::new(Limits {
+    let mut guard = Guard::new(GuardLimits {
         write_gap_ms: 4_000,
         error_percent: 5,
         error_s: 10,
@@ -20,7 +20,11 @@ fn guard(below_quorum: bool) -> Guard {
 
 /// Returns the note of a test write at time `at` that was acknowledged or refused.
 fn write(at: u64, succeeded: bool) -> Note {
-    let end = if succeeded { End::Done } else { End::Refused("no quorum".into()) };
+    let end = if succeeded {
+        OperationOutcome::Done
+    } else {
+        OperationOutcome::Refused("no quorum".into())
+    };
     Note::Write {
         master: "m1".into(),
         began_ms: at,
@@ -35,7 +39,7 @@ fn write(at: u64, succeeded: bool) -> Note {
 /// voters.
 fn status(at_ms: u64, by: &str, reachable: &[&str]) -> Note {
     let seen = |name: &&str| {
-        let seen = MemberSeen {
+        let seen = ObservedMember {
             reachable: reachable.contains(name),
             votes: true,
             lag: None,
@@ -48,32 +52,32 @@ fn status(at_ms: u64, by: &str, reachable: &[&str]) -> Note {
     Note::Status { at_ms, by: by.into(), leader: None, term: 1, quorum: true, members }
 }
 
-fn gone(names: &[&str]) -> BTreeSet<String> {
+fn downed(names: &[&str]) -> BTreeSet<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
 #[test]
-fn writes_may_stand_still_for_twice_the_objective_and_no_longer() {
+fn aborts_when_writes_pause_for_more_than_twice_the_objective() {
     let mut guard = guard(false);
     guard.handle_note(&write(1_000, true));
-    guard.handle_time(9_000, &gone(&["m1"]));
+    guard.handle_time(9_000, &downed(&["m1"]));
     assert_eq!(guard.reason(), None, "exactly twice");
 
-    guard.handle_time(9_001, &gone(&["m1"]));
-    assert_eq!(guard.reason(), Some(&Reason::WriteGap { gap_ms: 8_001, objective_ms: 4_000 }));
+    guard.handle_time(9_001, &downed(&["m1"]));
+    assert_eq!(guard.reason(), Some(&AbortReason::WriteGap { gap_ms: 8_001, objective_ms: 4_000 }));
     guard.handle_note(&write(9_100, true));
-    guard.handle_operator();
-    assert!(matches!(guard.reason(), Some(Reason::WriteGap { .. })), "the first reason stays");
+    guard.handle_interrupt();
+    assert!(matches!(guard.reason(), Some(AbortReason::WriteGap { .. })), "the first reason stays");
 }
 
 #[test]
-fn errors_count_in_recovery_when_they_go_on() {
+fn aborts_on_sustained_errors_only_during_recovery() {
     let mut guard = guard(false);
 
     // Every second write fails throughout this test. During injection that is tolerated.
     for at in (0..20_000).step_by(100) {
         guard.handle_note(&write(at, at % 200 == 0));
-        guard.handle_time(at, &gone(&["m1"]));
+        guard.handle_time(at, &downed(&["m1"]));
     }
 
     assert_eq!(
@@ -86,26 +90,30 @@ fn errors_count_in_recovery_when_they_go_on() {
     guard.handle_note(&Note::Phase { at_ms: 20_000, phase: Phase::Recovery });
     for at in (20_000..29_900).step_by(100) {
         guard.handle_note(&write(at, at % 200 == 0));
-        guard.handle_time(at, &gone(&[]));
+        guard.handle_time(at, &downed(&[]));
         assert_eq!(guard.reason(), None, "at {at}");
     }
 
     for at in (29_900..32_000).step_by(100) {
         guard.handle_note(&write(at, at % 200 == 0));
-        guard.handle_time(at, &gone(&[]));
+        guard.handle_time(at, &downed(&[]));
     }
 
     assert!(
-        matches!(guard.reason(), Some(Reason::Errors { seconds: 10, most: 5, .. })),
+        matches!(guard.reason(), Some(AbortReason::Errors { seconds: 10, most: 5, .. })),
         "{:?}",
         guard.reason()
     );
 }
 
 #[test]
-fn a_burst_of_errors_that_ends_breaks_nothing_off() {
+fn short_bursts_of_errors_do_not_abort() {
     let read = |at: u64, succeeded: bool| {
-        let end = if succeeded { End::Done } else { End::Unknown("silent".into()) };
+        let end = if succeeded {
+            OperationOutcome::Done
+        } else {
+            OperationOutcome::Unknown("silent".into())
+        };
         Note::Read { master: "m2".into(), began_ms: at, ended_ms: at, value: 0, end }
     };
     let mut guard = guard(false);
@@ -115,32 +123,32 @@ fn a_burst_of_errors_that_ends_breaks_nothing_off() {
         guard.handle_note(&write(at, true));
         // Eight seconds of errors, then four without.
         guard.handle_note(&read(at, at % 12_000 >= 8_000));
-        guard.handle_time(at, &gone(&[]));
+        guard.handle_time(at, &downed(&[]));
         assert_eq!(guard.reason(), None, "at {at}");
     }
 }
 
 #[test]
-fn a_voter_that_fails_beside_the_one_that_was_taken_ends_it() {
+fn aborts_when_an_unplanned_failure_breaks_the_quorum() {
     let mut guard = guard(false);
     guard.handle_note(&write(900, true));
     guard.handle_note(&status(1_000, "m2", &["m2", "m3"]));
-    guard.handle_time(1_000, &gone(&["m1"]));
+    guard.handle_time(1_000, &downed(&["m1"]));
     assert_eq!(guard.reason(), None, "the one that was taken was planned for");
 
     // A master that is cut off reaches only itself, which reveals nothing about the others.
     guard.handle_note(&status(1_100, "m1", &["m1"]));
-    guard.handle_time(1_100, &gone(&["m1"]));
+    guard.handle_time(1_100, &downed(&["m1"]));
     assert_eq!(guard.reason(), None);
 
     // Now m3 fails too. The guard aborts once that has lasted for three seconds.
     guard.handle_note(&status(1_200, "m2", &["m2"]));
-    guard.handle_time(1_200, &gone(&["m1"]));
+    guard.handle_time(1_200, &downed(&["m1"]));
     assert_eq!(guard.reason(), None, "one late answer is no outage");
 
     guard.handle_note(&status(4_200, "m2", &["m2"]));
-    guard.handle_time(4_200, &gone(&["m1"]));
-    let Some(Reason::Quorum { healthy: 1, voters: 3, majority: 2, missing }) = guard.reason()
+    guard.handle_time(4_200, &downed(&["m1"]));
+    let Some(AbortReason::Quorum { healthy: 1, voters: 3, majority: 2, missing }) = guard.reason()
     else {
         panic!("{:?}", guard.reason())
     };
@@ -152,14 +160,14 @@ fn a_voter_that_fails_beside_the_one_that_was_taken_ends_it() {
     tolerant_guard.handle_note(&write(900, true));
     for at in [1_200, 4_200] {
         tolerant_guard.handle_note(&status(at, "m2", &["m2"]));
-        tolerant_guard.handle_time(at, &gone(&["m1"]));
+        tolerant_guard.handle_time(at, &downed(&["m1"]));
     }
 
     assert_eq!(tolerant_guard.reason(), None, "the loss of the quorum is the scenario");
 }
 
 #[test]
-fn states_that_differ_and_masters_that_doubt_themselves_end_it() {
+fn aborts_on_differing_state_hashes_or_a_quarantined_master() {
     let hash = |master: &str, entry, hash: &str| Note::Hash {
         at_ms: 1,
         master: master.into(),
@@ -177,7 +185,7 @@ fn states_that_differ_and_masters_that_doubt_themselves_end_it() {
     guard.handle_note(&hash("m3", 7, "ac"));
     assert_eq!(
         guard.reason(),
-        Some(&Reason::Hashes { one: "m1".into(), other: "m3".into(), entry: 7 })
+        Some(&AbortReason::StateMismatch { one: "m1".into(), other: "m3".into(), entry: 7 })
     );
 
     // A quarantined member in any master's status aborts the drill too.
@@ -185,7 +193,7 @@ fn states_that_differ_and_masters_that_doubt_themselves_end_it() {
     let Note::Status { mut members, .. } = status(1, "m1", &["m1"]) else { panic!() };
     members.insert(
         "m9".into(),
-        MemberSeen { reachable: false, votes: true, lag: None, quarantined: true },
+        ObservedMember { reachable: false, votes: true, lag: None, quarantined: true },
     );
 
     guard.handle_note(&Note::Status {
@@ -197,13 +205,13 @@ fn states_that_differ_and_masters_that_doubt_themselves_end_it() {
         members,
     });
 
-    assert_eq!(guard.reason(), Some(&Reason::Quarantine("m9".into())));
+    assert_eq!(guard.reason(), Some(&AbortReason::Quarantine("m9".into())));
 }
 
 #[test]
-fn a_disk_ends_it_unless_the_scenario_took_it() {
+fn aborts_on_low_disk_space_unless_the_scenario_fills_that_disk() {
     let free_space =
-        |master: &str, percent| Note::Room { at_ms: 1, master: master.into(), percent };
+        |master: &str, percent| Note::FreeSpace { at_ms: 1, master: master.into(), percent };
     let mut guard = guard(false);
     guard.handle_note(&free_space("m3", 7));
     guard.handle_note(&free_space("m1", 100));
@@ -212,31 +220,31 @@ fn a_disk_ends_it_unless_the_scenario_took_it() {
     guard.handle_note(&free_space("m1", 99));
     assert_eq!(
         guard.reason(),
-        Some(&Reason::Room { master: "m1".into(), percent: 99, least: 100 })
+        Some(&AbortReason::LowDiskSpace { master: "m1".into(), percent: 99, least: 100 })
     );
 }
 
 #[test]
-fn every_reason_says_what_and_how_much() {
-    let quorum = Reason::Quorum {
+fn abort_reasons_have_messages_with_their_figures() {
+    let quorum = AbortReason::Quorum {
         healthy: 1,
         voters: 3,
         majority: 2,
         missing: vec!["m1".into(), "m3".into()],
     };
 
-    let hashes = Reason::Hashes { one: "m1".into(), other: "m3".into(), entry: 7 };
+    let hashes = AbortReason::StateMismatch { one: "m1".into(), other: "m3".into(), entry: 7 };
     for (reason, expected) in [
         (
-            Reason::WriteGap { gap_ms: 9, objective_ms: 4 },
+            AbortReason::WriteGap { gap_ms: 9, objective_ms: 4 },
             "no write was acknowledged for 9 ms, more than twice the objective of 4 ms",
         ),
         (quorum, "1 of 3 voters are well (not: m1, m3), a majority is 2"),
         (hashes, "the states of m1 and m3 differ at entry 7"),
-        (Reason::Undo("m2 is silent".into()), "the undo was not acknowledged: m2 is silent"),
-        (Reason::Action("x".into()), "an action could not be performed: x"),
-        (Reason::Steady("m2 is silent".into()), "the steady state did not hold: m2 is silent"),
-        (Reason::Operator, "the operator broke it off"),
+        (AbortReason::Undo("m2 is silent".into()), "the undo was not acknowledged: m2 is silent"),
+        (AbortReason::Action("x".into()), "an action could not be performed: x"),
+        (AbortReason::Steady("m2 is silent".into()), "the steady state did not hold: m2 is silent"),
+        (AbortReason::Operator, "the operator broke it off"),
     ] {
         let message = reason.to_string();
         assert!(message.contains(expected), "{message}");

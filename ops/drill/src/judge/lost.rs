@@ -2,7 +2,7 @@
 //! once. This module is pure.
 
 use super::{Counts, EXAMPLES_MAX};
-use crate::note::{End, JobKind, Note};
+use crate::note::{JobKind, Note, OperationOutcome};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A count of problems of one kind, with descriptions of the first few for the report.
@@ -22,14 +22,14 @@ impl Examples {
     }
 
     /// Returns the number of problems and the descriptions that were kept.
-    pub(super) fn told(self) -> (u64, Vec<String>) {
+    pub(super) fn into_count_and_examples(self) -> (u64, Vec<String>) {
         (self.count, self.shown)
     }
 }
 
 /// An acknowledged test write. Its times are milliseconds since the drill began.
 #[derive(Clone, Copy)]
-struct Acked {
+struct AckedWrite {
     value: u64,
     /// The index of the write's log entry.
     entry: u64,
@@ -41,8 +41,8 @@ struct Acked {
 
 /// Adds to `lost` all evidence that an acknowledged test write was lost: two writes with the same
 /// log index, a later write with a lower index, or a stale consistent read.
-pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
-    let mut acked: Vec<Acked> = notes
+pub(super) fn find_lost_writes(notes: &[Note], lost: &mut Examples) {
+    let mut acked: Vec<AckedWrite> = notes
         .iter()
         .filter_map(|note| {
             let Note::Write { began_ms, ended_ms, value, entry, end, .. } = note else {
@@ -52,7 +52,7 @@ pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
                 return None;
             }
             let entry = (*entry)?;
-            Some(Acked { value: *value, entry, began: *began_ms, ended: *ended_ms })
+            Some(AckedWrite { value: *value, entry, began: *began_ms, ended: *ended_ms })
         })
         .collect();
     acked.sort_unstable_by_key(|write| write.ended);
@@ -74,7 +74,7 @@ pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
     by_begin.sort_unstable_by_key(|write| write.began);
 
     let mut next_acked: usize = 0;
-    let mut highest: Option<Acked> = None;
+    let mut highest: Option<AckedWrite> = None;
     for write in &by_begin {
         while let Some(earlier) =
             acked.get(next_acked).filter(|earlier| earlier.ended < write.began)
@@ -94,7 +94,7 @@ pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
         }
     }
 
-    stale_reads(notes, &acked, lost);
+    find_stale_reads(notes, &acked, lost);
 }
 
 /// Adds every stale consistent read to `lost`. `acked` must be sorted by the time of
@@ -104,7 +104,7 @@ pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
 /// acknowledged and was itself acknowledged before the read began. The check compares times instead
 /// of log indexes. A write that was forwarded again to a new leader reports the index of its second
 /// entry, but took effect at the first.
-fn stale_reads(notes: &[Note], acked: &[Acked], lost: &mut Examples) {
+fn find_stale_reads(notes: &[Note], acked: &[AckedWrite], lost: &mut Examples) {
     let ack_time_by_value: BTreeMap<u64, u64> =
         acked.iter().map(|write| (write.value, write.ended)).collect();
 
@@ -129,7 +129,7 @@ fn stale_reads(notes: &[Note], acked: &[Acked], lost: &mut Examples) {
     // For each read, `newest` is the write that began last among those acknowledged before the
     // read.
     let mut next_acked: usize = 0;
-    let mut newest: Option<Acked> = None;
+    let mut newest: Option<AckedWrite> = None;
     for (began, value, master) in reads {
         while let Some(earlier) = acked.get(next_acked).filter(|earlier| earlier.ended < began) {
             if newest.is_none_or(|newest| newest.began < earlier.began) {
@@ -161,7 +161,7 @@ fn stale_reads(notes: &[Note], acked: &[Acked], lost: &mut Examples) {
 ///
 /// Adds lost jobs and returns to `lost`, repeated executions to `duplicated`, and everything that
 /// could not be checked to `unknown`. Returns the counts of jobs and returns.
-pub(super) fn lost_jobs(
+pub(super) fn check_jobs(
     notes: &[Note],
     lost: &mut Examples,
     duplicated: &mut Examples,
@@ -194,7 +194,7 @@ pub(super) fn lost_jobs(
     type Record<'a> = (&'a str, bool, &'a [String], &'a [(String, String)]);
     let mut records_by_job: BTreeMap<&str, Vec<Record<'_>>> = BTreeMap::new();
     for note in notes {
-        if let Note::Truth { jid, master, known, returned, missing } = note {
+        if let Note::JobRecord { jid, master, known, returned, missing } = note {
             records_by_job.entry(jid).or_default().push((master, *known, returned, missing));
         }
     }
@@ -265,13 +265,13 @@ pub(super) fn lost_jobs(
 }
 
 /// Adds the numbers of test writes (by outcome) and of successful reads to `counts`.
-pub(super) fn count(notes: &[Note], counts: &mut Counts) {
+pub(super) fn count_writes_and_reads(notes: &[Note], counts: &mut Counts) {
     for note in notes {
         if let Note::Write { end, .. } = note {
             match end {
-                End::Done => counts.writes += 1,
-                End::Refused(_) => counts.writes_refused += 1,
-                End::Unknown(_) => counts.writes_unknown += 1,
+                OperationOutcome::Done => counts.writes += 1,
+                OperationOutcome::Refused(_) => counts.writes_refused += 1,
+                OperationOutcome::Unknown(_) => counts.writes_unknown += 1,
             }
         }
 

@@ -16,11 +16,11 @@
 mod gaps;
 mod lost;
 
-use crate::guard::Reason;
+use crate::guard::AbortReason;
 use crate::note::{JobKind, Note, Phase};
 use crate::scenario::Objectives;
 use gaps::{minion_gaps, recovery, write_gaps};
-use lost::{Examples, count, lost_jobs, lost_writes};
+use lost::{Examples, check_jobs, count_writes_and_reads, find_lost_writes};
 use saltern_lab::measure::Spread;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -165,7 +165,7 @@ pub fn judge(
     objectives: &Objectives,
     notes: &[Note],
     faulted_masters: &BTreeSet<String>,
-    aborted: Option<&Reason>,
+    aborted: Option<&AbortReason>,
 ) -> Findings {
     let phase_start = |wanted: Phase| {
         notes.iter().find_map(|note| {
@@ -178,22 +178,22 @@ pub fn judge(
     let injection_start = phase_start(Phase::Injection);
     let tally_start = phase_start(Phase::Tally);
     let start_ms = injection_start.unwrap_or(0);
-    let end = tally_start.unwrap_or_else(|| notes.iter().map(end_of).max().unwrap_or(0));
+    let end = tally_start.unwrap_or_else(|| notes.iter().map(end_time_ms).max().unwrap_or(0));
 
     // Look for lost and duplicated operations.
     let mut lost = Examples::default();
     let mut duplicated = Examples::default();
     let mut unknown = Vec::new();
-    lost_writes(notes, &mut lost);
-    let mut counts = lost_jobs(notes, &mut lost, &mut duplicated, &mut unknown);
-    count(notes, &mut counts);
+    find_lost_writes(notes, &mut lost);
+    let mut counts = check_jobs(notes, &mut lost, &mut duplicated, &mut unknown);
+    count_writes_and_reads(notes, &mut counts);
 
     // Measure the outages and collect other violations.
     let (write_gap_ms, write_gaps_ms) = write_gaps(notes, start_ms, end);
     let (reconnect_times, minions_missing, minions_back_ms) =
         minion_gaps(notes, start_ms, end, faulted_masters);
-    let (revoked_ms, mut violations) = revoked(notes);
-    violations.extend(differences(notes));
+    let (revoked_ms, mut violations) = check_revocations(notes);
+    violations.extend(other_violations(notes));
     if injection_start.is_some() && counts.writes == 0 {
         unknown.push("no canary write was ever acknowledged".into());
     }
@@ -207,16 +207,16 @@ pub fn judge(
         minion_gaps_ms: Spread::of(&reconnect_times),
         minions_missing,
         recovery,
-        lost: lost.told(),
-        duplicated: duplicated.told(),
-        violations: violations,
+        lost: lost.into_count_and_examples(),
+        duplicated: duplicated.into_count_and_examples(),
+        violations,
         revoked_ms,
         round_trip_ms: Spread::of(&round_trips(notes)),
         counts,
         unknown,
     };
 
-    findings.objectives = held(objectives, &findings, injection_start.is_some());
+    findings.objectives = evaluate_objectives(objectives, &findings, injection_start.is_some());
     findings.verdict =
         verdict(&findings, aborted, injection_start.is_some() && tally_start.is_some());
     findings
@@ -224,7 +224,7 @@ pub fn judge(
 
 /// Decides the verdict from the findings. `is_complete` is whether the drill reached both its
 /// injection phase and its tally.
-fn verdict(findings: &Findings, aborted: Option<&Reason>, is_complete: bool) -> Verdict {
+fn verdict(findings: &Findings, aborted: Option<&AbortReason>, is_complete: bool) -> Verdict {
     let missed = findings.objectives.iter().any(|objective| objective.met == Some(false))
         || !findings.violations.is_empty();
     match aborted {
@@ -244,7 +244,11 @@ fn verdict(findings: &Findings, aborted: Option<&Reason>, is_complete: bool) -> 
 
 /// Compares each of the scenario's objectives with the measured value. If no fault was injected
 /// (`was_injected` is false), the objectives about faults count as not measured.
-fn held(objectives: &Objectives, findings: &Findings, was_injected: bool) -> Vec<ObjectiveResult> {
+fn evaluate_objectives(
+    objectives: &Objectives,
+    findings: &Findings,
+    was_injected: bool,
+) -> Vec<ObjectiveResult> {
     let if_injected = |met: bool| was_injected.then_some(met);
     let at_most = |name: &str, limit: u64, measured: u64, unit: &str| ObjectiveResult {
         name: name.into(),
@@ -298,30 +302,30 @@ fn held(objectives: &Objectives, findings: &Findings, was_injected: bool) -> Vec
 
 /// Returns the latest time in `note`, in milliseconds since the drill began, or 0 if the note has
 /// no time.
-fn end_of(note: &Note) -> u64 {
+fn end_time_ms(note: &Note) -> u64 {
     match note {
         Note::Phase { at_ms, .. }
         | Note::Status { at_ms, .. }
         | Note::Silent { at_ms, .. }
         | Note::Moved { at_ms, .. }
         | Note::Hash { at_ms, .. }
-        | Note::Room { at_ms, .. }
+        | Note::FreeSpace { at_ms, .. }
         | Note::Revoked { at_ms, .. }
         | Note::Served { at_ms, .. }
         | Note::Restored { at_ms, .. }
         | Note::Unwell { at_ms, .. }
-        | Note::Said { at_ms, .. } => *at_ms,
+        | Note::Remark { at_ms, .. } => *at_ms,
         Note::Fault { from_ms, to_ms, .. } => to_ms.unwrap_or(*from_ms),
         Note::Write { ended_ms, .. } | Note::Read { ended_ms, .. } => *ended_ms,
         Note::Job { acked_ms, settled_ms, .. } => settled_ms.unwrap_or(*acked_ms),
-        Note::Truth { .. } | Note::Ran { .. } => 0,
+        Note::JobRecord { .. } | Note::Ran { .. } => 0,
     }
 }
 
 /// Evaluates the drill's key revocations. Returns the longest time for which a revoked minion was
 /// still served (in milliseconds, or `None` if no key was revoked), and a violation for each job
 /// that such a minion returned.
-fn revoked(notes: &[Note]) -> (Option<u64>, Vec<String>) {
+fn check_revocations(notes: &[Note]) -> (Option<u64>, Vec<String>) {
     let mut longest = None;
     let mut violations = Vec::new();
     for note in notes {
@@ -346,7 +350,7 @@ fn revoked(notes: &[Note]) -> (Option<u64>, Vec<String>) {
 
         for jid in jobs {
             let has_returned = notes.iter().any(|note| {
-                let Note::Truth { jid: other, returned, .. } = note else { return false };
+                let Note::JobRecord { jid: other, returned, .. } = note else { return false };
                 other == jid && returned.contains(minion)
             });
             if has_returned {
@@ -362,7 +366,7 @@ fn revoked(notes: &[Note]) -> (Option<u64>, Vec<String>) {
 /// Returns descriptions of up to [`EXAMPLES_MAX`] violations other than lost data: masters with
 /// different state hashes, a backup that differs from the cluster, and a cluster that did not
 /// recover in time.
-fn differences(notes: &[Note]) -> Vec<String> {
+fn other_violations(notes: &[Note]) -> Vec<String> {
     let mut violations: Vec<String> = Vec::new();
     let mut hashes: BTreeMap<u64, (&str, &str)> = BTreeMap::new();
     for note in notes {

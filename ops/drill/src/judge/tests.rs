@@ -1,12 +1,12 @@
 //! Tests the verdicts that hand-written drill notes produce.
 
 use super::*;
-use crate::note::{End, MemberSeen};
+use crate::note::{ObservedMember, OperationOutcome};
 
 /// The time of the first fault in these tests, in milliseconds.
-const STRIKE: u64 = 5_000;
+const FAULT_MS: u64 = 5_000;
 /// The time at which the test drills end, in milliseconds.
-const OVER: u64 = 60_000;
+const END_MS: u64 = 60_000;
 
 /// Returns the note of a write of `value` that began at `began`, took `took` milliseconds and was
 /// acknowledged at log index `entry`.
@@ -18,19 +18,25 @@ fn write(master: &str, began: u64, took: u64, value: u64, entry: u64) -> Note {
         began_ms,
         ended_ms,
         value,
-        end: End::Done,
+        end: OperationOutcome::Done,
         entry: Some(entry),
     }
 }
 
 fn read(at: u64, value: u64) -> Note {
-    Note::Read { master: "m2".into(), began_ms: at, ended_ms: at + 5, value, end: End::Done }
+    Note::Read {
+        master: "m2".into(),
+        began_ms: at,
+        ended_ms: at + 5,
+        value,
+        end: OperationOutcome::Done,
+    }
 }
 
 fn status(at_ms: u64, by: &str, leader: Option<&str>, term: u64, quorum: bool) -> Note {
     let members = BTreeMap::from([(
         "m1".to_owned(),
-        MemberSeen { reachable: true, votes: true, lag: None, quarantined: false },
+        ObservedMember { reachable: true, votes: true, lag: None, quarantined: false },
     )]);
     Note::Status { at_ms, by: by.into(), leader: leader.map(Into::into), term, quorum, members }
 }
@@ -47,7 +53,7 @@ fn job(jid: &str, minion: &str) -> Note {
         began_ms: 6_000,
         acked_ms: 6_010,
         jid: Some(jid.into()),
-        end: End::Done,
+        end: OperationOutcome::Done,
         targeted: vec![minion.into()],
         settled_ms: Some(6_050),
     }
@@ -55,47 +61,47 @@ fn job(jid: &str, minion: &str) -> Note {
 
 /// Returns the note with `master`'s final record of the job `jid`. If `returned` is empty, `web-1`
 /// is listed as missing.
-fn truth(jid: &str, master: &str, returned: &[&str]) -> Note {
+fn job_record(jid: &str, master: &str, returned: &[&str]) -> Note {
     let missing = if returned.is_empty() {
         vec![("web-1".to_owned(), "nothing was heard".to_owned())]
     } else {
         vec![]
     };
     let returned = returned.iter().map(|name| (*name).to_owned()).collect();
-    Note::Truth { jid: jid.into(), master: master.into(), known: true, returned, missing }
+    Note::JobRecord { jid: jid.into(), master: master.into(), known: true, returned, missing }
 }
 
 /// Returns the note with `web-1`'s own log, which gives the number of executions for each jid.
-fn ran(jobs: &[(&str, u64)]) -> Note {
+fn execution_log(jobs: &[(&str, u64)]) -> Note {
     let jobs = jobs.iter().map(|(jid, times)| ((*jid).to_owned(), *times)).collect();
     Note::Ran { minion: "web-1".into(), jobs, failed: None }
 }
 
 /// Returns the notes of a successful drill. The leader m1 fails after 5 s, m2 takes over 1.2 s
 /// later, and the minion `web-1` moves from m1 to m2.
-fn good() -> Vec<Note> {
+fn successful_drill() -> Vec<Note> {
     let mut notes = vec![
         Note::Phase { at_ms: 0, phase: Phase::Steady },
         moved(10, "web-1", "m1", true),
         moved(10, "web-2", "m2", true),
         status(4_900, "m2", Some("m1"), 3, true),
-        Note::Phase { at_ms: STRIKE, phase: Phase::Injection },
+        Note::Phase { at_ms: FAULT_MS, phase: Phase::Injection },
         status(5_700, "m2", None, 3, false),
         status(6_100, "m1", Some("m1"), 3, true),
         status(6_200, "m2", Some("m2"), 4, true),
         moved(5_900, "web-1", "m1", false),
         moved(7_400, "web-1", "m2", true),
         Note::Phase { at_ms: 30_000, phase: Phase::Recovery },
-        Note::Phase { at_ms: OVER, phase: Phase::Tally },
+        Note::Phase { at_ms: END_MS, phase: Phase::Tally },
         job("j1", "web-1"),
-        truth("j1", "m1", &["web-1"]),
-        truth("j1", "m2", &["web-1"]),
-        ran(&[("j1", 1)]),
+        job_record("j1", "m1", &["web-1"]),
+        job_record("j1", "m2", &["web-1"]),
+        execution_log(&[("j1", 1)]),
     ];
 
     // Add a write every 100 ms with rising log indexes. None is acknowledged between 4,910 and
     // 6,500 ms.
-    let times = (0..4_950).step_by(100).chain((6_490..OVER).step_by(100));
+    let times = (0..4_950).step_by(100).chain((6_490..END_MS).step_by(100));
     notes.extend(
         times
             .enumerate()
@@ -115,13 +121,13 @@ fn objectives() -> Objectives {
 }
 
 /// Judges `notes` with the default objectives, for a drill in which m1 was the faulted master.
-fn judged(notes: &[Note]) -> Findings {
+fn judge_with_defaults(notes: &[Note]) -> Findings {
     judge(&objectives(), notes, &BTreeSet::from(["m1".to_owned()]), None)
 }
 
 #[test]
-fn a_drill_that_went_well_passes_with_its_figures() {
-    let findings = judged(&good());
+fn successful_drill_passes_with_the_expected_measurements() {
+    let findings = judge_with_defaults(&successful_drill());
     assert_eq!(
         (findings.verdict, findings.verdict.exit_code()),
         (Verdict::Pass, 0),
@@ -149,44 +155,52 @@ fn a_drill_that_went_well_passes_with_its_figures() {
 
 #[test]
 fn a_gap_beyond_the_objective_is_a_missed_objective() {
-    let missed =
-        judge(&Objectives { write_gap_ms: 1_000, ..objectives() }, &good(), &BTreeSet::new(), None);
+    let missed = judge(
+        &Objectives { write_gap_ms: 1_000, ..objectives() },
+        &successful_drill(),
+        &BTreeSet::new(),
+        None,
+    );
     assert_eq!((missed.verdict, missed.verdict.exit_code()), (Verdict::Missed, 1));
 
     let slow = Objectives { minion_gap_p99_ms: Some(2_000), ..objectives() };
-    let missed = judge(&slow, &good(), &BTreeSet::from(["m1".to_owned()]), None);
+    let missed = judge(&slow, &successful_drill(), &BTreeSet::from(["m1".to_owned()]), None);
     assert_eq!(
         missed.objectives.iter().map(|objective| objective.met).collect::<Vec<_>>(),
         [Some(true), Some(false), Some(true), Some(true)]
     );
 
     // If writes never resume, the gap lasts until the end of the drill.
-    let mut silent = good();
-    silent.retain(|note| !matches!(note, Note::Write { began_ms, .. } if *began_ms > STRIKE));
-    assert_eq!(judged(&silent).write_gap_ms, OVER - 4_910);
+    let mut silent = successful_drill();
+    silent.retain(|note| !matches!(note, Note::Write { began_ms, .. } if *began_ms > FAULT_MS));
+    assert_eq!(judge_with_defaults(&silent).write_gap_ms, END_MS - 4_910);
 }
 
 /// Asserts that `notes` together with `extra_notes` show exactly one loss, whose description
 /// contains `expected`.
 #[track_caller]
-fn lost(mut notes: Vec<Note>, extra_notes: Vec<Note>, expected: &str) {
+fn assert_one_loss(mut notes: Vec<Note>, extra_notes: Vec<Note>, expected: &str) {
     notes.extend(extra_notes);
-    let findings = judged(&notes);
+    let findings = judge_with_defaults(&notes);
     assert_eq!((findings.verdict, findings.lost.0), (Verdict::Missed, 1), "{findings:#?}");
     assert!(findings.lost.1[0].contains(expected), "{:?}", findings.lost.1);
 }
 
 #[test]
-fn a_write_whose_entry_another_one_has_is_lost() {
+fn two_writes_at_the_same_log_index_are_a_loss() {
     // The two writes overlap in time, so only their shared log index reveals the loss.
-    lost(good(), vec![write("m3", 4_840, 3_000, 9_999, 99)], "both acknowledged at entry 99");
+    assert_one_loss(
+        successful_drill(),
+        vec![write("m3", 4_840, 3_000, 9_999, 99)],
+        "both acknowledged at entry 99",
+    );
 }
 
 #[test]
-fn a_log_that_went_back_lost_what_was_behind() {
-    let mut notes = good();
+fn later_write_with_a_lower_log_index_is_a_loss() {
+    let mut notes = successful_drill();
     notes.push(write("m3", 4_870, 5, 8_888, 2_000_000));
-    let findings = judged(&notes);
+    let findings = judge_with_defaults(&notes);
     assert!(
         findings.lost.0 > 0 && findings.lost.1[0].contains("the log went back"),
         "{:?}",
@@ -195,29 +209,33 @@ fn a_log_that_went_back_lost_what_was_behind() {
 }
 
 #[test]
-fn a_confirmed_read_that_is_old_shows_a_lost_write() {
-    lost(good(), vec![read(8_000, 1_003)], "a confirmed read with 1003");
+fn stale_consistent_read_is_a_loss() {
+    assert_one_loss(successful_drill(), vec![read(8_000, 1_003)], "a confirmed read with 1003");
 
     // Reading a newer value is fine, and so is reading a write whose outcome is unknown.
-    let mut notes = good();
+    let mut notes = successful_drill();
     notes.push(read(8_000, 1_400));
-    assert_eq!(judged(&notes).verdict, Verdict::Pass, "one that is newer is none");
+    assert_eq!(judge_with_defaults(&notes).verdict, Verdict::Pass, "one that is newer is none");
 
     notes.push(Note::Write {
         master: "m3".into(),
         began_ms: 5_100,
         ended_ms: 6_900,
         value: 7_777,
-        end: End::Unknown("silent".into()),
+        end: OperationOutcome::Unknown("silent".into()),
         entry: None,
     });
 
     notes.push(read(8_500, 7_777));
-    assert_eq!(judged(&notes).verdict, Verdict::Pass, "nor is one whose writer was told nothing");
+    assert_eq!(
+        judge_with_defaults(&notes).verdict,
+        Verdict::Pass,
+        "nor is one whose writer was told nothing"
+    );
 }
 
 #[test]
-fn a_write_that_was_carried_to_a_second_leader_is_not_lost_because_its_entry_is_late() {
+fn write_forwarded_to_a_second_leader_is_not_lost_despite_its_later_index() {
     // Write 942 took effect at the first leader, before write 949. It was acknowledged with the
     // index of its second entry, at the new leader.
     let notes = [
@@ -227,21 +245,21 @@ fn a_write_that_was_carried_to_a_second_leader_is_not_lost_because_its_entry_is_
         read(1_793, 949),
         Note::Phase { at_ms: 2_000, phase: Phase::Tally },
     ];
-    assert_eq!(judged(&notes).lost.0, 0);
+    assert_eq!(judge_with_defaults(&notes).lost.0, 0);
 }
 
 #[test]
-fn a_job_that_a_minion_ran_and_the_truth_does_not_have_is_lost() {
+fn job_or_return_missing_on_a_master_is_lost_unless_the_job_never_ran() {
     // The minion ran the job, but no master has its return.
     let extra_notes = vec![
         job("j2", "web-1"),
-        truth("j2", "m1", &[]),
-        truth("j2", "m2", &[]),
-        ran(&[("j1", 1), ("j2", 1)]),
+        job_record("j2", "m1", &[]),
+        job_record("j2", "m2", &[]),
+        execution_log(&[("j1", 1), ("j2", 1)]),
     ];
 
-    lost(
-        good(),
+    assert_one_loss(
+        successful_drill(),
         extra_notes,
         "web-1 ran the job j2, and its return is not there: nothing was heard",
     );
@@ -249,15 +267,15 @@ fn a_job_that_a_minion_ran_and_the_truth_does_not_have_is_lost() {
     // Only one of the two masters has the return.
     let extra_notes = vec![
         job("j2", "web-1"),
-        truth("j2", "m1", &["web-1"]),
-        truth("j2", "m2", &[]),
-        ran(&[("j2", 1)]),
+        job_record("j2", "m1", &["web-1"]),
+        job_record("j2", "m2", &[]),
+        execution_log(&[("j2", 1)]),
     ];
 
-    lost(good(), extra_notes, "at some masters only");
+    assert_one_loss(successful_drill(), extra_notes, "at some masters only");
 
     // One master has no record of the job at all.
-    let unknown = Note::Truth {
+    let unknown = Note::JobRecord {
         jid: "j2".into(),
         master: "m2".into(),
         known: false,
@@ -265,16 +283,25 @@ fn a_job_that_a_minion_ran_and_the_truth_does_not_have_is_lost() {
         missing: vec![],
     };
 
-    lost(
-        good(),
-        vec![job("j2", "web-1"), truth("j2", "m1", &["web-1"]), unknown, ran(&[("j2", 1)])],
+    assert_one_loss(
+        successful_drill(),
+        vec![
+            job("j2", "web-1"),
+            job_record("j2", "m1", &["web-1"]),
+            unknown,
+            execution_log(&[("j2", 1)]),
+        ],
         "m2 does not know it",
     );
 
     // The minion never ran the job, so no return is lost.
-    let mut never_ran = good();
-    never_ran.extend([job("j2", "web-1"), truth("j2", "m1", &[]), truth("j2", "m2", &[])]);
-    let findings = judged(&never_ran);
+    let mut never_ran = successful_drill();
+    never_ran.extend([
+        job("j2", "web-1"),
+        job_record("j2", "m1", &[]),
+        job_record("j2", "m2", &[]),
+    ]);
+    let findings = judge_with_defaults(&never_ran);
     assert_eq!(
         (findings.verdict, findings.counts.not_run),
         (Verdict::Pass, 1),
@@ -284,42 +311,50 @@ fn a_job_that_a_minion_ran_and_the_truth_does_not_have_is_lost() {
 
 #[test]
 fn a_job_that_ran_twice_is_duplicated() {
-    let mut notes = good();
+    let mut notes = successful_drill();
     notes.push(job("j2", "web-1"));
-    notes.extend([truth("j2", "m1", &["web-1"]), truth("j2", "m2", &["web-1"]), ran(&[("j2", 2)])]);
-    let findings = judged(&notes);
+    notes.extend([
+        job_record("j2", "m1", &["web-1"]),
+        job_record("j2", "m2", &["web-1"]),
+        execution_log(&[("j2", 2)]),
+    ]);
+    let findings = judge_with_defaults(&notes);
     assert_eq!((findings.verdict, findings.duplicated.0), (Verdict::Missed, 1), "{findings:#?}");
 }
 
 #[test]
-fn what_could_not_be_found_out_is_unknown_and_no_pass() {
-    let mut notes = good();
+fn missing_evidence_gives_an_unknown_verdict() {
+    let mut notes = successful_drill();
     notes.push(job("j2", "web-1"));
-    let findings = judged(&notes);
+    let findings = judge_with_defaults(&notes);
     assert_eq!((findings.verdict, findings.verdict.exit_code()), (Verdict::Unknown, 1));
     assert!(findings.unknown[0].contains("j2"), "{:?}", findings.unknown);
 
-    let mut notes = good();
+    let mut notes = successful_drill();
     notes.push(Note::Ran {
         minion: "web-2".into(),
         jobs: BTreeMap::new(),
         failed: Some("silent".into()),
     });
-    assert_eq!(judged(&notes).verdict, Verdict::Unknown);
+    assert_eq!(judge_with_defaults(&notes).verdict, Verdict::Unknown);
 
-    let mut cut = good();
+    let mut cut = successful_drill();
     cut.retain(|note| !matches!(note, Note::Phase { phase: Phase::Tally, .. }));
-    assert_eq!(judged(&cut).verdict, Verdict::Unknown, "one that did not come to its end");
+    assert_eq!(
+        judge_with_defaults(&cut).verdict,
+        Verdict::Unknown,
+        "one that did not come to its end"
+    );
 }
 
 #[test]
-fn a_drill_that_was_broken_off_is_aborted_unless_it_lost_something() {
-    let reason = Reason::Operator;
-    let aborted = judge(&objectives(), &good(), &BTreeSet::new(), Some(&reason));
+fn aborted_drill_has_the_verdict_aborted_unless_a_job_ran_twice() {
+    let reason = AbortReason::Operator;
+    let aborted = judge(&objectives(), &successful_drill(), &BTreeSet::new(), Some(&reason));
     assert_eq!((aborted.verdict, aborted.verdict.exit_code()), (Verdict::Aborted, 2));
 
-    let mut notes = good();
-    notes.push(ran(&[("j1", 2)]));
+    let mut notes = successful_drill();
+    notes.push(execution_log(&[("j1", 2)]));
     assert_eq!(
         judge(&objectives(), &notes, &BTreeSet::new(), Some(&reason)).verdict,
         Verdict::Missed
@@ -327,12 +362,12 @@ fn a_drill_that_was_broken_off_is_aborted_unless_it_lost_something() {
 }
 
 #[test]
-fn a_revoked_key_is_served_as_long_as_a_probe_saw_it() {
+fn revocation_time_lasts_until_the_minion_was_last_seen_served() {
     let revoked = Note::Revoked { at_ms: 10_000, minion: "web-1".into(), until_ms: Some(20_000) };
     let served = |at_ms| Note::Served { at_ms, master: "m3".into(), minion: "web-1".into() };
     let with_revocation = Objectives { revoked_ms: Some(5_000), ..objectives() };
     let judged = |extra_notes: Vec<Note>| {
-        judge(&with_revocation, &[good(), extra_notes].concat(), &BTreeSet::new(), None)
+        judge(&with_revocation, &[successful_drill(), extra_notes].concat(), &BTreeSet::new(), None)
     };
 
     // Only observations made while the key was rejected count.
@@ -348,7 +383,7 @@ fn a_revoked_key_is_served_as_long_as_a_probe_saw_it() {
         *kind = JobKind::Revoked;
     }
 
-    let obeyed = judged(vec![revoked, obeyed, truth("j9", "m2", &["web-1"])]);
+    let obeyed = judged(vec![revoked, obeyed, job_record("j9", "m2", &["web-1"])]);
     assert_eq!(obeyed.verdict, Verdict::Missed);
     assert!(obeyed.violations[0].contains("j9"), "{:?}", obeyed.violations);
 
@@ -361,9 +396,9 @@ fn a_revoked_key_is_served_as_long_as_a_probe_saw_it() {
 
 #[test]
 fn a_minion_that_never_came_back_is_named() {
-    let mut notes = good();
+    let mut notes = successful_drill();
     notes.retain(|note| !matches!(note, Note::Moved { at_ms: 7_400, .. }));
-    let findings = judged(&notes);
+    let findings = judge_with_defaults(&notes);
     assert_eq!(
         (findings.verdict, findings.minions_missing),
         (Verdict::Missed, vec!["web-1".to_owned()])
@@ -371,19 +406,19 @@ fn a_minion_that_never_came_back_is_named() {
 }
 
 #[test]
-fn a_minion_that_stays_with_a_struck_master_has_none_until_the_fault_is_over() {
-    let mut notes = good();
-    notes.retain(|note| !matches!(note, Note::Moved { at_ms, .. } if *at_ms > STRIKE));
+fn minion_that_stays_on_a_faulted_master_is_out_of_service_until_the_fault_ends() {
+    let mut notes = successful_drill();
+    notes.retain(|note| !matches!(note, Note::Moved { at_ms, .. } if *at_ms > FAULT_MS));
 
     notes.push(Note::Fault {
-        from_ms: STRIKE,
-        to_ms: Some(STRIKE + 9_000),
+        from_ms: FAULT_MS,
+        to_ms: Some(FAULT_MS + 9_000),
         kind: "cut".into(),
         masters: vec!["m1".into()],
         words: String::new(),
     });
 
-    let findings = judged(&notes);
+    let findings = judge_with_defaults(&notes);
     assert_eq!(
         (findings.verdict, findings.minion_gaps_ms.map(|spread| spread.max)),
         (Verdict::Missed, Some(9_000))
@@ -391,7 +426,7 @@ fn a_minion_that_stays_with_a_struck_master_has_none_until_the_fault_is_over() {
 }
 
 #[test]
-fn states_that_differ_and_a_cluster_that_is_not_well_again_are_no_pass() {
+fn differing_state_hashes_or_a_failed_recovery_miss_the_objectives() {
     let hash = |master: &str, hash: &str| Note::Hash {
         at_ms: 1,
         master: master.into(),
@@ -399,11 +434,11 @@ fn states_that_differ_and_a_cluster_that_is_not_well_again_are_no_pass() {
         hash: hash.into(),
     };
 
-    let mut notes = good();
+    let mut notes = successful_drill();
     notes.extend([hash("m1", "aa"), hash("m2", "ab")]);
-    assert_eq!(judged(&notes).verdict, Verdict::Missed);
+    assert_eq!(judge_with_defaults(&notes).verdict, Verdict::Missed);
 
-    let mut notes = good();
-    notes.push(Note::Unwell { at_ms: OVER, words: "m1 does not answer".into() });
-    assert_eq!(judged(&notes).verdict, Verdict::Missed);
+    let mut notes = successful_drill();
+    notes.push(Note::Unwell { at_ms: END_MS, words: "m1 does not answer".into() });
+    assert_eq!(judge_with_defaults(&notes).verdict, Verdict::Missed);
 }

@@ -20,7 +20,7 @@ const RESTART_MS: u64 = 15_000;
 
 /// The facts about one master that are needed to plan a drill.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MasterSeen {
+pub struct MasterFacts {
     /// The master's name.
     pub name: String,
     /// The master's region.
@@ -28,7 +28,7 @@ pub struct MasterSeen {
     /// The master's zone within its region.
     pub zone: String,
     /// Whether the master is a Raft voter.
-    pub votes: bool,
+    pub is_voter: bool,
     /// Whether the other masters can reach this master.
     pub reachable: bool,
     /// The number of minions that are attached to this master.
@@ -37,42 +37,42 @@ pub struct MasterSeen {
 
 /// The state of the cluster just before a drill, from which the drill is planned.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Scene {
+pub struct ClusterFacts {
     /// The cluster's masters, sorted by name.
-    pub masters: Vec<MasterSeen>,
+    pub masters: Vec<MasterFacts>,
     /// The name of the Raft leader, if there is one.
     pub leader: Option<String>,
     /// Whether the cluster has a quorum.
     pub quorum: bool,
     /// The number of connected minions.
-    pub connected: u64,
+    pub minions_connected: u64,
     /// The age of the newest scheduled backup, in seconds. `None` if no master reports one.
     pub backup_age_s: Option<u64>,
     /// The names of the masters whose API this program can reach.
-    pub reached: BTreeSet<String>,
+    pub api_reachable: BTreeSet<String>,
     /// Whether the cluster's `drills_allowed` setting is on.
-    pub allowed: bool,
+    pub drills_allowed: bool,
     /// The id of another drill that is already running, if any.
-    pub busy: Option<String>,
+    pub running_drill: Option<String>,
     /// The minion whose key the drill may revoke, from `--sacrifice`. `None` unless the operator
     /// named a minion and its key is accepted.
     pub sacrifice: Option<String>,
 }
 
-impl Scene {
+impl ClusterFacts {
     /// Builds the facts from the cluster's status.
     ///
     /// The status does not cover the reachable APIs, the `drills_allowed` setting, a running drill
     /// or the minion to revoke. The caller must fill in those fields.
-    pub fn of(status: &ClusterStatus) -> Self {
-        let mut masters: Vec<MasterSeen> = status
+    pub fn from_status(status: &ClusterStatus) -> Self {
+        let mut masters: Vec<MasterFacts> = status
             .members
             .iter()
-            .map(|member| MasterSeen {
+            .map(|member| MasterFacts {
                 name: member.name.clone(),
                 region: member.region.clone(),
                 zone: member.zone.clone(),
-                votes: member.role == "leader" || member.role == "follower",
+                is_voter: member.role == "leader" || member.role == "follower",
                 reachable: member.reachable,
                 minions: member.minions.unwrap_or(0),
             })
@@ -83,17 +83,17 @@ impl Scene {
             masters,
             leader: status.leader.clone(),
             quorum: status.quorum,
-            connected: status.minions_connected,
+            minions_connected: status.minions_connected,
             backup_age_s: status.backup.as_ref().and_then(|backup| backup.age_seconds),
-            reached: BTreeSet::new(),
-            allowed: false,
-            busy: None,
+            api_reachable: BTreeSet::new(),
+            drills_allowed: false,
+            running_drill: None,
             sacrifice: None,
         }
     }
 
-    fn voters(&self) -> impl Iterator<Item = &MasterSeen> {
-        self.masters.iter().filter(|master| master.votes)
+    fn voters(&self) -> impl Iterator<Item = &MasterFacts> {
+        self.masters.iter().filter(|master| master.is_voter)
     }
 
     /// Returns the number of voters that make a quorum.
@@ -143,7 +143,7 @@ pub struct Plan {
 
 /// A safety limit for a drill: the minimum number of voters that must stay online throughout.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Floor {
+pub struct VoterFloor {
     /// The names of the voters that were reachable before the drill.
     voters: BTreeSet<String>,
     /// The number of voters that must stay online. Zero if the scenario deliberately loses the
@@ -151,10 +151,10 @@ pub struct Floor {
     needed: usize,
 }
 
-impl Floor {
+impl VoterFloor {
     /// Computes how many voters must stay online during `scenario`: a majority plus the scenario's
     /// spare voters, or none if the scenario is allowed to lose the quorum.
-    pub fn of(scenario: &Scenario, cluster: &Scene) -> Self {
+    pub fn for_scenario(scenario: &Scenario, cluster: &ClusterFacts) -> Self {
         let voters = cluster
             .voters()
             .filter(|voter| voter.reachable)
@@ -165,13 +165,13 @@ impl Floor {
     }
 
     /// Returns the number of reachable voters that remain when the masters in `offline` are down.
-    fn left(&self, offline: &BTreeSet<String>) -> usize {
+    fn voters_left(&self, offline: &BTreeSet<String>) -> usize {
         self.voters.difference(offline).count()
     }
 
     /// Returns whether enough voters remain when the masters in `offline` are down.
-    pub fn bears(&self, offline: &BTreeSet<String>) -> bool {
-        self.left(offline) >= self.needed
+    pub fn tolerates(&self, offline: &BTreeSet<String>) -> bool {
+        self.voters_left(offline) >= self.needed
     }
 }
 
@@ -179,8 +179,8 @@ impl Floor {
 /// is safe.
 ///
 /// All reasons not to run the drill are collected in [`Plan::refused`].
-pub fn plan(scenario: &Scenario, cluster: &Scene) -> Plan {
-    let mut refused = preconditions(scenario, cluster);
+pub fn plan(scenario: &Scenario, cluster: &ClusterFacts) -> Plan {
+    let mut refused = unmet_preconditions(scenario, cluster);
     let mut steps = Vec::new();
     let mut cursor_ms = 0;
 
@@ -189,7 +189,7 @@ pub fn plan(scenario: &Scenario, cluster: &Scene) -> Plan {
     let mut losing_minions = BTreeSet::new();
     let mut disks = BTreeSet::new();
     for (index, action) in scenario.actions.iter().enumerate() {
-        let masters = match resolve(action, cluster) {
+        let masters = match resolve_target(action, cluster) {
             Ok(masters) => masters,
             Err(reason) => {
                 refused.push(format!("action {} ({}): {reason}", index + 1, action.kind.name()));
@@ -231,7 +231,7 @@ pub fn plan(scenario: &Scenario, cluster: &Scene) -> Plan {
         }
 
         let faults = faults(action, &masters, cluster);
-        let description = words(action, &masters, cluster);
+        let description = describe_action(action, &masters, cluster);
         steps.push(Step {
             kind: action.kind,
             at_ms: action.at_ms,
@@ -243,10 +243,10 @@ pub fn plan(scenario: &Scenario, cluster: &Scene) -> Plan {
     }
 
     // Refuse the drill if too few voters are left at its worst moment.
-    let floor = Floor::of(scenario, cluster);
-    let offline = worst_moment(&outages, &floor);
-    let voters_left = floor.left(&offline);
-    if !floor.bears(&offline) {
+    let floor = VoterFloor::for_scenario(scenario, cluster);
+    let offline = offline_at_worst_moment(&outages, &floor);
+    let voters_left = floor.voters_left(&offline);
+    if !floor.tolerates(&offline) {
         let names: Vec<&str> = offline.iter().map(String::as_str).collect();
         refused.push(format!(
             "it would take {} away at one time: {voters_left} of {} voters would be left, \
@@ -268,14 +268,14 @@ pub fn plan(scenario: &Scenario, cluster: &Scene) -> Plan {
 }
 
 /// Returns a message for each precondition of the drill that `cluster` does not meet.
-fn preconditions(scenario: &Scenario, cluster: &Scene) -> Vec<String> {
+fn unmet_preconditions(scenario: &Scenario, cluster: &ClusterFacts) -> Vec<String> {
     let required = &scenario.preconditions;
     let mut refused = Vec::new();
-    if !cluster.allowed {
+    if !cluster.drills_allowed {
         refused
             .push("this cluster allows no drills: `saltern config set drills_allowed true`".into());
     }
-    if let Some(other_drill) = &cluster.busy {
+    if let Some(other_drill) = &cluster.running_drill {
         refused.push(format!("another drill goes on: {other_drill}"));
     }
     if !cluster.quorum || cluster.leader.is_none() {
@@ -286,7 +286,7 @@ fn preconditions(scenario: &Scenario, cluster: &Scene) -> Vec<String> {
     let unreached: Vec<&str> = cluster
         .masters
         .iter()
-        .filter(|master| !cluster.reached.contains(&master.name))
+        .filter(|master| !cluster.api_reachable.contains(&master.name))
         .map(|master| &*master.name)
         .collect();
 
@@ -306,10 +306,10 @@ fn preconditions(scenario: &Scenario, cluster: &Scene) -> Vec<String> {
         ));
     }
 
-    if cluster.connected < u64::from(required.minions_min) {
+    if cluster.minions_connected < u64::from(required.minions_min) {
         refused.push(format!(
             "{} minions are connected, it needs {}",
-            cluster.connected, required.minions_min
+            cluster.minions_connected, required.minions_min
         ));
     }
 
@@ -329,7 +329,7 @@ fn preconditions(scenario: &Scenario, cluster: &Scene) -> Vec<String> {
 ///
 /// Fails with a message for the operator if the target is invalid or matches no master, if there is
 /// no leader, or if a `revoke` action has no minion to revoke.
-fn resolve(action: &Action, cluster: &Scene) -> Result<Vec<String>, String> {
+fn resolve_target(action: &Action, cluster: &ClusterFacts) -> Result<Vec<String>, String> {
     if action.kind == ActionKind::Revoke {
         let message = "name an accepted minion that can be spared: --sacrifice MINION";
         return if cluster.sacrifice.is_some() { Ok(Vec::new()) } else { Err(message.to_owned()) };
@@ -339,7 +339,7 @@ fn resolve(action: &Action, cluster: &Scene) -> Result<Vec<String>, String> {
     let target = Target::parse(text)?;
     let leader = cluster.leader.as_deref().ok_or("no master leads")?;
 
-    let names_where = |matches: &dyn Fn(&MasterSeen) -> bool| -> Vec<String> {
+    let names_where = |matches: &dyn Fn(&MasterFacts) -> bool| -> Vec<String> {
         cluster
             .masters
             .iter()
@@ -412,7 +412,7 @@ fn resolve(action: &Action, cluster: &Scene) -> Result<Vec<String>, String> {
 
 /// Returns the faults that carry out `action` against `masters`, each with the name of the master
 /// that injects it. Actions that use the ordinary API, such as a drain, need no faults.
-fn faults(action: &Action, masters: &[String], cluster: &Scene) -> Vec<(String, Fault)> {
+fn faults(action: &Action, masters: &[String], cluster: &ClusterFacts) -> Vec<(String, Fault)> {
     let all_except = |excluded: &[String]| -> BTreeSet<String> {
         cluster
             .masters
@@ -488,7 +488,7 @@ fn faults(action: &Action, masters: &[String], cluster: &Scene) -> Vec<(String, 
 }
 
 /// Describes `action` against `masters` in one line for the operator.
-fn words(action: &Action, masters: &[String], cluster: &Scene) -> String {
+fn describe_action(action: &Action, masters: &[String], cluster: &ClusterFacts) -> String {
     let targets = match (masters, cluster.leader.as_deref()) {
         ([one], Some(leader)) if one == leader => format!("the leader {one}"),
         _ => masters.join(", "),
@@ -546,14 +546,16 @@ fn words(action: &Action, masters: &[String], cluster: &Scene) -> String {
 /// such moments, picks the one with the most masters offline.
 ///
 /// Each outage is its start and end time in milliseconds, and the master's name.
-fn worst_moment(outages: &[(u64, u64, String)], floor: &Floor) -> BTreeSet<String> {
+fn offline_at_worst_moment(outages: &[(u64, u64, String)], floor: &VoterFloor) -> BTreeSet<String> {
     let offline_at = |moment: u64| -> BTreeSet<String> {
         let ongoing = outages.iter().filter(|(from, to, _)| *from <= moment && moment < *to);
         ongoing.map(|(.., name)| name.clone()).collect()
     };
     // The number of voters can only drop at the start of an outage.
     let moments = outages.iter().map(|(from, ..)| offline_at(*from));
-    moments.min_by_key(|offline| (floor.left(offline), Reverse(offline.len()))).unwrap_or_default()
+    moments
+        .min_by_key(|offline| (floor.voters_left(offline), Reverse(offline.len())))
+        .unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -5,26 +5,26 @@ use crate::scenario::{SHIPPED, parse};
 
 /// Returns a healthy cluster of `masters` voters in up to three regions. The leader is `m1`, and
 /// `m2` has the most minions.
-fn scene(masters: usize) -> Scene {
-    let master = |number: usize| MasterSeen {
+fn healthy_cluster(masters: usize) -> ClusterFacts {
+    let master = |number: usize| MasterFacts {
         name: format!("m{number}"),
         region: ["eu", "us", "ap"][(number - 1) % 3].into(),
         zone: format!("z{number}"),
-        votes: true,
+        is_voter: true,
         reachable: true,
         minions: [4, 9, 2, 0, 0][(number - 1) % 5],
     };
 
-    let masters: Vec<MasterSeen> = (1..=masters).map(master).collect();
-    Scene {
-        reached: masters.iter().map(|master| master.name.clone()).collect(),
+    let masters: Vec<MasterFacts> = (1..=masters).map(master).collect();
+    ClusterFacts {
+        api_reachable: masters.iter().map(|master| master.name.clone()).collect(),
         masters,
         leader: Some("m1".into()),
         quorum: true,
-        connected: 15,
+        minions_connected: 15,
         backup_age_s: Some(3_600),
-        allowed: true,
-        busy: None,
+        drills_allowed: true,
+        running_drill: None,
         sacrifice: Some("web-1".into()),
     }
 }
@@ -49,7 +49,7 @@ fn names(names: &[&str]) -> BTreeSet<String> {
 #[test]
 fn every_shipped_scenario_may_be_run_on_three_masters_in_three_regions() {
     for (name, text) in SHIPPED {
-        let plan = plan(&parse(name, text).expect("it parses"), &scene(3));
+        let plan = plan(&parse(name, text).expect("it parses"), &healthy_cluster(3));
         assert_eq!(plan.refused, Vec::<String>::new(), "{name}");
         assert!(
             plan.offline.len() <= 1 || *name == "all-masters-crash",
@@ -60,8 +60,8 @@ fn every_shipped_scenario_may_be_run_on_three_masters_in_three_regions() {
 }
 
 #[test]
-fn targets_become_names() {
-    let scene = scene(5);
+fn targets_resolve_to_master_names() {
+    let scene = healthy_cluster(5);
     for (target, expect) in [
         ("leader", vec!["m1"]),
         ("follower", vec!["m2"]),
@@ -92,32 +92,38 @@ fn targets_become_names() {
 }
 
 #[test]
-fn nothing_goes_below_the_quorum_that_does_not_say_so() {
+fn losing_the_quorum_is_refused_unless_the_scenario_allows_it() {
     // The crash and the cut overlap, so two masters are offline at once.
     let overlapping = "  - { do: crash, target: leader, for_ms: 5000 }\n  - { do: cut, target: follower, \
                at_ms: 4000, for_ms: 5000 }\n";
-    let refused = plan(&scenario(overlapping, ""), &scene(3));
+    let refused = plan(&scenario(overlapping, ""), &healthy_cluster(3));
     assert_eq!((refused.offline.clone(), refused.voters_left), (names(&["m1", "m2"]), (1, 2)));
     assert!(
         refused.refused[0].contains("m1, m2") && refused.refused[0].contains("1 of 3 voters"),
         "{refused:?}"
     );
     assert!(
-        plan(&scenario(overlapping, "below_quorum: true"), &scene(3)).refused.is_empty(),
+        plan(&scenario(overlapping, "below_quorum: true"), &healthy_cluster(3)).refused.is_empty(),
         "unless it is the scenario"
     );
-    assert!(plan(&scenario(overlapping, ""), &scene(5)).refused.is_empty(), "five bear it");
     assert!(
-        !plan(&scenario(overlapping, "spare_voters: 1"), &scene(5)).refused.is_empty(),
+        plan(&scenario(overlapping, ""), &healthy_cluster(5)).refused.is_empty(),
+        "five bear it"
+    );
+    assert!(
+        !plan(&scenario(overlapping, "spare_voters: 1"), &healthy_cluster(5)).refused.is_empty(),
         "but not with one to spare"
     );
 
     // The same faults are allowed if they do not overlap.
     let later = overlapping.replace("at_ms: 4000", "at_ms: 6000");
-    assert!(plan(&scenario(&later, ""), &scene(3)).refused.is_empty(), "one after the other");
+    assert!(
+        plan(&scenario(&later, ""), &healthy_cluster(3)).refused.is_empty(),
+        "one after the other"
+    );
 
     // A voter that is already unreachable counts as offline.
-    let mut degraded = scene(3);
+    let mut degraded = healthy_cluster(3);
     degraded.masters[2].reachable = false;
     let refused =
         plan(&scenario("  - { do: crash, target: leader, for_ms: 5000 }\n", ""), &degraded);
@@ -128,8 +134,9 @@ fn nothing_goes_below_the_quorum_that_does_not_say_so() {
 }
 
 #[test]
-fn an_action_counts_from_when_it_really_begins() {
-    let refused = |actions: &str| !plan(&scenario(actions, ""), &scene(3)).refused.is_empty();
+fn overlaps_are_computed_from_the_actual_start_of_each_action() {
+    let refused =
+        |actions: &str| !plan(&scenario(actions, ""), &healthy_cluster(3)).refused.is_empty();
     let cut = "  - { do: cut, target: leader, at_ms: 60000, for_ms: 5000 }\n";
     assert!(
         refused(&format!("{cut}  - {{ do: restart, target: follower, at_ms: 60000 }}\n")),
@@ -154,9 +161,9 @@ fn an_action_counts_from_when_it_really_begins() {
 
 #[test]
 fn the_worst_moment_is_the_one_with_the_fewest_voters() {
-    let mut scene = scene(6);
+    let mut scene = healthy_cluster(6);
     for learner in &mut scene.masters[3..] {
-        learner.votes = false;
+        learner.is_voter = false;
     }
 
     let cut = |name: &str, at: u64| {
@@ -177,25 +184,25 @@ fn the_worst_moment_is_the_one_with_the_fewest_voters() {
 }
 
 #[test]
-fn what_may_go_is_asked_again_when_it_goes() {
+fn the_voter_floor_rejects_losing_a_majority_unless_the_scenario_allows_it() {
     let crash = scenario("  - { do: crash, target: leader, for_ms: 5000 }\n", "");
-    let floor = Floor::of(&crash, &scene(3));
-    assert!(floor.bears(&names(&["m1"])) && floor.bears(&names(&["m1", "stranger"])));
-    assert!(!floor.bears(&names(&["m1", "m2"])));
+    let floor = VoterFloor::for_scenario(&crash, &healthy_cluster(3));
+    assert!(floor.tolerates(&names(&["m1"])) && floor.tolerates(&names(&["m1", "stranger"])));
+    assert!(!floor.tolerates(&names(&["m1", "m2"])));
 
     let all = scenario("  - { do: crash, target: all, for_ms: 5000 }\n", "below_quorum: true");
     assert!(
-        Floor::of(&all, &scene(3)).bears(&names(&["m1", "m2", "m3"])),
+        VoterFloor::for_scenario(&all, &healthy_cluster(3)).tolerates(&names(&["m1", "m2", "m3"])),
         "unless it is the scenario"
     );
 }
 
 #[test]
-fn what_is_missing_is_said_with_its_remedy_and_all_at_once() {
-    let mut scene = scene(3);
-    scene.allowed = false;
-    scene.busy = Some("d7".into());
-    scene.reached.remove("m3");
+fn all_unmet_preconditions_are_reported_together_with_their_fixes() {
+    let mut scene = healthy_cluster(3);
+    scene.drills_allowed = false;
+    scene.running_drill = Some("d7".into());
+    scene.api_reachable.remove("m3");
     scene.sacrifice = None;
     scene.backup_age_s = Some(90_000);
 
@@ -217,11 +224,11 @@ fn what_is_missing_is_said_with_its_remedy_and_all_at_once() {
 }
 
 #[test]
-fn a_cut_is_held_by_the_target_or_by_the_others_and_its_direction_follows() {
+fn a_cut_enforced_by_the_other_masters_has_the_reverse_direction() {
     let cut = |rest: &str| {
         let action =
             format!("  - {{ do: cut, target: follower, for_ms: 9, direction: out{rest} }}\n");
-        plan(&scenario(&action, ""), &scene(3)).steps.remove(0).faults
+        plan(&scenario(&action, ""), &healthy_cluster(3)).steps.remove(0).faults
     };
     let own = Fault::Cut { peers: names(&["m1", "m3"]), direction: Direction::Out, minions: false };
     assert_eq!(cut(""), vec![("m2".to_owned(), own)]);

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 
 /// Renders `report` as JUnit XML. A missed objective or a violated guarantee is a failed test case.
 /// Anything that could not be determined is a skipped test case.
-pub fn text(report: &Report) -> String {
+pub fn render(report: &Report) -> String {
     let findings = &report.findings;
     let mut cases = String::new();
 

@@ -158,7 +158,7 @@ impl Report {
 
     /// Returns the summary of the report that is stored on the masters for people to read. The
     /// summary has the report's figures under self-explanatory keys.
-    pub fn brief(&self) -> Value {
+    pub fn summary_json(&self) -> Value {
         let findings = &self.findings;
         let forecast: Vec<Value> = self
             .forecast_rows()
@@ -230,7 +230,7 @@ pub fn write(reports: &Path, report: &Report, notes: &[Note]) -> io::Result<Path
     for (name, text) in [
         ("report.html", page::page(report, notes)),
         ("report.json", document + "\n"),
-        ("junit.xml", junit::text(report)),
+        ("junit.xml", junit::render(report)),
         ("notes.ndjson", lines),
     ] {
         let part = dir.join(format!("{name}.part"));
@@ -243,7 +243,7 @@ pub fn write(reports: &Path, report: &Report, notes: &[Note]) -> io::Result<Path
 
 /// Reads every report in the directory `reports`, oldest first, each with its subdirectory. Skips
 /// entries whose `report.json` is missing, too large or invalid.
-pub fn all(reports: &Path) -> Vec<(PathBuf, Report)> {
+pub fn read_all(reports: &Path) -> Vec<(PathBuf, Report)> {
     let mut found: Vec<(PathBuf, Report)> = std::fs::read_dir(reports)
         .into_iter()
         .flatten()
@@ -264,7 +264,7 @@ pub fn all(reports: &Path) -> Vec<(PathBuf, Report)> {
 /// Returns the figures of the latest run of `scenario` on `cluster`, or `None` if the directory
 /// `reports` has no such run.
 pub fn previous(reports: &Path, scenario: &str, cluster: &str) -> Option<Previous> {
-    let mut runs = all(reports);
+    let mut runs = read_all(reports);
     runs.retain(|(_, report)| report.scenario.id == scenario && report.cluster == cluster);
     runs.last().map(|(_, report)| report.as_previous())
 }

@@ -106,7 +106,7 @@ fn timeline(notes: &[Note]) -> Markup {
     html! {
         section {
             h2 { "Time line" }
-            div class="scroll" { (draw::time_line(&series::of(notes))) }
+            div class="scroll" { (draw::time_line(&series::from_notes(notes))) }
             p class="legend" {
                 @for (class, label) in LEGEND {
                     span { i class=(class) {} (label) } " "
@@ -292,7 +292,7 @@ fn steps_and_log(report: &Report, notes: &[Note]) -> Markup {
 /// Returns the time and text of a note that belongs in the log, and `None` for a measurement.
 fn log_line(note: &Note) -> Option<(u64, String)> {
     match note {
-        Note::Said { at_ms, words } | Note::Unwell { at_ms, words } => {
+        Note::Remark { at_ms, words } | Note::Unwell { at_ms, words } => {
             Some((*at_ms, words.clone()))
         }
         Note::Phase { at_ms, phase } => Some((*at_ms, format!("— {} —", phase.name()))),
@@ -304,10 +304,10 @@ fn log_line(note: &Note) -> Option<(u64, String)> {
         | Note::Silent { .. }
         | Note::Moved { .. }
         | Note::Hash { .. }
-        | Note::Room { .. }
+        | Note::FreeSpace { .. }
         | Note::Revoked { .. }
         | Note::Served { .. }
-        | Note::Truth { .. }
+        | Note::JobRecord { .. }
         | Note::Ran { .. }
         | Note::Restored { .. } => None,
     }

@@ -1,26 +1,28 @@
 //! Converts the observations (notes) of a drill into the time series that its report draws. This
 //! module does no I/O.
 
-use crate::note::{End, Note, Phase};
-use saltern_lab::timeline::{Band, Ended, Series, successive};
+use crate::note::{Note, OperationOutcome, Phase};
+use saltern_lab::timeline::{Band, PlottedOutcome, Series, consecutive_bands};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Builds the timeline of a drill from its observations: writes, phases, faults, leaders, attached
 /// minions and replication lag.
-pub fn of(notes: &[Note]) -> Series {
+pub fn from_notes(notes: &[Note]) -> Series {
     // The timeline ends with the latest observation.
     let end_times = notes.iter().map(|note| match note {
-        Note::Phase { at_ms, .. } | Note::Status { at_ms, .. } | Note::Said { at_ms, .. } => *at_ms,
+        Note::Phase { at_ms, .. } | Note::Status { at_ms, .. } | Note::Remark { at_ms, .. } => {
+            *at_ms
+        }
         Note::Write { ended_ms, .. } | Note::Read { ended_ms, .. } => *ended_ms,
         Note::Fault { from_ms, to_ms, .. } => to_ms.unwrap_or(*from_ms),
         Note::Job { .. }
         | Note::Silent { .. }
         | Note::Moved { .. }
         | Note::Hash { .. }
-        | Note::Room { .. }
+        | Note::FreeSpace { .. }
         | Note::Revoked { .. }
         | Note::Served { .. }
-        | Note::Truth { .. }
+        | Note::JobRecord { .. }
         | Note::Ran { .. }
         | Note::Restored { .. }
         | Note::Unwell { .. } => 0,
@@ -31,9 +33,9 @@ pub fn of(notes: &[Note]) -> Series {
     let writes = notes.iter().filter_map(|note| {
         let Note::Write { began_ms, ended_ms, end, .. } = note else { return None };
         let ended = match end {
-            End::Done => Ended::Done(ended_ms.saturating_sub(*began_ms)),
-            End::Refused(_) => Ended::Refused,
-            End::Unknown(_) => Ended::Unknown,
+            OperationOutcome::Done => PlottedOutcome::Done(ended_ms.saturating_sub(*began_ms)),
+            OperationOutcome::Refused(_) => PlottedOutcome::Refused,
+            OperationOutcome::Unknown(_) => PlottedOutcome::Unknown,
         };
         Some((*ended_ms, ended))
     });
@@ -44,10 +46,10 @@ pub fn of(notes: &[Note]) -> Series {
     });
 
     let mut series = Series {
-        phases: successive(phases, length_ms),
-        faults: faults(notes, length_ms),
-        leaders: leaders(notes, length_ms),
-        minions: minions(notes),
+        phases: consecutive_bands(phases, length_ms),
+        faults: fault_bands(notes, length_ms),
+        leaders: leader_bands(notes, length_ms),
+        minions: attached_minion_counts(notes),
         ..Series::new(length_ms, writes)
     };
 
@@ -65,7 +67,7 @@ pub fn of(notes: &[Note]) -> Series {
 
 /// Returns one band on the timeline for each injected fault, sorted by time. A fault whose end was
 /// not observed lasts until the recovery phase begins.
-fn faults(notes: &[Note], length_ms: u64) -> Vec<Band> {
+fn fault_bands(notes: &[Note], length_ms: u64) -> Vec<Band> {
     let recovery_start_ms = notes.iter().find_map(|note| {
         let Note::Phase { at_ms, phase: Phase::Recovery } = note else { return None };
         Some(*at_ms)
@@ -107,7 +109,7 @@ fn faults(notes: &[Note], length_ms: u64) -> Vec<Band> {
 ///
 /// Only reports from masters with a quorum count. Reports of an older term are ignored, because a
 /// master that was cut off keeps naming the former leader.
-fn leaders(notes: &[Note], length_ms: u64) -> Vec<Band> {
+fn leader_bands(notes: &[Note], length_ms: u64) -> Vec<Band> {
     let mut reports: Vec<(u64, u64, &str)> = notes
         .iter()
         .filter_map(|note| {
@@ -152,7 +154,7 @@ fn leaders(notes: &[Note], length_ms: u64) -> Vec<Band> {
 
 /// Returns the number of minions that have a master over time, as pairs of a time in milliseconds
 /// and the count from that time on.
-fn minions(notes: &[Note]) -> Vec<(u64, u64)> {
+fn attached_minion_counts(notes: &[Note]) -> Vec<(u64, u64)> {
     let mut moves: Vec<(u64, &str, &str, bool)> = notes
         .iter()
         .filter_map(|note| {

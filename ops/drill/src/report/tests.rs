@@ -1,19 +1,19 @@
 //! Tests that drill reports are complete, show the findings, and escape all text.
 
 use super::*;
-use crate::guard::Reason;
+use crate::guard::AbortReason;
 use crate::judge::judge;
-use crate::note::{End, Phase};
+use crate::note::{OperationOutcome, Phase};
 use crate::scenario::{SHIPPED, parse};
 use std::collections::BTreeSet;
 
 /// Returns the observations of a 10-second drill in which the leader `m1` crashes after 2 seconds.
 /// Writes stop for 900 ms, and one minion moves to `m2`.
-fn notes() -> Vec<Note> {
+fn leader_crash_notes() -> Vec<Note> {
     let mut notes = vec![
         Note::Phase { at_ms: 0, phase: Phase::Steady },
         Note::Phase { at_ms: 2_000, phase: Phase::Injection },
-        Note::Said { at_ms: 2_000, words: "crash <the leader>".into() },
+        Note::Remark { at_ms: 2_000, words: "crash <the leader>".into() },
         Note::Fault {
             from_ms: 2_000,
             to_ms: Some(5_000),
@@ -37,7 +37,7 @@ fn notes() -> Vec<Note> {
             began_ms: at,
             ended_ms: at + 7,
             value,
-            end: End::Done,
+            end: OperationOutcome::Done,
             entry,
         });
     }
@@ -47,10 +47,14 @@ fn notes() -> Vec<Note> {
 
 /// Returns a report of the leader-crash drill, aborted for the given reason if there is one. The
 /// operator's name is a script tag, to test escaping.
-fn report(aborted: Option<&Reason>) -> Report {
+fn report(aborted: Option<&AbortReason>) -> Report {
     let scenario = parse("x", SHIPPED[0].1).expect("shipped");
-    let findings =
-        judge(&scenario.objectives, &notes(), &BTreeSet::from(["m1".to_owned()]), aborted);
+    let findings = judge(
+        &scenario.objectives,
+        &leader_crash_notes(),
+        &BTreeSet::from(["m1".to_owned()]),
+        aborted,
+    );
     let aborted = aborted.map(ToString::to_string);
     Report {
         schema: SCHEMA.into(),
@@ -81,8 +85,8 @@ fn report(aborted: Option<&Reason>) -> Report {
 }
 
 #[test]
-fn a_page_holds_everything_and_needs_nothing_from_elsewhere() {
-    let page = page::page(&report(None), &notes());
+fn the_html_page_is_complete_self_contained_and_escaped() {
+    let page = page::page(&report(None), &leader_crash_notes());
     for expected in [
         "The leader crashes",
         "<strong>pass</strong>",
@@ -103,38 +107,38 @@ fn a_page_holds_everything_and_needs_nothing_from_elsewhere() {
 }
 
 #[test]
-fn a_drill_that_was_broken_off_says_why_everywhere() {
-    let report = report(Some(&Reason::Quarantine("m3".into())));
-    let page = page::page(&report, &notes());
+fn the_abort_reason_appears_in_the_page_the_junit_file_and_the_follow_ups() {
+    let report = report(Some(&AbortReason::Quarantine("m3".into())));
+    let page = page::page(&report, &leader_crash_notes());
     assert!(
         page.contains("<strong>aborted</strong>") && page.contains("m3 quarantined itself"),
         "{page}"
     );
 
-    let junit = junit::text(&report);
+    let junit = junit::render(&report);
     assert!(junit.contains("failures=\"1\"") && junit.contains("m3 quarantined itself"), "{junit}");
     assert!(report.follow_ups[0].contains("m3 quarantined itself"));
 }
 
 #[test]
 fn junit_has_a_case_for_each_objective() {
-    let junit = junit::text(&report(None));
+    let junit = junit::render(&report(None));
     assert!(junit.starts_with("<?xml") && junit.contains("tests=\"5\" failures=\"0\""), "{junit}");
     assert!(junit.contains("classname=\"drill.leader-crash\" name=\"write gap\""), "{junit}");
 }
 
 #[test]
-fn what_is_written_is_read_back_and_compared_with() {
+fn a_written_report_is_read_back_as_the_previous_run() {
     let dir = tempfile::tempdir().expect("a directory");
     assert_eq!(previous(dir.path(), "leader-crash", "prod"), None);
-    let written = write(dir.path(), &report(None), &notes()).expect("written");
+    let written = write(dir.path(), &report(None), &leader_crash_notes()).expect("written");
     for name in ["report.html", "report.json", "junit.xml", "notes.ndjson"] {
         assert!(written.join(name).exists(), "{name}");
     }
 
     // A directory without a report is skipped.
     std::fs::create_dir(dir.path().join("nothing")).expect("made");
-    let found = all(dir.path());
+    let found = read_all(dir.path());
     assert_eq!((found.len(), &found[0].1), (1, &report(None)));
 
     let before = previous(dir.path(), "leader-crash", "prod").expect("there is one");
@@ -144,17 +148,18 @@ fn what_is_written_is_read_back_and_compared_with() {
     let mut next = report(None);
     next.previous = Some(before);
     assert!(
-        page::page(&next, &notes()).contains("2026-11-23T18:00:00Z, on the same configuration")
+        page::page(&next, &leader_crash_notes())
+            .contains("2026-11-23T18:00:00Z, on the same configuration")
     );
 }
 
 #[test]
-fn what_masters_keep_bears_a_name_that_they_take_and_says_the_same() {
+fn the_summary_for_masters_has_a_valid_name_and_the_figures_of_the_report() {
     let report = report(None);
     assert_eq!(report.name(), "20261123-180000-leader-crash-012345");
     assert!(report.name().parse::<saltern_wire::api::drills::ReportName>().is_ok());
 
-    let brief = report.brief();
+    let brief = report.summary_json();
     assert_eq!(brief["verdict"], "pass");
     assert_eq!(brief["scenario"], "leader-crash");
     assert_eq!(brief["write_gap_ms"], 900);
@@ -162,7 +167,7 @@ fn what_masters_keep_bears_a_name_that_they_take_and_says_the_same() {
 }
 
 #[test]
-fn the_forecast_is_held_against_what_came() {
+fn the_forecast_is_compared_with_the_measurements() {
     use saltern_wire::api::Outlook;
 
     let outlook =

@@ -263,7 +263,7 @@ pub struct ScenarioError {
 
 /// A scenario file, parsed only to find the line of each action.
 #[derive(Deserialize)]
-struct Places {
+struct ActionSpans {
     actions: Vec<Spanned<serde_json::Value>>,
 }
 
@@ -283,7 +283,7 @@ pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
         })?;
 
     // Find line numbers for validation errors, which the parsed scenario no longer has.
-    let action_lines: Vec<u64> = serde_saphyr::from_str::<Places>(text)
+    let action_lines: Vec<u64> = serde_saphyr::from_str::<ActionSpans>(text)
         .map(|action_lines| {
             action_lines.actions.iter().map(|action| action.defined.line()).collect()
         })
@@ -294,7 +294,7 @@ pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
         found.map_or(1, |line| line as u64 + 1)
     };
 
-    check_head(&scenario).map_err(|(key, cause)| error_at(key_line(key), cause))?;
+    check_settings(&scenario).map_err(|(key, cause)| error_at(key_line(key), cause))?;
 
     for (index, action) in scenario.actions.iter().enumerate() {
         let action_error = |cause: String| {
@@ -312,7 +312,7 @@ pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
 /// Checks the scenario's id, its number of actions, and the ranges of its numeric settings.
 ///
 /// Fails with the offending YAML key and a message.
-fn check_head(scenario: &Scenario) -> Result<(), (&'static str, String)> {
+fn check_settings(scenario: &Scenario) -> Result<(), (&'static str, String)> {
     let id = &scenario.id;
     if id.is_empty()
         || id.len() > 64
@@ -351,7 +351,7 @@ fn check_head(scenario: &Scenario) -> Result<(), (&'static str, String)> {
 
 /// Returns the required keys and the optional keys of an action of `kind`. The key `at_ms` is
 /// always allowed and is not listed.
-fn keys_of(kind: ActionKind) -> (&'static [&'static str], &'static [&'static str]) {
+fn allowed_keys(kind: ActionKind) -> (&'static [&'static str], &'static [&'static str]) {
     match kind {
         ActionKind::Crash | ActionKind::Freeze | ActionKind::Drain => (&["target", "for_ms"], &[]),
         ActionKind::Restart => (&["target"], &[]),
@@ -382,7 +382,7 @@ fn check_action(action: &Action) -> Result<(), String> {
     .filter_map(|(key, set)| set.then_some(key))
     .collect();
 
-    let (required, optional) = keys_of(action.kind);
+    let (required, optional) = allowed_keys(action.kind);
     if let Some(missing) = required.iter().find(|key| !given.contains(key)) {
         return Err(format!("it needs {missing}"));
     }

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn every_shipped_scenario_parses_bears_its_name_and_states_objectives() {
+fn every_shipped_scenario_parses_and_has_its_name_and_objectives() {
     for (name, text) in SHIPPED {
         let scenario =
             parse(&format!("{name}.yaml"), text).unwrap_or_else(|error| panic!("{error}"));
@@ -40,7 +40,7 @@ objectives:
 ";
 
 #[test]
-fn a_scenario_of_ones_own_is_read_as_written() {
+fn a_custom_scenario_is_parsed_with_defaults_filled_in() {
     let scenario = parse("mine.yaml", GOOD).expect("it is good");
     assert_eq!((scenario.actions.len(), scenario.actions[1].direction), (2, Some(Direction::In)));
     assert_eq!(
@@ -52,36 +52,44 @@ fn a_scenario_of_ones_own_is_read_as_written() {
 
 /// Asserts that parsing `text` fails at `line`, with a message that contains all of `words`.
 #[track_caller]
-fn refused(text: &str, line: u64, words: &[&str]) {
+fn assert_parse_error(text: &str, line: u64, words: &[&str]) {
     let error = parse("mine.yaml", text).expect_err("it is wrong").to_string();
     assert!(error.starts_with(&format!("mine.yaml:{line}: ")), "line {line}: {error}");
     assert!(words.iter().all(|word| error.contains(word)), "{words:?}: {error}");
 }
 
 #[test]
-fn what_is_unknown_is_named_with_its_line() {
-    refused(&GOOD.replace("title:", "titel:"), 2, &["titel"]);
-    refused(&GOOD.replace("    direction: in", "    way: in"), 11, &["way"]);
-    refused(&GOOD.replace("write_gap_ms: 5000", "write_gap_s: 5"), 13, &["write_gap_s"]);
-    refused(&GOOD.replace("do: crash", "do: explode"), 5, &["explode"]);
+fn unknown_keys_and_actions_are_reported_with_their_line() {
+    assert_parse_error(&GOOD.replace("title:", "titel:"), 2, &["titel"]);
+    assert_parse_error(&GOOD.replace("    direction: in", "    way: in"), 11, &["way"]);
+    assert_parse_error(&GOOD.replace("write_gap_ms: 5000", "write_gap_s: 5"), 13, &["write_gap_s"]);
+    assert_parse_error(&GOOD.replace("do: crash", "do: explode"), 5, &["explode"]);
 }
 
 #[test]
-fn what_means_nothing_is_named_with_its_action_and_what_would_be_right() {
-    refused(
+fn invalid_keys_and_values_are_reported_with_the_valid_alternatives() {
+    assert_parse_error(
         &GOOD.replace("    direction: in", "    delay_ms: 5"),
         8,
         &["action 2 (cut)", "delay_ms", "direction"],
     );
-    refused(&GOOD.replace("    target: leader\n", ""), 5, &["action 1 (crash)", "needs target"]);
-    refused(
+    assert_parse_error(
+        &GOOD.replace("    target: leader\n", ""),
+        5,
+        &["action 1 (crash)", "needs target"],
+    );
+    assert_parse_error(
         &GOOD.replace("target: leader", "target: boss"),
         5,
         &["\"boss\"", "most-minions", "region:NAME"],
     );
-    refused(&GOOD.replace("for_ms: 2000", "for_ms: 99999999"), 5, &["99999999", "300000"]);
-    refused(&GOOD.replace("id: mine", "id: my drill"), 1, &["my drill", "dashes"]);
-    refused(
+    assert_parse_error(
+        &GOOD.replace("for_ms: 2000", "for_ms: 99999999"),
+        5,
+        &["99999999", "300000"],
+    );
+    assert_parse_error(&GOOD.replace("id: mine", "id: my drill"), 1, &["my drill", "dashes"]);
+    assert_parse_error(
         &GOOD.replace("write_gap_ms: 5000", "write_gap_ms: 0"),
         13,
         &["write_gap_ms is 0", "3600000"],

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// The direction of a limit: an upper bound or a lower bound.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Side {
+pub enum LimitKind {
     /// The value must be less than or equal to the limit.
     AtMost,
     /// The value must be greater than or equal to the limit.
@@ -17,9 +17,9 @@ pub enum Side {
 
 /// A performance goal for a measurement, and whether the measurement met it.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub struct Aim {
+pub struct Goal {
     /// Whether the limit is an upper or a lower bound.
-    pub side: Side,
+    pub side: LimitKind,
     /// The limit on the measured value. For a measurement of another product, the limit applies to
     /// the ratio between that product and Saltern.
     pub limit: f64,
@@ -27,20 +27,20 @@ pub struct Aim {
     pub kept: bool,
 }
 
-impl Aim {
+impl Goal {
     /// Compares the measured `value` with `limit` and records whether the goal was met.
-    pub fn new(side: Side, limit: f64, value: f64) -> Self {
+    pub fn new(side: LimitKind, limit: f64, value: f64) -> Self {
         let kept = match side {
-            Side::AtMost => value <= limit,
-            Side::AtLeast => value >= limit,
+            LimitKind::AtMost => value <= limit,
+            LimitKind::AtLeast => value >= limit,
         };
         Self { side, limit, kept }
     }
 }
 
-impl std::fmt::Display for Aim {
+impl std::fmt::Display for Goal {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let side = if self.side == Side::AtMost { "at most" } else { "at least" };
+        let side = if self.side == LimitKind::AtMost { "at most" } else { "at least" };
         write!(out, "{side} {}: {}", self.limit, if self.kept { "kept" } else { "NOT KEPT" })
     }
 }
@@ -68,7 +68,7 @@ pub struct Figure {
     pub ratio: Option<f64>,
     /// The performance goal for this measurement, if one was set.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub aim: Option<Aim>,
+    pub aim: Option<Goal>,
 }
 
 impl Figure {

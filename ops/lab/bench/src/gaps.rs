@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The longest time to wait for minions to move after a fault. A minion that has not moved by then
 /// is counted with this gap.
-const PATIENCE: Duration = Duration::from_secs(40);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The fault that is injected into a master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,9 +80,9 @@ pub async fn minion_moved(
         }
 
         // Measure each minion's gap. A minion that never moves counts with the full timeout.
-        let observed = probe.until_all_seen(PATIENCE).await;
+        let observed = probe.wait_for_moves(MOVE_TIMEOUT).await;
         for minion in &orphaned {
-            let moved_at = observed.moves.get(minion).copied().unwrap_or(fault_at + PATIENCE);
+            let moved_at = observed.moves.get(minion).copied().unwrap_or(fault_at + MOVE_TIMEOUT);
             gaps.push(moved_at.saturating_sub(fault_at).as_secs_f64() * 1e3);
         }
 

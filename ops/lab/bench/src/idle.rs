@@ -2,10 +2,10 @@
 //! attached and nothing happens.
 
 use super::figure::Figure;
-use super::threads::Threads;
+use super::threads::ThreadCounters;
 use super::{MINIONS, Output};
 use anyhow::Context;
-use saltern_lab::fleet::Plan;
+use saltern_lab::fleet::FleetPlan;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// The pause before measuring starts. Right after start-up, masters probe each other often and
 /// minions open their standby sessions.
-const SETTLE: Duration = Duration::from_secs(15);
+const SETTLE_TIME: Duration = Duration::from_secs(15);
 
 /// The command-line arguments of `ops/bench idle`.
 #[derive(Debug, Clone, clap::Args)]
@@ -32,25 +32,29 @@ pub struct Arguments {
 /// Fails if the cluster cannot be started or a master exits.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
-    let plan =
-        Plan { masters: 3, minions: MINIONS, dir: dir.path().to_path_buf(), ..Plan::default() };
+    let plan = FleetPlan {
+        masters: 3,
+        minions: MINIONS,
+        dir: dir.path().to_path_buf(),
+        ..FleetPlan::default()
+    };
     let cluster = Cluster::bring_up(plan, &mut |progress| eprintln!("… {progress}")).await?;
     let masters: Vec<_> =
         cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref()).collect();
-    tokio::time::sleep(SETTLE).await;
+    tokio::time::sleep(SETTLE_TIME).await;
 
     eprintln!("… doing nothing for {} s", arguments.seconds);
     let clock = SystemClock::new();
-    let before: Vec<_> = masters.iter().map(|master| Threads::of([master.id()])).collect();
+    let before: Vec<_> = masters.iter().map(|master| ThreadCounters::read([master.id()])).collect();
     tokio::time::sleep(Duration::from_secs(arguments.seconds)).await;
 
     for ((master, before), number) in masters.iter().zip(before).zip(1..) {
         let print = |name: &str, value, unit| {
             Figure::new(format!("idle_{number}_{name}"), value, unit).print(arguments.output)
         };
-        let used = Threads::of([master.id()]).since(&before);
+        let used = ThreadCounters::read([master.id()]).since(&before);
         let seconds = clock.monotonic().as_secs_f64();
-        let cpu_time = Duration::from_nanos(used.values().map(|usage| usage.processor_ns).sum());
+        let cpu_time = Duration::from_nanos(used.values().map(|usage| usage.cpu_ns).sum());
         print("cpu_percent", 100.0 * cpu_time.as_secs_f64() / seconds, "%");
         print("pss_mib", master.memory_kib().context("a master has ended")? as f64 / 1024.0, "MiB");
         for (thread, usage) in used {

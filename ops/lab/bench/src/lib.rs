@@ -26,7 +26,7 @@ pub mod threads;
 pub mod work;
 
 use figure::Figure;
-use saltern_lab::fleet::Plan;
+use saltern_lab::fleet::FleetPlan;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
@@ -37,7 +37,7 @@ use saltern_wire::io::Clock;
 pub struct Arguments {
     /// The benchmark to run. The default measures a small cluster with minions
     #[command(subcommand)]
-    pub what: Option<What>,
+    pub what: Option<Benchmark>,
     /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     pub output: Output,
@@ -48,7 +48,7 @@ pub struct Arguments {
 
 /// A benchmark to run instead of the default, which measures a small cluster with minions.
 #[derive(Debug, Clone, clap::Subcommand)]
-pub enum What {
+pub enum Benchmark {
     /// Raft and the store alone: three members with real files and real disk syncs
     Raft(raft::Arguments),
     /// Idle masters: CPU, memory and wake-ups
@@ -82,13 +82,13 @@ pub const MINIONS: usize = 8;
 /// Fails if the cluster cannot be started or a measured operation fails.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     match &arguments.what {
-        Some(What::Raft(arguments)) => return raft::run(arguments).await,
-        Some(What::Idle(arguments)) => return idle::run(arguments).await,
-        Some(What::Fleet(arguments)) => return fleet::run(arguments).await,
-        Some(What::States(arguments)) => return states::run(arguments).await,
-        Some(What::Files(arguments)) => return runs::files(arguments).await,
-        Some(What::Runs(arguments)) => return runs::runs(arguments).await,
-        Some(What::Links(arguments)) => return links::run(arguments).await,
+        Some(Benchmark::Raft(arguments)) => return raft::run(arguments).await,
+        Some(Benchmark::Idle(arguments)) => return idle::run(arguments).await,
+        Some(Benchmark::Fleet(arguments)) => return fleet::run(arguments).await,
+        Some(Benchmark::States(arguments)) => return states::run(arguments).await,
+        Some(Benchmark::Files(arguments)) => return runs::files(arguments).await,
+        Some(Benchmark::Runs(arguments)) => return runs::runs(arguments).await,
+        Some(Benchmark::Links(arguments)) => return links::run(arguments).await,
         None => {}
     }
 
@@ -96,8 +96,12 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
     let clock = SystemClock::new();
     let print = |figure: Figure| figure.print(arguments.output);
-    let plan =
-        Plan { masters: 3, minions: MINIONS, dir: dir.path().to_path_buf(), ..Plan::default() };
+    let plan = FleetPlan {
+        masters: 3,
+        minions: MINIONS,
+        dir: dir.path().to_path_buf(),
+        ..FleetPlan::default()
+    };
     let started = clock.monotonic();
     let mut cluster = Cluster::bring_up(plan, &mut |progress| eprintln!("… {progress}")).await?;
     print(Figure::seconds("cluster_up_s", clock.monotonic().saturating_sub(started)));

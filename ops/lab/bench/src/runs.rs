@@ -4,10 +4,10 @@
 //! Times are medians and cover whole `saltern` commands, including process start. A time only
 //! counts if every master or minion then returned the new content.
 
-use super::figure::{Aim, Figure, Side};
+use super::figure::{Figure, Goal, LimitKind};
 use super::{Output, peer};
 use anyhow::{Context, ensure};
-use saltern_lab::fleet::Plan;
+use saltern_lab::fleet::FleetPlan;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::swarm::Swarm;
 use saltern_lab::measure::percentile;
@@ -21,7 +21,7 @@ use tempfile::TempDir;
 const MASTERS: usize = 3;
 
 /// The number of files in each directory of the generated file tree.
-const PER_DIR: usize = 100;
+const FILES_PER_DIR: usize = 100;
 
 /// A typical pillar template, with an import, a lookup by grain, a loop and a condition.
 const PILLAR_TEMPLATE: &str = "{% from 'map.jinja' import defaults %}
@@ -36,7 +36,7 @@ const PILLAR_TEMPLATE: &str = "{% from 'map.jinja' import defaults %}
 ";
 
 /// The path of the one file in the tree that the benchmarks change.
-const CHANGED: &str = "part-0/file-0";
+const CHANGED_FILE: &str = "part-0/file-0";
 
 /// The command-line arguments of `ops/bench files` and `ops/bench runs`.
 #[derive(Debug, Clone, clap::Args)]
@@ -70,28 +70,39 @@ struct Testbed<'a> {
 ///
 /// Fails if the cluster cannot be started, a command fails, or stale content is returned.
 pub async fn files(arguments: &Arguments) -> anyhow::Result<()> {
-    let testbed = Testbed::up(arguments).await?;
+    let testbed = Testbed::start(arguments).await?;
 
     // Change the file and read it from every master.
-    let at_masters = testbed.median(|round| {
-        let line = testbed.change("masters", round)?;
+    let at_masters = testbed.median_seconds(|round| {
+        let line = testbed.change_and_push("masters", round)?;
         (0..MASTERS).try_for_each(|master| {
-            expect(&testbed.saltern(master, &["files", "show", CHANGED])?, &line, 1)
+            ensure_occurrences(
+                &testbed.saltern(master, &["files", "show", CHANGED_FILE])?,
+                &line,
+                1,
+            )
         })
     })?;
 
     testbed.print(Figure::new("one_file_on_three_masters_s", at_masters, "s"), Some(2.0));
-    testbed.print(Figure::new("unchanged_push_s", testbed.median(|_| testbed.push())?, "s"), None);
+    testbed.print(
+        Figure::new("unchanged_push_s", testbed.median_seconds(|_| testbed.push())?, "s"),
+        None,
+    );
 
     // Change the file and read it on every minion.
     let swarm = testbed.swarm().await?;
-    let url = format!("salt://{CHANGED}");
+    let url = format!("salt://{CHANGED_FILE}");
     let mut line = String::new();
     let read = |line: &str| {
-        expect(&testbed.run("web-*", &["cp.get_file_str", &url])?, line, arguments.minions)
+        ensure_occurrences(
+            &testbed.run("web-*", &["cp.get_file_str", &url])?,
+            line,
+            arguments.minions,
+        )
     };
-    let changed = testbed.median(|round| {
-        line = testbed.change("minions", round)?;
+    let changed = testbed.median_seconds(|round| {
+        line = testbed.change_and_push("minions", round)?;
         read(&line)
     })?;
     testbed.print(
@@ -100,7 +111,7 @@ pub async fn files(arguments: &Arguments) -> anyhow::Result<()> {
     );
 
     // Read the file again without a change.
-    let unchanged = testbed.median(|_| read(&line))?;
+    let unchanged = testbed.median_seconds(|_| read(&line))?;
     testbed.print(
         Figure::new("unchanged_on_minions_s", unchanged, "s").with_minions(arguments.minions),
         None,
@@ -112,22 +123,27 @@ pub async fn files(arguments: &Arguments) -> anyhow::Result<()> {
 ///
 /// Fails if the cluster cannot be started, a command fails, or a run has an unexpected result.
 pub async fn runs(arguments: &Arguments) -> anyhow::Result<()> {
-    let testbed = Testbed::up(arguments).await?;
+    let testbed = Testbed::start(arguments).await?;
 
     // Apply three states on one minion. The first run only warms up.
-    let apply_three_states =
-        |_| expect(&testbed.run("minion-1", &["state.apply", "three"])?, "Succeeded: 3", 1);
+    let apply_three_states = |_| {
+        ensure_occurrences(&testbed.run("minion-1", &["state.apply", "three"])?, "Succeeded: 3", 1)
+    };
     apply_three_states(0)?;
-    let saltern_seconds = testbed.median(apply_three_states)?;
+    let saltern_seconds = testbed.median_seconds(apply_three_states)?;
     testbed.print(Figure::new("three_states_by_cli_ms", saltern_seconds * 1e3, "ms"), Some(100.0));
 
     // Change one line and apply it on all simulated minions.
     let swarm = testbed.swarm().await?;
-    let applied = testbed.median(|round| {
-        let line = testbed.change("states", round)?;
-        expect(&testbed.run("web-*", &["state.apply", "line"])?, "(changed=1)", arguments.minions)?;
+    let applied = testbed.median_seconds(|round| {
+        let line = testbed.change_and_push("states", round)?;
+        ensure_occurrences(
+            &testbed.run("web-*", &["state.apply", "line"])?,
+            "(changed=1)",
+            arguments.minions,
+        )?;
         let last_minion_file = testbed.path(&format!("swarm/roots/web-{}/line", arguments.minions));
-        expect(&fs::read_to_string(last_minion_file)?, &line, 1)
+        ensure_occurrences(&fs::read_to_string(last_minion_file)?, &line, 1)
     })?;
 
     testbed.print(
@@ -136,8 +152,10 @@ pub async fn runs(arguments: &Arguments) -> anyhow::Result<()> {
     );
     swarm.quit().await?;
 
-    testbed
-        .print(Figure::new("pillar_of_60_templates_ms", testbed.pillar().await?, "ms"), Some(6.0));
+    testbed.print(
+        Figure::new("pillar_of_60_templates_ms", testbed.measure_pillar_ms().await?, "ms"),
+        Some(6.0),
+    );
 
     if arguments.peers {
         testbed.print(
@@ -153,16 +171,16 @@ pub async fn runs(arguments: &Arguments) -> anyhow::Result<()> {
 impl<'a> Testbed<'a> {
     /// Starts the cluster, generates the file tree and pushes it. Prints how long that first push
     /// took.
-    async fn up(arguments: &'a Arguments) -> anyhow::Result<Self> {
+    async fn start(arguments: &'a Arguments) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
         let master_extra =
             format!("connections_per_address_max: {}\n", 100 + arguments.minions * 4);
-        let plan = Plan {
+        let plan = FleetPlan {
             masters: MASTERS,
             minions: 1,
             dir: dir.path().into(),
             master_extra,
-            ..Plan::default()
+            ..FleetPlan::default()
         };
 
         let testbed = Self { cluster: Cluster::bring_up(plan, &mut |_| {}).await?, dir, arguments };
@@ -170,16 +188,16 @@ impl<'a> Testbed<'a> {
         // Generate the file tree, and the SLS files that the benchmarks apply.
         for index in 0..arguments.files {
             testbed.write(
-                &format!("salt/part-{}/file-{index}", index / PER_DIR),
+                &format!("salt/part-{}/file-{index}", index / FILES_PER_DIR),
                 &format!("line {index}\n").repeat(40),
             )?;
         }
 
         testbed.write(
             "salt/line.sls",
-            &format!("/line: {{file.managed: [source: 'salt://{CHANGED}']}}"),
+            &format!("/line: {{file.managed: [source: 'salt://{CHANGED_FILE}']}}"),
         )?;
-        testbed.write_three("salt")?;
+        testbed.write_three_states("salt")?;
 
         testbed.print(
             Figure::new(
@@ -195,7 +213,7 @@ impl<'a> Testbed<'a> {
 
     /// Writes `three.sls` into the directory `tree`. Its three states are a package, a templated
     /// file, and a command guarded by `unless`.
-    fn write_three(&self, tree: &str) -> anyhow::Result<()> {
+    fn write_three_states(&self, tree: &str) -> anyhow::Result<()> {
         let out = self.path("out").display().to_string();
         let sls = format!(
             "bash: pkg.installed\n\
@@ -208,7 +226,7 @@ impl<'a> Testbed<'a> {
 
     /// Pushes a pillar of 60 templates and returns the median time of a request for it, in
     /// milliseconds. The templates are already compiled, and this route never uses a cached result.
-    async fn pillar(&self) -> anyhow::Result<f64> {
+    async fn measure_pillar_ms(&self) -> anyhow::Result<f64> {
         let names: Vec<String> = (0..60).map(|number| format!("app{number}")).collect();
         names
             .iter()
@@ -229,7 +247,7 @@ impl<'a> Testbed<'a> {
                 .get::<saltern_wire::pillar::PillarView>("/v1/minions/minion-1/pillar", "")
                 .await?;
             times.push(clock.monotonic().saturating_sub(began).as_secs_f64() * 1e3);
-            expect(&view.value.value.to_string(), "minion-1", names.len())?;
+            ensure_occurrences(&view.value.value.to_string(), "minion-1", names.len())?;
         }
 
         Ok(percentile(times, 50))
@@ -238,7 +256,7 @@ impl<'a> Testbed<'a> {
     /// Returns the time in milliseconds that stock Salt takes to apply the same three states, from
     /// a tree that contains nothing else.
     fn stock_salt(&self) -> anyhow::Result<f64> {
-        self.write_three("stock/tree")?;
+        self.write_three_states("stock/tree")?;
         let output =
             peer::script("salt").arg(self.path("stock")).arg("1").stderr(Stdio::inherit()).output();
         let output = output
@@ -254,9 +272,9 @@ impl<'a> Testbed<'a> {
 
     /// Writes a line that is unique to `label` and `round` into the changed file, pushes the tree,
     /// and returns the line.
-    fn change(&self, label: &str, round: usize) -> anyhow::Result<String> {
+    fn change_and_push(&self, label: &str, round: usize) -> anyhow::Result<String> {
         let line = format!("changed for {label} in round {round}");
-        self.write(&format!("salt/{CHANGED}"), &line)?;
+        self.write(&format!("salt/{CHANGED_FILE}"), &line)?;
         self.push().map(|()| line)
     }
 
@@ -285,7 +303,10 @@ impl<'a> Testbed<'a> {
     }
 
     /// Calls `work` with each round's number and returns the median duration of a call, in seconds.
-    fn median(&self, mut work: impl FnMut(usize) -> anyhow::Result<()>) -> anyhow::Result<f64> {
+    fn median_seconds(
+        &self,
+        mut work: impl FnMut(usize) -> anyhow::Result<()>,
+    ) -> anyhow::Result<f64> {
         let rounds = if self.arguments.quick { 3 } else { 7 };
         let mut times = Vec::new();
         for round in 0..rounds {
@@ -296,7 +317,7 @@ impl<'a> Testbed<'a> {
 
     /// Prints `figure`, compared with the upper limit `at_most` if there is one.
     fn print(&self, figure: Figure, at_most: Option<f64>) {
-        let aim = at_most.map(|limit| Aim::new(Side::AtMost, limit, figure.value));
+        let aim = at_most.map(|limit| Goal::new(LimitKind::AtMost, limit, figure.value));
         Figure { aim, ..figure }.print(self.arguments.output);
     }
 
@@ -318,7 +339,7 @@ fn seconds(work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<f64> {
 }
 
 /// Fails unless `part` occurs exactly `times` times in `output`.
-fn expect(output: &str, part: &str, times: usize) -> anyhow::Result<()> {
+fn ensure_occurrences(output: &str, part: &str, times: usize) -> anyhow::Result<()> {
     ensure!(
         output.matches(part).count() == times,
         "{part:?} is not there {times} times: {output:.2000}"

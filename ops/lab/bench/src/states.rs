@@ -6,11 +6,11 @@
 //! because its states name packages that are already installed.
 
 use super::Output;
-use super::figure::{Aim, Figure, Side};
+use super::figure::{Figure, Goal, LimitKind};
 use anyhow::{Context, ensure};
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::{Plan, jobs};
+use saltern_lab::fleet::{FleetPlan, jobs};
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::Value;
 use saltern_wire::io::Clock;
@@ -27,20 +27,20 @@ use std::time::Duration;
 const STATES: usize = 200;
 
 /// The number of SLS files that are rendered and compiled.
-const SLS: usize = 1000;
+const SLS_FILES: usize = 1000;
 
 /// The number of timed runs from which the median is taken.
 const ROUNDS: usize = 7;
 
 /// The `map.jinja` that each generated SLS file imports, as Salt formulas do.
-const MAP: &str = "{% load_yaml as by_family %}
+const MAP_JINJA: &str = "{% load_yaml as by_family %}
 default: {user: root, port: 80, modules: [auth, cache, log], options: {workers: 4, keepalive: 65}}
 Debian: {user: www-data}
 {% endload %}
 {% set app = salt['grains.filter_by'](by_family, base='default', merge=salt['pillar.get']('app', {})) %}";
 
 /// The content of each generated SLS file.
-const PART: &str = "{% from 'map.jinja' import app with context %}
+const GENERATED_SLS: &str = "{% from 'map.jinja' import app with context %}
 {{ sls }}: {pkg.installed: [], service.running: [require: [pkg: {{ sls }}]]}
 {% for module in app.modules %}
 /etc/{{ sls }}/{{ module }}.conf:
@@ -69,18 +69,18 @@ pub struct Arguments {
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let temporary = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
     let dir = temporary.path();
-    let roots = lay_out(dir)?;
-    let print = |name: &str, value, unit, aim: Option<(Side, f64)>| {
-        let aim = aim.map(|(side, limit)| Aim::new(side, limit, value));
+    let roots = write_tree_and_configs(dir)?;
+    let print = |name: &str, value, unit, aim: Option<(LimitKind, f64)>| {
+        let aim = aim.map(|(side, limit)| Goal::new(side, limit, value));
         Figure { aim, ..Figure::new(name, value, unit) }.print(arguments.output);
     };
 
     // Time a run in which nothing needs to change.
-    let saltern_seconds = unchanged_run(salt_call(dir)?)?;
+    let saltern_seconds = time_unchanged_run(salt_call(dir)?)?;
     print("states_200_unchanged_ms", saltern_seconds * 1e3, "ms", None);
 
     if arguments.peers {
-        let salt_seconds = unchanged_run(stock_salt_call(dir)?)?;
+        let salt_seconds = time_unchanged_run(stock_salt_call(dir)?)?;
         Figure::new("states_200_unchanged_ms", salt_seconds * 1e3, "ms")
             .of_peer("salt", saltern_seconds * 1e3)
             .print(arguments.output);
@@ -88,21 +88,24 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
             "states_200_times_faster",
             salt_seconds / saltern_seconds,
             "x",
-            Some((Side::AtLeast, 30.0)),
+            Some((LimitKind::AtLeast, 30.0)),
         );
     }
 
     // Time the rendering and compiling of many SLS files.
     let (seconds, names) = timed(salt_call(dir)?.arg("state.show_states"))?;
-    ensure!(names.as_array().map(Vec::len) == Some(SLS), "not all SLS were compiled: {names}");
-    print("compile_1000_generated_sls_s", seconds, "s", Some((Side::AtMost, 5.0)));
+    ensure!(
+        names.as_array().map(Vec::len) == Some(SLS_FILES),
+        "not all SLS were compiled: {names}"
+    );
+    print("compile_1000_generated_sls_s", seconds, "s", Some((LimitKind::AtMost, 5.0)));
 
     if let Some(formulas) = &arguments.formulas {
         print(
             "compile_1000_formula_sls_s",
             compile_formulas(dir, formulas)?,
             "s",
-            Some((Side::AtMost, 5.0)),
+            Some((LimitKind::AtMost, 5.0)),
         );
     }
 
@@ -110,7 +113,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         "minion_after_run_pss_mib",
         memory_after_run(dir, roots).await?,
         "MiB",
-        Some((Side::AtMost, 20.0)),
+        Some((LimitKind::AtMost, 20.0)),
     );
 
     Ok(())
@@ -118,7 +121,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
 
 /// Writes the state tree and the minion configurations for Saltern and for stock Salt into `dir`.
 /// Returns the configuration lines that both share, which set the file and pillar roots.
-fn lay_out(dir: &Path) -> anyhow::Result<String> {
+fn write_tree_and_configs(dir: &Path) -> anyhow::Result<String> {
     let tree = dir.join("salt");
     let root = dir.display();
 
@@ -149,8 +152,10 @@ fn lay_out(dir: &Path) -> anyhow::Result<String> {
     fs::create_dir_all(tree.join("parts"))?;
     fs::write(tree.join("unchanged.sls"), states.take(STATES).collect::<String>())?;
     fs::write(tree.join("top.sls"), "base: {'*': [parts.*]}")?;
-    fs::write(tree.join("map.jinja"), MAP)?;
-    (0..SLS).try_for_each(|index| fs::write(tree.join(format!("parts/app{index}.sls")), PART))?;
+    fs::write(tree.join("map.jinja"), MAP_JINJA)?;
+    (0..SLS_FILES).try_for_each(|index| {
+        fs::write(tree.join(format!("parts/app{index}.sls")), GENERATED_SLS)
+    })?;
 
     let roots = format!(
         "file_client: local\n\
@@ -214,7 +219,7 @@ fn check_unchanged(run: &Value) -> anyhow::Result<()> {
 
 /// Returns the median duration, in seconds, of a state run that changes nothing. An untimed first
 /// run creates the files and warms the caches.
-fn unchanged_run(mut command: Command) -> anyhow::Result<f64> {
+fn time_unchanged_run(mut command: Command) -> anyhow::Result<f64> {
     timed(command.args(["state.apply", "unchanged"]))?;
 
     let mut times = Vec::new();
@@ -253,18 +258,18 @@ fn compile_formulas(dir: &Path, formulas: &Path) -> anyhow::Result<f64> {
     let count = files.map(Value::as_str).collect::<BTreeSet<_>>().len();
     ensure!(count > 0, "{} holds no formula with states", formulas.display());
 
-    (0..SLS.div_ceil(count)).map(|_| Ok(timed(&mut command)?.0)).sum()
+    (0..SLS_FILES.div_ceil(count)).map(|_| Ok(timed(&mut command)?.0)).sum()
 }
 
 /// Starts a one-master cluster, runs the measured states on its minion as a job, and returns the
 /// minion's memory afterwards, in MiB. `roots` is the configuration of the minion's file roots.
 async fn memory_after_run(dir: &Path, roots: String) -> anyhow::Result<f64> {
-    let plan = Plan {
+    let plan = FleetPlan {
         masters: 1,
         minions: 1,
         dir: dir.join("fleet"),
         minion_extra: roots,
-        ..Plan::default()
+        ..FleetPlan::default()
     };
 
     let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;

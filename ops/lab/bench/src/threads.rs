@@ -8,19 +8,19 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Usage {
     /// The time spent on a CPU, in nanoseconds.
-    pub processor_ns: u64,
+    pub cpu_ns: u64,
     /// The number of context switches: times that a thread was scheduled onto a CPU.
     pub switches: u64,
 }
 
 /// A snapshot of the CPU counters of all threads of some processes, keyed by thread name and id.
 #[derive(Debug, Clone, Default)]
-pub struct Threads(BTreeMap<(String, u32), Usage>);
+pub struct ThreadCounters(BTreeMap<(String, u32), Usage>);
 
-impl Threads {
+impl ThreadCounters {
     /// Reads the counters of all threads of the processes with the given ids. Omits a thread that
     /// exits meanwhile.
-    pub fn of(processes: impl IntoIterator<Item = u32>) -> Self {
+    pub fn read(processes: impl IntoIterator<Item = u32>) -> Self {
         let threads = processes
             .into_iter()
             .filter_map(|pid| Process::new(pid.cast_signed()).ok()?.tasks().ok())
@@ -35,11 +35,11 @@ impl Threads {
         for (thread, now) in &self.0 {
             let earlier = before.0.get(thread).copied().unwrap_or_default();
             let sum = by_name.entry(thread.0.clone()).or_default();
-            sum.processor_ns += now.processor_ns.saturating_sub(earlier.processor_ns);
+            sum.cpu_ns += now.cpu_ns.saturating_sub(earlier.cpu_ns);
             sum.switches += now.switches.saturating_sub(earlier.switches);
         }
 
-        by_name.retain(|_, usage| usage.processor_ns > 0);
+        by_name.retain(|_, usage| usage.cpu_ns > 0);
         by_name
     }
 }
@@ -50,6 +50,6 @@ fn read(thread: &Task) -> Option<((String, u32), Usage)> {
     let name = name.trim().trim_start_matches("saltern-").replace(['-', ':'], "_");
 
     let counters = thread.schedstat().ok()?;
-    let usage = Usage { processor_ns: counters.sum_exec_runtime, switches: counters.pcount };
+    let usage = Usage { cpu_ns: counters.sum_exec_runtime, switches: counters.pcount };
     Some(((name, thread.tid.cast_unsigned()), usage))
 }

@@ -4,7 +4,7 @@
 //! Every step polls the masters' API with a timeout. An error names either the process that exited,
 //! with its log, or the condition that never became true.
 
-use crate::fleet::{Fleet, FleetError, Plan};
+use crate::fleet::{Fleet, FleetError, FleetPlan};
 use saltern_client::Client;
 use saltern_client::server::Server;
 use saltern_pubsub::clock::SystemEntropy;
@@ -23,11 +23,11 @@ const POLL: Duration = Duration::from_millis(25);
 
 /// The longest wait for one condition. Even two busy cores start a whole cluster in a fraction of
 /// this time.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// An error in starting a local test cluster, or in waiting for it to reach some state.
 #[derive(Debug, thiserror::Error)]
-pub enum UpError {
+pub enum BringUpError {
     /// A process could not be started or a file could not be written.
     #[error(transparent)]
     Fleet(#[from] FleetError),
@@ -41,10 +41,10 @@ pub enum UpError {
     },
     /// A master or minion is not running. The message includes the end of its log if it exited.
     #[error("{0}")]
-    Ended(String),
+    ProcessExited(String),
     /// A condition did not become true in time.
     #[error("waited {seconds} s for {what} in vain; last seen: {seen}")]
-    Waited {
+    TimedOut {
         /// A description of the awaited condition.
         what: String,
         /// The duration of the wait, in seconds.
@@ -63,14 +63,17 @@ pub struct Cluster {
 }
 
 /// A callback that receives a progress message at each step while a cluster starts.
-pub type Narrate<'a> = &'a mut (dyn FnMut(&str) + Send);
+pub type ProgressCallback<'a> = &'a mut (dyn FnMut(&str) + Send);
 
 impl Cluster {
     /// Starts the cluster that `plan` describes. Returns once all masters vote, all keys are
     /// accepted and every minion is connected.
     ///
     /// Fails if a process cannot be started or exits, a request fails, or a step times out.
-    pub async fn bring_up(plan: Plan, progress: Narrate<'_>) -> Result<Self, UpError> {
+    pub async fn bring_up(
+        plan: FleetPlan,
+        progress: ProgressCallback<'_>,
+    ) -> Result<Self, BringUpError> {
         let mut cluster = Self::bring_up_masters(plan, progress).await?;
         cluster.add_minions(progress).await?;
         Ok(cluster)
@@ -79,7 +82,10 @@ impl Cluster {
     /// Starts the masters of `plan` and waits until all of them vote. The minions are not started.
     ///
     /// Fails if a process cannot be started or exits, a request fails, or a step times out.
-    pub async fn bring_up_masters(plan: Plan, progress: Narrate<'_>) -> Result<Self, UpError> {
+    pub async fn bring_up_masters(
+        plan: FleetPlan,
+        progress: ProgressCallback<'_>,
+    ) -> Result<Self, BringUpError> {
         let mut fleet = Fleet::lay_out(plan)?;
         progress("making the cluster: saltern-master init");
         let ca_fingerprint = fleet.init()?;
@@ -114,11 +120,14 @@ impl Cluster {
     /// until they are connected and have reported their grains.
     ///
     /// Fails if a process cannot be started or exits, a request fails, or a step times out.
-    pub async fn add_minions(&mut self, progress: Narrate<'_>) -> Result<(), UpError> {
+    pub async fn add_minions(
+        &mut self,
+        progress: ProgressCallback<'_>,
+    ) -> Result<(), BringUpError> {
         let count = self.fleet.minions.len();
         progress(&format!("starting {count} minions"));
         for number in 0..count {
-            self.fleet.write_minion(number, &self.ca_fingerprint)?;
+            self.fleet.write_minion_config(number, &self.ca_fingerprint)?;
             self.fleet.start_minion(number)?;
         }
 
@@ -153,11 +162,11 @@ impl Cluster {
     /// Creates a join token that `uses` masters can use within ten minutes.
     ///
     /// Fails with `Refused` if the request to the first master fails.
-    pub async fn join_token(&self, uses: u32) -> Result<String, UpError> {
+    pub async fn join_token(&self, uses: u32) -> Result<String, BringUpError> {
         let request = JoinTokenRequest { ttl_ms: 600_000, uses };
         let response =
             self.client(0).post::<_, JoinTokenView>("/v1/cluster/join-token", &request).await;
-        let refused = |error: saltern_client::ClientError| UpError::Refused {
+        let refused = |error: saltern_client::ClientError| BringUpError::Refused {
             what: "asking for a join token".into(),
             cause: error.to_string(),
         };
@@ -168,14 +177,14 @@ impl Cluster {
     /// masters, because a master restarts when a busy machine makes it change its timing profile.
     ///
     /// Fails with `Refused` if the request fails.
-    pub async fn accept_all(&self, number: usize) -> Result<KeyChanges, UpError> {
+    pub async fn accept_all(&self, number: usize) -> Result<KeyChanges, BringUpError> {
         let decision = KeyDecision { select: KeySelection::All, include_decided: false };
         let all = 0..self.fleet.masters.len();
         let numbers: Vec<usize> =
             std::iter::once(number).chain(all.filter(|other| *other != number)).collect();
         let response =
             self.client_of(&numbers).post::<_, KeyChanges>("/v1/keys/accept", &decision).await;
-        response.map(|response| response.value).map_err(|error| UpError::Refused {
+        response.map(|response| response.value).map_err(|error| BringUpError::Refused {
             what: "accepting keys".into(),
             cause: error.to_string(),
         })
@@ -185,7 +194,7 @@ impl Cluster {
     /// reachable and have finished joining.
     ///
     /// Fails if a process exits or the wait times out.
-    pub async fn wait_for_voters(&mut self, count: usize) -> Result<(), UpError> {
+    pub async fn wait_for_voters(&mut self, count: usize) -> Result<(), BringUpError> {
         let has_all_voters = move |status: &ClusterStatus| {
             let voting = status
                 .members
@@ -219,15 +228,17 @@ impl Cluster {
         &mut self,
         number: usize,
         within: Duration,
-    ) -> Result<ClusterStatus, UpError> {
+    ) -> Result<ClusterStatus, BringUpError> {
         let name = self.fleet.masters[number].name.clone();
         let mut last_seen = String::from("nothing");
         let poll = async {
             loop {
                 let process = self.fleet.masters[number].process.as_mut();
-                match process.map(|process| process.ended()) {
-                    None => return Err(UpError::Ended(format!("{name} is not started"))),
-                    Some(Some(ended)) => return Err(UpError::Ended(ended)),
+                match process.map(|process| process.exit_message()) {
+                    None => {
+                        return Err(BringUpError::ProcessExited(format!("{name} is not started")));
+                    }
+                    Some(Some(ended)) => return Err(BringUpError::ProcessExited(ended)),
                     Some(None) => {}
                 }
 
@@ -251,7 +262,7 @@ impl Cluster {
 
         match tokio::time::timeout(within, poll).await {
             Ok(result) => result,
-            Err(_) => Err(UpError::Waited {
+            Err(_) => Err(BringUpError::TimedOut {
                 what: format!("{name} to serve"),
                 seconds: within.as_secs(),
                 seen: last_seen,
@@ -262,7 +273,11 @@ impl Cluster {
     /// Waits until the master with index `number` reports exactly `count` connected minions.
     ///
     /// Fails if a process exits or the wait times out.
-    pub async fn wait_for_connected(&mut self, number: usize, count: usize) -> Result<(), UpError> {
+    pub async fn wait_for_connected(
+        &mut self,
+        number: usize,
+        count: usize,
+    ) -> Result<(), BringUpError> {
         let what = format!("{count} minions to be connected");
         let all = move |list: &MinionList| {
             list.minions.iter().filter(|minion| minion.presence == Presence::Connected).count()
@@ -274,7 +289,7 @@ impl Cluster {
     /// Waits until the master with index `number` has the grains of every minion.
     ///
     /// Fails if a process exits or the wait times out.
-    pub async fn wait_for_grains(&mut self, number: usize) -> Result<(), UpError> {
+    pub async fn wait_for_grains(&mut self, number: usize) -> Result<(), BringUpError> {
         for minion in 0..self.fleet.minions.len() {
             let id = self.fleet.minions[minion].id.clone();
             let known = |view: &saltern_wire::api::MinionView| {
@@ -290,7 +305,7 @@ impl Cluster {
         &mut self,
         what: &str,
         condition: impl Fn(&ClusterStatus) -> bool,
-    ) -> Result<(), UpError> {
+    ) -> Result<(), BringUpError> {
         self.wait(0, what, "/v1/cluster/status", condition).await.map(drop)
     }
 
@@ -304,7 +319,7 @@ impl Cluster {
         what: &str,
         path: &str,
         condition: impl Fn(&T) -> bool,
-    ) -> Result<T, UpError>
+    ) -> Result<T, BringUpError>
     where
         T: serde::de::DeserializeOwned + std::fmt::Debug,
     {
@@ -312,7 +327,7 @@ impl Cluster {
         let poll = async {
             loop {
                 if let Some(ended) = self.fleet.first_dead() {
-                    return Err(UpError::Ended(ended));
+                    return Err(BringUpError::ProcessExited(ended));
                 }
 
                 // Use a new client for each poll. A starting master is unreachable at first, and a
@@ -326,11 +341,11 @@ impl Cluster {
             }
         };
 
-        match tokio::time::timeout(PATIENCE, poll).await {
+        match tokio::time::timeout(WAIT_TIMEOUT, poll).await {
             Ok(result) => result,
-            Err(_) => Err(UpError::Waited {
+            Err(_) => Err(BringUpError::TimedOut {
                 what: what.into(),
-                seconds: PATIENCE.as_secs(),
+                seconds: WAIT_TIMEOUT.as_secs(),
                 seen: last_seen,
             }),
         }

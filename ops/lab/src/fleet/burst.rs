@@ -6,7 +6,7 @@
 use crate::fleet::jobs;
 use crate::fleet::process::MEMBER_VARIABLE;
 use saltern_client::{Client, ClientError};
-use saltern_wire::api::{JobState, JobView, Submitted};
+use saltern_wire::api::{JobState, JobView, SubmittedJob};
 use saltern_wire::target::TargetKind;
 use saltern_wire::{MinionId, Value};
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub struct Burst {
     /// The running time of each job, in seconds.
     seconds: f64,
     /// The jobs that the cluster acknowledged, in order. A job's number is its index here.
-    pub submitted: Vec<Submitted>,
+    pub submitted: Vec<SubmittedJob>,
 }
 
 /// The outcome of a burst of test jobs, according to one master and the jobs' marker files.

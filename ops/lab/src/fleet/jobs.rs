@@ -2,7 +2,7 @@
 //! up.
 
 use saltern_client::{Client, ClientError};
-use saltern_wire::api::{JobState, JobView, Submit, Submitted};
+use saltern_wire::api::{JobState, JobView, SubmitJobRequest, SubmittedJob};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, Value};
 use std::time::Duration;
@@ -12,8 +12,13 @@ const POLL: Duration = Duration::from_millis(20);
 
 /// Builds a request to run `function` with positional `arguments` on the minions that match the
 /// target `expression` of the given `kind`.
-pub fn job(kind: TargetKind, expression: &str, function: &str, arguments: &[Value]) -> Submit {
-    Submit {
+pub fn job(
+    kind: TargetKind,
+    expression: &str,
+    function: &str,
+    arguments: &[Value],
+) -> SubmitJobRequest {
+    SubmitJobRequest {
         target: Target { kind, expression: expression.into() },
         function: function.into(),
         arguments: arguments.to_vec(),
@@ -26,14 +31,17 @@ pub fn job(kind: TargetKind, expression: &str, function: &str, arguments: &[Valu
 }
 
 /// Builds a request to run `function` with positional `arguments` on all minions.
-pub fn for_all(function: &str, arguments: &[Value]) -> Submit {
+pub fn for_all(function: &str, arguments: &[Value]) -> SubmitJobRequest {
     job(TargetKind::Glob, "*", function, arguments)
 }
 
 /// Submits a job without waiting for its returns.
 ///
 /// Fails if no master responds or the job is refused.
-pub async fn submit(client: &mut Client, job: &Submit) -> Result<Submitted, ClientError> {
+pub async fn submit(
+    client: &mut Client,
+    job: &SubmitJobRequest,
+) -> Result<SubmittedJob, ClientError> {
     client.post("/v1/jobs", job).await.map(|response| response.value)
 }
 
@@ -73,7 +81,7 @@ pub async fn wait(
 /// Fails if the submission or the final look-up fails.
 pub async fn run(
     client: &mut Client,
-    job: &Submit,
+    job: &SubmitJobRequest,
     within: Duration,
 ) -> Result<JobView, ClientError> {
     let submitted = submit(client, job).await?;

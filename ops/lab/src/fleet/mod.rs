@@ -25,7 +25,7 @@ pub mod ports;
 pub mod process;
 pub mod swarm;
 
-use crate::relay::{Distances, Jitter, Relay, RelayError, Site};
+use crate::relay::{Distances, Jitter, Relay, RelayEndpoint, RelayError};
 use binaries::Binaries;
 use ports::Ports;
 use process::{Process, ProcessError};
@@ -36,10 +36,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The region of all masters if the fleet's plan lists no regions.
-pub const REGION: &str = "local";
+pub const DEFAULT_REGION: &str = "local";
 
 /// The number of fleets that this process has created. It gives each fleet its own addresses.
-static FLEETS: AtomicU32 = AtomicU32::new(0);
+static FLEETS_CREATED: AtomicU32 = AtomicU32::new(0);
 
 /// The placeholder, in the values of a fleet plan's `environment`, for the directory of the master
 /// or minion that is started.
@@ -50,7 +50,7 @@ pub type Environment = BTreeMap<String, String>;
 
 /// The description of a local test cluster to create: its size, location and configuration.
 #[derive(Debug, Clone, Default)]
-pub struct Plan {
+pub struct FleetPlan {
     /// The number of masters, which must be at least one.
     pub masters: usize,
     /// The number of minions.
@@ -78,7 +78,7 @@ pub struct Plan {
     pub addresses: Vec<Ipv4Addr>,
 }
 
-impl Plan {
+impl FleetPlan {
     /// Returns the initial environment variables of the master or minion whose directory is `dir`.
     fn environment_of(&self, dir: &Path) -> Environment {
         let dir = dir.display().to_string();
@@ -178,7 +178,7 @@ impl Minion {
 /// Dropping the fleet kills all its processes.
 #[derive(Debug)]
 pub struct Fleet {
-    plan: Plan,
+    plan: FleetPlan,
     binaries: Binaries,
     ports: Ports,
     /// The relay that delays traffic between the masters, if the plan sets distances between
@@ -195,19 +195,23 @@ impl Fleet {
     /// plan needs one. No master or minion is started.
     ///
     /// Fails if a binary is missing, no ports are free, or a file cannot be written.
-    pub fn lay_out(plan: Plan) -> Result<Self, FleetError> {
+    pub fn lay_out(plan: FleetPlan) -> Result<Self, FleetError> {
         let binaries = plan.programs.clone().map_or_else(Binaries::find, Ok)?;
-        let network = ports::network_of(std::process::id(), FLEETS.fetch_add(1, Ordering::Relaxed));
+        let network =
+            ports::network_of(std::process::id(), FLEETS_CREATED.fetch_add(1, Ordering::Relaxed));
 
         // Masters on separate virtual hosts can always use the default ports.
         let ports = if plan.addresses.is_empty() {
             Ports::pick(network, plan.masters)?
         } else {
-            Ports::usual()
+            Ports::defaults()
         };
 
-        let regions =
-            if plan.regions.is_empty() { vec![REGION.to_owned()] } else { plan.regions.clone() };
+        let regions = if plan.regions.is_empty() {
+            vec![DEFAULT_REGION.to_owned()]
+        } else {
+            plan.regions.clone()
+        };
         let masters = (1..=plan.masters).map(|number| {
             let name = format!("master-{number}");
             let dir = plan.dir.join(&name);
@@ -232,7 +236,7 @@ impl Fleet {
         let minions = minions.collect();
         let mut fleet = Self { binaries, ports, relay: None, masters, minions, plan };
         fleet.relay = fleet.start_relay()?;
-        fleet.write_masters()?;
+        fleet.write_master_configs()?;
         Ok(fleet)
     }
 
@@ -240,17 +244,17 @@ impl Fleet {
     /// Returns `None` if the plan sets no distances.
     fn start_relay(&self) -> Result<Option<Relay>, FleetError> {
         let Some(distances) = self.plan.distances.clone() else { return Ok(None) };
-        let sites = self.masters.iter().map(|master| Site {
-            place: master.region.clone(),
+        let sites = self.masters.iter().map(|master| RelayEndpoint {
+            region: master.region.clone(),
             source: master.address.into(),
-            listens: (master.address, self.ports.mesh).into(),
-            relayed: (ports::relayed_of(master.address), self.ports.mesh).into(),
+            listen_address: (master.address, self.ports.mesh).into(),
+            relay_address: (ports::relay_address_of(master.address), self.ports.mesh).into(),
         });
         Ok(Some(Relay::start(sites.collect(), distances, Jitter::default())?))
     }
 
     /// Creates each master's directory and writes its configuration file.
-    fn write_masters(&self) -> Result<(), FleetError> {
+    fn write_master_configs(&self) -> Result<(), FleetError> {
         // Pin the `lan` timing profile for masters on loopback. Otherwise a busy machine can make
         // them seem far apart, and they restart to change their profile.
         let are_near =
@@ -287,7 +291,7 @@ impl Fleet {
                 master.region,
                 master.name,
                 if self.relay.is_some() {
-                    ports::relayed_of(master.address)
+                    ports::relay_address_of(master.address)
                 } else {
                     master.address
                 },
@@ -308,7 +312,8 @@ impl Fleet {
         let master = &self.masters[0];
         write(&self.passphrase_file(), "a passphrase of a test cluster\n")?;
         let init_arguments = ["init".into(), "-c".into(), master.config().display().to_string()];
-        let arguments: Vec<String> = init_arguments.into_iter().chain(self.root_key()).collect();
+        let arguments: Vec<String> =
+            init_arguments.into_iter().chain(self.root_key_arguments()).collect();
         let stdout = process::run(&self.binaries.master, &arguments, "")?;
 
         let is_fingerprint =
@@ -316,13 +321,13 @@ impl Fleet {
         let fingerprint = stdout.split_whitespace().find(is_fingerprint);
         fingerprint.map(str::to_owned).ok_or_else(|| {
             let cause = format!("`saltern-master init` named no CA fingerprint; it said: {stdout}");
-            ProcessError::Said { name: master.name.clone(), cause }.into()
+            ProcessError::Failed { name: master.name.clone(), cause }.into()
         })
     }
 
     /// Returns the `saltern-master` arguments that name the cluster's root key file and its
     /// passphrase file. [`Self::init`] creates both files.
-    pub fn root_key(&self) -> [String; 4] {
+    pub fn root_key_arguments(&self) -> [String; 4] {
         let file = self.plan.dir.join("root.key").display().to_string();
         [
             "--root-key".into(),
@@ -371,7 +376,11 @@ impl Fleet {
     /// with a different one for each minion.
     ///
     /// Fails if the directory or the file cannot be written.
-    pub fn write_minion(&self, number: usize, ca_fingerprint: &str) -> Result<(), FleetError> {
+    pub fn write_minion_config(
+        &self,
+        number: usize,
+        ca_fingerprint: &str,
+    ) -> Result<(), FleetError> {
         let minion = &self.minions[number];
         make_dir(&minion.dir)?;
         let mut text = format!("id: {}\nmaster:\n", minion.id);
@@ -428,7 +437,7 @@ impl Fleet {
     pub fn first_dead(&mut self) -> Option<String> {
         let masters = self.masters.iter_mut().filter_map(|master| master.process.as_mut());
         let minions = self.minions.iter_mut().filter_map(|minion| minion.process.as_mut());
-        masters.chain(minions).find_map(Process::ended)
+        masters.chain(minions).find_map(Process::exit_message)
     }
 }
 

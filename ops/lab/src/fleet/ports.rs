@@ -28,7 +28,7 @@ impl Ports {
     }
 
     /// Returns the default ports of a master.
-    pub fn usual() -> Self {
+    pub fn defaults() -> Self {
         Self::from_base(BASES[0])
     }
 
@@ -70,7 +70,7 @@ pub fn host_of(network: [u8; 2], number: usize) -> Ipv4Addr {
 }
 
 /// Returns the address on which the latency relay accepts connections for the master at `address`.
-pub fn relayed_of(address: Ipv4Addr) -> Ipv4Addr {
+pub fn relay_address_of(address: Ipv4Addr) -> Ipv4Addr {
     let [first, second, third, last] = address.octets();
     // A cluster has fewer than 100 masters, so this cannot be another master's address.
     Ipv4Addr::new(first, second, third, last.wrapping_add(100))
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_used_port_moves_the_whole_set() {
+    fn another_set_is_picked_if_one_port_is_in_use() {
         let network = [0x7f, 0x01];
         let first = Ports::pick(network, 2).expect("some set is free");
         let taken = TcpListener::bind((host_of(network, 2), first.mesh)).expect("it was free");

@@ -39,7 +39,7 @@ pub enum ProcessError {
     },
     /// The program ran, but exited with an error or printed unexpected output.
     #[error("{name} failed: {cause}")]
-    Said {
+    Failed {
         /// The name of the master or program.
         name: String,
         /// A description of the failure, with the program's output.
@@ -55,16 +55,16 @@ pub struct Process {
     log: PathBuf,
     /// The byte offset in the log file at which this process's output begins. Everything before it
     /// is from earlier runs.
-    log_from: u64,
+    log_offset: u64,
 }
 
 /// The exit status and the last output of a process that has exited.
 #[derive(Debug, Clone)]
-pub struct Ending {
+pub struct ProcessExit {
     /// The exit code, or the signal that killed the process.
     pub status: ExitStatus,
     /// The last lines that the process logged since it was started, oldest first.
-    pub said: Vec<String>,
+    pub last_lines: Vec<String>,
 }
 
 impl Process {
@@ -102,7 +102,7 @@ impl Process {
             program: program.into(),
             source,
         })?;
-        Ok(Self { name: name.into(), child, log, log_from })
+        Ok(Self { name: name.into(), child, log, log_offset: log_from })
     }
 
     /// Returns the process id.
@@ -125,10 +125,10 @@ impl Process {
 
     /// Kills the process with SIGKILL and waits until it has exited.
     pub fn kill(mut self) {
-        self.end();
+        self.kill_and_wait();
     }
 
-    fn end(&mut self) {
+    fn kill_and_wait(&mut self) {
         self.signal(Signal::KILL);
         let _ = self.child.wait();
     }
@@ -142,7 +142,7 @@ impl Process {
     /// then stopped, or blocked in the kernel.
     ///
     /// Returns `false` if that does not happen before `within` has passed.
-    pub async fn freeze_whole(&self, within: Duration) -> bool {
+    pub async fn freeze_and_wait(&self, within: Duration) -> bool {
         self.freeze();
         let frozen = async {
             while !self.is_frozen() {
@@ -175,7 +175,7 @@ impl Process {
 
     /// Returns a message with the process's exit status and the end of its log, or `None` if the
     /// process is still running.
-    pub fn ended(&mut self) -> Option<String> {
+    pub fn exit_message(&mut self) -> Option<String> {
         let status = self.child.try_wait().ok().flatten()?;
         Some(format!(
             "{} ended ({status}); the end of {}:\n{}",
@@ -186,16 +186,16 @@ impl Process {
     }
 
     /// Returns the process's exit status and last log lines, or `None` if it is still running.
-    pub fn ending(&mut self) -> Option<Ending> {
+    pub fn try_wait(&mut self) -> Option<ProcessExit> {
         let status = self.child.try_wait().ok().flatten()?;
-        Some(Ending { status, said: last_lines(&self.said()) })
+        Some(ProcessExit { status, last_lines: last_lines(&self.read_log()) })
     }
 
     /// Waits for the process to exit. Returns `None` if it is still running after `within`.
-    pub async fn wait(&mut self, within: Duration) -> Option<Ending> {
+    pub async fn wait(&mut self, within: Duration) -> Option<ProcessExit> {
         let ended = async {
             loop {
-                if let Some(ending) = self.ending() {
+                if let Some(ending) = self.try_wait() {
                     return ending;
                 }
                 tokio::time::sleep(POLL).await;
@@ -206,10 +206,10 @@ impl Process {
 
     /// Returns everything that the process and its children have logged since it was started.
     /// Invalid UTF-8 is replaced.
-    pub fn said(&self) -> String {
+    pub fn read_log(&self) -> String {
         let mut bytes = Vec::new();
         let read = File::open(&self.log).and_then(|mut log| {
-            log.seek(SeekFrom::Start(self.log_from))?;
+            log.seek(SeekFrom::Start(self.log_offset))?;
             log.read_to_end(&mut bytes)
         });
 
@@ -232,7 +232,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        self.end();
+        self.kill_and_wait();
     }
 }
 
@@ -294,5 +294,5 @@ pub fn run(program: &Path, arguments: &[String], input: &str) -> Result<String, 
     }
 
     let stderr = String::from_utf8_lossy(&output.stderr);
-    Err(ProcessError::Said { name, cause: format!("{}: {}", output.status, stderr.trim()) })
+    Err(ProcessError::Failed { name, cause: format!("{}: {}", output.status, stderr.trim()) })
 }

@@ -7,7 +7,7 @@
 
 use super::bring_up::Cluster;
 use super::process::{DIR_VARIABLE, MEMBER_VARIABLE};
-use saltern_wire::testing::swarm::{Done, Event, Figures, Line};
+use saltern_wire::testing::swarm::{SwarmCommandResult, SwarmEvent, SwarmLine, SwarmStats};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -19,14 +19,14 @@ use tokio::task::JoinHandle;
 
 /// The timeout for one command to the swarm. It allows for restarting thousands of minions on a
 /// busy machine.
-const ORDER_PATIENCE: Duration = Duration::from_secs(120);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The pause between two polls of the swarm's statistics. Each poll makes every worker process
 /// count its minions.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The time that the swarm has to exit after SIGTERM, before it is killed.
-const FAREWELL: Duration = Duration::from_secs(15);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The number of bytes from the end of the swarm's log that an error message includes.
 const LOG_TAIL_BYTES: usize = 2_000;
@@ -39,10 +39,10 @@ pub enum SwarmError {
     Io(#[from] std::io::Error),
     /// The swarm has exited. Holds the end of its log.
     #[error("the swarm has ended; the end of its log:\n{0}")]
-    Ended(String),
+    Exited(String),
     /// The swarm rejected a command, or did not reply to it properly.
     #[error("the swarm did not take the order {order:?}: {cause}")]
-    Order {
+    CommandFailed {
         /// The command that was sent.
         order: String,
         /// The reason for the failure.
@@ -50,13 +50,13 @@ pub enum SwarmError {
     },
     /// A condition did not become true in time.
     #[error("waited {seconds} s for {what} in vain; last seen: {seen:?}")]
-    Waited {
+    TimedOut {
         /// A description of the awaited condition.
         what: String,
         /// The duration of the wait, in seconds.
         seconds: u64,
         /// The swarm's latest statistics.
-        seen: Box<Figures>,
+        seen: Box<SwarmStats>,
     },
 }
 
@@ -86,8 +86,8 @@ pub struct Swarm {
     child: Child,
     stdin: Option<ChildStdin>,
     dir: PathBuf,
-    events: mpsc::UnboundedReceiver<Event>,
-    answers: mpsc::UnboundedReceiver<Result<Done, String>>,
+    events: mpsc::UnboundedReceiver<SwarmEvent>,
+    replies: mpsc::UnboundedReceiver<Result<SwarmCommandResult, String>>,
     reader: JoinHandle<()>,
 }
 
@@ -141,16 +141,16 @@ impl Swarm {
             while let Ok(Some(line)) = lines.next_line().await {
                 // Ignore send errors: the handle may already have been dropped.
                 match serde_json::from_str(&line) {
-                    Ok(Line::Figures(_)) => {}
-                    Ok(Line::Event(event)) => drop(event_sender.send(event)),
-                    Ok(Line::Done(done)) => drop(reply_sender.send(Ok(done))),
-                    Ok(Line::Error(cause)) => drop(reply_sender.send(Err(cause))),
+                    Ok(SwarmLine::Figures(_)) => {}
+                    Ok(SwarmLine::Event(event)) => drop(event_sender.send(event)),
+                    Ok(SwarmLine::Done(done)) => drop(reply_sender.send(Ok(done))),
+                    Ok(SwarmLine::Error(cause)) => drop(reply_sender.send(Err(cause))),
                     Err(error) => eprintln!("the swarm said {line:?}: {error}"),
                 }
             }
         });
 
-        Ok(Self { child, stdin, dir: plan.dir.clone(), events, answers, reader })
+        Ok(Self { child, stdin, dir: plan.dir.clone(), events, replies: answers, reader })
     }
 
     /// Starts `count` simulated minions in one worker process, accepts their keys in `cluster`, and
@@ -181,7 +181,7 @@ impl Swarm {
         })?;
 
         swarm
-            .wait("every key to be pending", ORDER_PATIENCE, |figures| figures.pending == count)
+            .wait("every key to be pending", COMMAND_TIMEOUT, |figures| figures.pending == count)
             .await?;
         let accepted = cluster.accept_all(0).await?;
         anyhow::ensure!(
@@ -191,7 +191,7 @@ impl Swarm {
         );
 
         swarm
-            .wait("every minion to work", ORDER_PATIENCE, |figures| figures.ready == count)
+            .wait("every minion to work", COMMAND_TIMEOUT, |figures| figures.ready == count)
             .await?;
         Ok(swarm)
     }
@@ -199,17 +199,17 @@ impl Swarm {
     /// Sends one command, such as `start` or `stop all`, to the swarm and waits for its reply.
     ///
     /// Fails if the swarm rejects the command, has exited, or does not reply in time.
-    pub async fn order(&mut self, order: &str) -> Result<Done, SwarmError> {
+    pub async fn send_command(&mut self, order: &str) -> Result<SwarmCommandResult, SwarmError> {
         let stdin = self.stdin.as_mut().ok_or_else(|| std::io::Error::other("it has no pipe"))?;
         stdin.write_all(format!("{order}\n").as_bytes()).await?;
         stdin.flush().await?;
 
         let command_error =
-            |cause: &str| SwarmError::Order { order: order.into(), cause: cause.into() };
-        match tokio::time::timeout(ORDER_PATIENCE, self.answers.recv()).await {
+            |cause: &str| SwarmError::CommandFailed { order: order.into(), cause: cause.into() };
+        match tokio::time::timeout(COMMAND_TIMEOUT, self.replies.recv()).await {
             Ok(Some(Ok(done))) => Ok(done),
             Ok(Some(Err(cause))) => Err(command_error(&cause)),
-            Ok(None) => Err(self.ended()),
+            Ok(None) => Err(self.exited_error()),
             Err(_) => Err(command_error("no answer in time")),
         }
     }
@@ -217,9 +217,9 @@ impl Swarm {
     /// Requests the swarm's current statistics, such as the number of attached minions.
     ///
     /// Fails if the swarm has exited or does not reply with statistics in time.
-    pub async fn figures(&mut self) -> Result<Figures, SwarmError> {
-        let done = self.order("figures").await?;
-        done.figures.map(|figures| *figures).ok_or_else(|| SwarmError::Order {
+    pub async fn figures(&mut self) -> Result<SwarmStats, SwarmError> {
+        let done = self.send_command("figures").await?;
+        done.figures.map(|figures| *figures).ok_or_else(|| SwarmError::CommandFailed {
             order: done.order,
             cause: "it gave no figures".into(),
         })
@@ -233,16 +233,16 @@ impl Swarm {
         &mut self,
         what: &str,
         within: Duration,
-        condition: impl Fn(&Figures) -> bool,
-    ) -> Result<Figures, SwarmError> {
-        let mut seen = Box::<Figures>::default();
+        condition: impl Fn(&SwarmStats) -> bool,
+    ) -> Result<SwarmStats, SwarmError> {
+        let mut seen = Box::<SwarmStats>::default();
         let poll = async {
             loop {
                 *seen = self.figures().await?;
                 if condition(&seen) {
                     return Ok(());
                 }
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
 
@@ -250,13 +250,13 @@ impl Swarm {
             Ok(Ok(())) => Ok(*seen),
             Ok(Err(error)) => Err(error),
             Err(_) => {
-                Err(SwarmError::Waited { what: what.into(), seconds: within.as_secs(), seen })
+                Err(SwarmError::TimedOut { what: what.into(), seconds: within.as_secs(), seen })
             }
         }
     }
 
     /// Returns the events that the swarm has reported since the previous call.
-    pub fn events(&mut self) -> Vec<Event> {
+    pub fn take_events(&mut self) -> Vec<SwarmEvent> {
         let mut events = Vec::new();
         while let Ok(event) = self.events.try_recv() {
             events.push(event);
@@ -276,14 +276,14 @@ impl Swarm {
             let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
         }
 
-        match tokio::time::timeout(FAREWELL, self.child.wait()).await {
+        match tokio::time::timeout(SHUTDOWN_TIMEOUT, self.child.wait()).await {
             Ok(status) => status.map(drop).map_err(SwarmError::Io),
             Err(_) => self.child.kill().await.map_err(SwarmError::Io),
         }
     }
 
-    fn ended(&self) -> SwarmError {
-        SwarmError::Ended(tail(&self.dir.join("log")))
+    fn exited_error(&self) -> SwarmError {
+        SwarmError::Exited(tail(&self.dir.join("log")))
     }
 }
 

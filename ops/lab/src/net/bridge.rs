@@ -18,17 +18,17 @@ use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
 /// The name of the network namespace that contains the bridge.
-const WIRES: &str = "wires";
+const BRIDGE_NAMESPACE: &str = "wires";
 
 /// Creates the bridge, connects every host to it with a veth pair, and installs the empty nftables
 /// rules. A host without a namespace is the test process itself.
-pub(super) fn lay(hosts: &[Host]) -> Result<(), NetError> {
+pub(super) fn create(hosts: &[Host]) -> Result<(), NetError> {
     let mut script = format!(
         "set -e\n\
-         ip netns add {WIRES}\n\
-         ip -n {WIRES} link set lo up\n\
-         ip -n {WIRES} link add br0 type bridge stp_state 0 forward_delay 0\n\
-         ip -n {WIRES} link set br0 up\n"
+         ip netns add {BRIDGE_NAMESPACE}\n\
+         ip -n {BRIDGE_NAMESPACE} link set lo up\n\
+         ip -n {BRIDGE_NAMESPACE} link add br0 type bridge stp_state 0 forward_delay 0\n\
+         ip -n {BRIDGE_NAMESPACE} link set br0 up\n"
     );
 
     // Host N gets a veth pair: `pN` is a port of the bridge, and `vN` becomes the host's `eth0`.
@@ -40,8 +40,8 @@ pub(super) fn lay(hosts: &[Host]) -> Result<(), NetError> {
             host.namespace.as_ref().map(|name| format!("netns {name}")).unwrap_or_default();
         let _ = writeln!(
             script,
-            "ip link add v{number} type veth peer name p{number} netns {WIRES}\n\
-             ip -n {WIRES} link set p{number} master br0 up"
+            "ip link add v{number} type veth peer name p{number} netns {BRIDGE_NAMESPACE}\n\
+             ip -n {BRIDGE_NAMESPACE} link set p{number} master br0 up"
         );
         if host.namespace.is_some() {
             let _ = writeln!(script, "ip link set v{number} {move_to}");
@@ -55,8 +55,8 @@ pub(super) fn lay(hosts: &[Host]) -> Result<(), NetError> {
         );
     }
 
-    tool("sh", &["-s"], &script).map_err(|error| NetError::Lay(error.to_string()))?;
-    nft(WIRES, &table()).map_err(NetError::Lay)
+    tool("sh", &["-s"], &script).map_err(|error| NetError::Setup(error.to_string()))?;
+    nft(BRIDGE_NAMESPACE, &table()).map_err(NetError::Setup)
 }
 
 /// Returns the nftables table that drops packets on the bridge, with empty sets of host pairs.
@@ -94,7 +94,7 @@ fn transaction(grudge: &Grudge) -> String {
 
 /// Returns the nftables rules with which a host answers all TCP packets from the addresses in
 /// `from` with a reset.
-fn refusal(from: &[Ipv4Addr]) -> String {
+fn reset_rules(from: &[Ipv4Addr]) -> String {
     let from = from.iter().map(Ipv4Addr::to_string).collect::<Vec<_>>().join(", ");
     format!(
         "table inet refuse {{\n counter refused {{ }}\n chain arriving {{\n\
@@ -106,7 +106,7 @@ fn refusal(from: &[Ipv4Addr]) -> String {
 
 /// Replaces the partition `before`, which is currently in force, with the partition `grudge`.
 pub(super) fn apply(hosts: &[Host], before: &Grudge, grudge: &Grudge) -> Result<(), NetError> {
-    nft(WIRES, &transaction(grudge)).map_err(NetError::Change)?;
+    nft(BRIDGE_NAMESPACE, &transaction(grudge)).map_err(NetError::Change)?;
 
     // Resets are sent by the receiving hosts, so replace the rules on each of them.
     let receivers = |grudge: &Grudge| {
@@ -122,7 +122,7 @@ pub(super) fn apply(hosts: &[Host], before: &Grudge, grudge: &Grudge) -> Result<
     }
 
     for (to, from) in receivers(grudge) {
-        nft(hosts[to].name(), &refusal(&from)).map_err(NetError::Change)?;
+        nft(hosts[to].name(), &reset_rules(&from)).map_err(NetError::Change)?;
     }
 
     Ok(())
@@ -132,12 +132,12 @@ pub(super) fn apply(hosts: &[Host], before: &Grudge, grudge: &Grudge) -> Result<
 /// the current partition `grudge` has answered with a reset.
 pub(super) fn dropped(hosts: &[Host], grudge: &Grudge) -> Result<u64, NetError> {
     let mut total = packets(
-        &run(WIRES, &["list", "counters", "table", "bridge", "grudge"])
+        &nft_output(BRIDGE_NAMESPACE, &["list", "counters", "table", "bridge", "grudge"])
             .map_err(NetError::Change)?,
     );
     let receivers: BTreeSet<usize> = grudge.refused.iter().map(|(_, to)| *to).collect();
     for to in receivers {
-        let listed = run(hosts[to].name(), &["list", "counters", "table", "inet", "refuse"]);
+        let listed = nft_output(hosts[to].name(), &["list", "counters", "table", "inet", "refuse"]);
         total += packets(&listed.map_err(NetError::Change)?);
     }
     Ok(total)
@@ -161,7 +161,7 @@ fn nft(namespace: &str, script: &str) -> Result<(), String> {
 }
 
 /// Runs `nft` with `arguments` in the network namespace `namespace`, and returns its output.
-fn run(namespace: &str, arguments: &[&str]) -> Result<String, String> {
+fn nft_output(namespace: &str, arguments: &[&str]) -> Result<String, String> {
     let namespace = format!("--net=/run/netns/{namespace}");
     let command_line: Vec<&str> =
         [namespace.as_str(), "nft"].into_iter().chain(arguments.iter().copied()).collect();
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_grudge_is_one_transaction_that_leaves_nothing_of_the_last() {
+    fn a_partition_replaces_the_previous_one_in_a_single_transaction() {
         let cut = BTreeSet::from([(0, 1), (1, 0)]);
         let script = transaction(&Grudge { cut, ..Grudge::default() });
         assert_eq!(

@@ -41,7 +41,7 @@ pub const LOSS_PERCENT: u32 = 20;
 
 impl Grudge {
     /// Returns whether this partition blocks no packets at all.
-    pub fn is_none(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.cut.is_empty() && self.lossy.is_empty() && self.refused.is_empty()
     }
 
@@ -60,7 +60,7 @@ impl Grudge {
     /// cannot reach another remaining host. That other host could be the leader. An unreachable
     /// leader is as useless as a dead one, and no other master is elected while it keeps its
     /// majority.
-    pub fn doubtful(&self, all: &[usize]) -> BTreeSet<usize> {
+    pub fn possibly_without_leader(&self, all: &[usize]) -> BTreeSet<usize> {
         let mut affected = self.without_majority(all);
         let rest: Vec<usize> = all.iter().copied().filter(|one| !affected.contains(one)).collect();
         let is_blocked = |one: usize, other: usize| {
@@ -90,7 +90,7 @@ impl Grudge {
 
 /// The shape of a partition among masters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shape {
+pub enum PartitionShape {
     /// The masters are split into a minority and a majority.
     Halves,
     /// One master can send but receives nothing.
@@ -107,7 +107,7 @@ pub enum Shape {
     Refused,
 }
 
-impl Shape {
+impl PartitionShape {
     /// All partition shapes.
     pub const ALL: [Self; 7] = [
         Self::Halves,
@@ -120,7 +120,7 @@ impl Shape {
     ];
 
     /// Returns the shape's name for reports.
-    pub fn word(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Halves => "halves",
             Self::OneWay => "one way",
@@ -204,26 +204,26 @@ mod tests {
 
     /// Builds a partition of `shape` among `masters` masters with a fixed seed. Host 1 is the
     /// leader, and the host after the last master is a minion.
-    fn grudge(shape: Shape, masters: usize) -> Grudge {
+    fn grudge(shape: PartitionShape, masters: usize) -> Grudge {
         let all: Vec<usize> = (0..masters).collect();
         shape.grudge(&all, 1, &[masters], &mut ChaCha8Rng::seed_from_u64(7))
     }
 
     #[test]
-    fn every_shape_leaves_those_without_a_majority_that_it_says() {
+    fn each_shape_leaves_the_expected_number_of_masters_without_a_majority() {
         for (shape, masters, expected_count) in [
-            (Shape::Halves, 5, 2),
-            (Shape::Halves, 3, 1),
-            (Shape::OneWay, 5, 1),
-            (Shape::Bridge, 5, 0),
-            (Shape::Ring, 5, 0),
-            (Shape::Flaky, 5, 0),
-            (Shape::Alone, 5, 1),
-            (Shape::Refused, 5, 1),
+            (PartitionShape::Halves, 5, 2),
+            (PartitionShape::Halves, 3, 1),
+            (PartitionShape::OneWay, 5, 1),
+            (PartitionShape::Bridge, 5, 0),
+            (PartitionShape::Ring, 5, 0),
+            (PartitionShape::Flaky, 5, 0),
+            (PartitionShape::Alone, 5, 1),
+            (PartitionShape::Refused, 5, 1),
         ] {
             let all: Vec<usize> = (0..masters).collect();
             let grudge = grudge(shape, masters);
-            assert!(!grudge.is_none(), "{shape:?} does nothing");
+            assert!(!grudge.is_empty(), "{shape:?} does nothing");
             assert_eq!(
                 grudge.without_majority(&all).len(),
                 expected_count,
@@ -233,22 +233,22 @@ mod tests {
     }
 
     #[test]
-    fn behind_a_bridge_and_in_a_ring_only_the_middle_is_sure_of_a_leader() {
+    fn each_shape_may_cut_the_expected_number_of_masters_off_from_the_leader() {
         for (shape, doubtful) in [
-            (Shape::Halves, 2),
-            (Shape::OneWay, 1),
-            (Shape::Bridge, 4),
-            (Shape::Ring, 5),
-            (Shape::Flaky, 0),
+            (PartitionShape::Halves, 2),
+            (PartitionShape::OneWay, 1),
+            (PartitionShape::Bridge, 4),
+            (PartitionShape::Ring, 5),
+            (PartitionShape::Flaky, 0),
         ] {
             let all: Vec<usize> = (0..5).collect();
-            assert_eq!(grudge(shape, 5).doubtful(&all).len(), doubtful, "{shape:?}");
+            assert_eq!(grudge(shape, 5).possibly_without_leader(&all).len(), doubtful, "{shape:?}");
         }
     }
 
     #[test]
-    fn in_a_ring_no_two_talk_with_the_same_majority() {
-        let grudge = grudge(Shape::Ring, 5);
+    fn in_a_ring_no_two_masters_reach_the_same_majority() {
+        let grudge = grudge(PartitionShape::Ring, 5);
         let reachable_from = |one: usize| {
             (0..5).filter(|other| !grudge.cut.contains(&(one, *other))).collect::<BTreeSet<_>>()
         };
@@ -262,11 +262,11 @@ mod tests {
     }
 
     #[test]
-    fn minions_lose_a_leader_that_is_alone_and_masters_of_a_minority() {
+    fn minions_are_cut_off_from_an_isolated_leader_and_from_a_minority() {
         assert!(
-            grudge(Shape::Alone, 5).cut.contains(&(1, 5))
-                && grudge(Shape::Alone, 5).cut.contains(&(5, 1))
+            grudge(PartitionShape::Alone, 5).cut.contains(&(1, 5))
+                && grudge(PartitionShape::Alone, 5).cut.contains(&(5, 1))
         );
-        assert!(grudge(Shape::Halves, 5).cut.iter().any(|(from, _)| *from == 5));
+        assert!(grudge(PartitionShape::Halves, 5).cut.iter().any(|(from, _)| *from == 5));
     }
 }

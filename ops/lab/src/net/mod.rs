@@ -27,11 +27,11 @@ pub mod impairments;
 mod switch;
 mod tun;
 
-use super::inside::{Absent, tool};
+use super::inside::{MissingPrerequisite, tool};
 use crate::fleet::process::MEMBER_VARIABLE;
 use access::AccessLink;
 use grudge::Grudge;
-use impairments::Weather;
+use impairments::LinkConditions;
 use saltern_wire::cast;
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -66,7 +66,7 @@ impl Host {
 pub enum NetError {
     /// The hosts or their links could not be created.
     #[error("hosts cannot be made: {0}")]
-    Lay(String),
+    Setup(String),
     /// The rules of a network partition could not be applied or read.
     #[error("a grudge between hosts: {0}")]
     Change(String),
@@ -77,11 +77,11 @@ pub enum NetError {
 
 /// The kind of link between the hosts of the virtual network.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Wires {
+pub enum LinkKind {
     /// A kernel bridge, which runs at the full speed of the machine.
     Bridge,
     /// A switch in this process, which delays, loses and duplicates packets as specified.
-    Switch(Weather),
+    Switch(LinkConditions),
 }
 
 /// The running link between the hosts. For a bridge, it remembers the partition that is in force.
@@ -106,10 +106,10 @@ impl Net {
     /// This process must already run in its own namespaces (see [`crate::inside`]).
     ///
     /// Fails if a namespace or a network device cannot be created.
-    pub fn lay(
+    pub fn create(
         masters: usize,
         minions: usize,
-        link_kind: Wires,
+        link_kind: LinkKind,
         seed: u64,
     ) -> Result<Self, NetError> {
         let named =
@@ -132,15 +132,15 @@ impl Net {
 
         // Name the test process's own namespace too, for tools that enter namespaces by name.
         script.push_str("touch /run/netns/run\nmount --bind /proc/self/ns/net /run/netns/run\n");
-        tool("sh", &["-s"], &script).map_err(|error| NetError::Lay(error.to_string()))?;
+        tool("sh", &["-s"], &script).map_err(|error| NetError::Setup(error.to_string()))?;
 
         let link = match link_kind {
-            Wires::Bridge => {
-                bridge::lay(&hosts)?;
+            LinkKind::Bridge => {
+                bridge::create(&hosts)?;
                 Link::Bridge { grudge: Grudge::default() }
             }
-            Wires::Switch(conditions) => {
-                Link::Switch(switch::Switch::lay(&hosts, conditions, seed)?)
+            LinkKind::Switch(conditions) => {
+                Link::Switch(switch::Switch::start(&hosts, conditions, seed)?)
             }
         };
 
@@ -175,7 +175,7 @@ impl Net {
     pub fn set_access_link(&mut self, host: usize, link: AccessLink) -> Result<(), NetError> {
         match &self.link {
             Link::Bridge { .. } => {
-                Err(NetError::Lay("an access link needs Wires::Switch, not a bridge".into()))
+                Err(NetError::Setup("an access link needs Wires::Switch, not a bridge".into()))
             }
             Link::Switch(switch) => {
                 switch.set_access_link(host, link);
@@ -207,7 +207,7 @@ impl Net {
             );
         }
 
-        tool("sh", &["-s"], &script).map(drop).map_err(|error| NetError::Lay(error.to_string()))
+        tool("sh", &["-s"], &script).map(drop).map_err(|error| NetError::Setup(error.to_string()))
     }
 
     /// Partitions the network as `grudge` describes, replacing any previous partition.
@@ -247,18 +247,18 @@ impl Net {
 
     /// Returns how many packets the switch has carried, lost, duplicated and reordered. Returns
     /// `None` if the hosts are linked by a bridge.
-    pub fn weather(&self) -> Option<impairments::Felt> {
+    pub fn packet_counts(&self) -> Option<impairments::PacketCounts> {
         match &self.link {
             Link::Bridge { .. } => None,
-            Link::Switch(switch) => Some(switch.felt()),
+            Link::Switch(switch) => Some(switch.packet_counts()),
         }
     }
 
     /// Returns the indexes of the masters that the partition `grudge` may cut off from a leader
     /// that has a majority.
-    pub fn doubtful(&self, grudge: &Grudge) -> BTreeSet<usize> {
+    pub fn masters_possibly_without_leader(&self, grudge: &Grudge) -> BTreeSet<usize> {
         let all: Vec<usize> = (0..self.masters).collect();
-        grudge.doubtful(&all)
+        grudge.possibly_without_leader(&all)
     }
 }
 
@@ -269,7 +269,7 @@ fn address(last: usize) -> Ipv4Addr {
 
 /// The environment variable that names a cgroup directory. A master or minion that is started
 /// through a launcher script joins that cgroup first.
-pub const GROUP_VARIABLE: &str = "SALTERN_REAL_CGROUP";
+pub const CGROUP_VARIABLE_NAME: &str = "SALTERN_REAL_CGROUP";
 
 /// Writes a launcher script into `dir` that runs `program` on the virtual host of a master or
 /// minion, and returns the script's path. The script has the same file name as `program`.
@@ -278,8 +278,8 @@ pub const GROUP_VARIABLE: &str = "SALTERN_REAL_CGROUP";
 /// comes from [`MEMBER_VARIABLE`].
 ///
 /// Fails if the script cannot be written.
-pub fn starter(dir: &Path, program: &Path) -> Result<PathBuf, Absent> {
-    let failed = |error: std::io::Error| Absent(format!("{}: {error}", dir.display()));
+pub fn write_launcher(dir: &Path, program: &Path) -> Result<PathBuf, MissingPrerequisite> {
+    let failed = |error: std::io::Error| MissingPrerequisite(format!("{}: {error}", dir.display()));
     std::fs::create_dir_all(dir).map_err(failed)?;
     let path = dir.join(program.file_name().unwrap_or_default());
 
@@ -290,7 +290,7 @@ pub fn starter(dir: &Path, program: &Path) -> Result<PathBuf, Absent> {
          for word; do\n case $word in */*.yaml) directory=${{word%/*}}; \
          member=${{directory##*/}};; esac\n\
          done\n\
-         [ -z \"${GROUP_VARIABLE}\" ] || echo $$ >\"${GROUP_VARIABLE}/cgroup.procs\"\n\
+         [ -z \"${CGROUP_VARIABLE_NAME}\" ] || echo $$ >\"${CGROUP_VARIABLE_NAME}/cgroup.procs\"\n\
          exec nsenter --net=/run/netns/\"$member\" -- '{}' \"$@\"\n",
         program.display()
     );

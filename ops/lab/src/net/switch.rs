@@ -14,7 +14,7 @@
 
 use super::access::{AccessLink, Direction};
 use super::grudge::{Grudge, Pair};
-use super::impairments::{Felt, Impairments, Weather};
+use super::impairments::{Impairments, LinkConditions, PacketCounts};
 use super::{Host, NetError, tun};
 use crate::inside::tool;
 use parking_lot::Mutex;
@@ -35,16 +35,16 @@ use tokio_util::sync::CancellationToken;
 const PACKET_BYTES_MAX: usize = 2_048;
 
 /// The maximum number of packets in flight, which is about half a second of traffic at 100 Mbit/s.
-const UNDER_WAY_MAX: usize = 8_192;
+const IN_FLIGHT_MAX: usize = 8_192;
 
 /// A packet in flight: its arrival time, its sequence number, the receiving host and its bytes.
 /// `Reverse` makes the heap yield the earliest arrival first.
-type Travelling = Reverse<(Duration, u64, usize, Vec<u8>)>;
+type InFlightPacket = Reverse<(Duration, u64, usize, Vec<u8>)>;
 
 /// The mutable state of the switch: the packets in flight and the models that delay them.
-struct State {
+struct SwitchState {
     impairments: Impairments,
-    under_way: BinaryHeap<Travelling>,
+    in_flight: BinaryHeap<InFlightPacket>,
     /// The number of packets queued so far. It keeps packets with equal arrival times in order.
     count: u64,
     /// The outgoing direction of each host's access link, by host index.
@@ -61,18 +61,18 @@ fn pass(direction: Option<&mut Direction>, packet: &[u8], now: Duration) -> Opti
 }
 
 /// The data that the switch's handle and its packet-forwarding tasks share.
-struct Shared {
-    state: Mutex<State>,
+struct SwitchCore {
+    state: Mutex<SwitchState>,
     /// The signal that a packet was queued, which may be due before all others.
     sent: Notify,
     clock: SystemClock,
     addresses: Vec<Ipv4Addr>,
 }
 
-impl Shared {
+impl SwitchCore {
     /// Handles a packet from the host `from`: drops it, or queues it for its arrival time.
-    fn take(&self, from: usize, packet: &[u8]) {
-        let Some(to) = receiver(packet)
+    fn enqueue(&self, from: usize, packet: &[u8]) {
+        let Some(to) = destination(packet)
             .and_then(|address| self.addresses.iter().position(|other| *other == address))
         else {
             return;
@@ -86,10 +86,10 @@ impl Shared {
         let Some(sent) = pass(state.uplinks.get_mut(&from), packet, now) else { return };
         for at in state.impairments.send((from, to) as Pair, sent) {
             let Some(at) = pass(state.downlinks.get_mut(&to), packet, at) else { continue };
-            if state.under_way.len() < UNDER_WAY_MAX {
+            if state.in_flight.len() < IN_FLIGHT_MAX {
                 state.count += 1;
                 let number = state.count;
-                state.under_way.push(Reverse((at, number, to, packet.to_vec())));
+                state.in_flight.push(Reverse((at, number, to, packet.to_vec())));
             }
         }
 
@@ -99,16 +99,16 @@ impl Shared {
 
     /// Removes and returns the packets that are due, each with its receiving host. Also returns the
     /// time until the next packet is due, or `None` if no packet is left.
-    fn due(&self) -> (Vec<(usize, Vec<u8>)>, Option<Duration>) {
+    fn take_due(&self) -> (Vec<(usize, Vec<u8>)>, Option<Duration>) {
         let now = self.clock.monotonic();
         let mut state = self.state.lock();
         let mut due = Vec::new();
-        while let Some(Reverse((at, ..))) = state.under_way.peek() {
+        while let Some(Reverse((at, ..))) = state.in_flight.peek() {
             if *at > now {
                 let wait = *at - now;
                 return (due, Some(wait));
             }
-            if let Some(Reverse((_, _, to, packet))) = state.under_way.pop() {
+            if let Some(Reverse((_, _, to, packet))) = state.in_flight.pop() {
                 due.push((to, packet));
             }
         }
@@ -117,7 +117,7 @@ impl Shared {
 }
 
 /// Returns the destination address of an IPv4 packet, or `None` for any other packet.
-fn receiver(packet: &[u8]) -> Option<Ipv4Addr> {
+fn destination(packet: &[u8]) -> Option<Ipv4Addr> {
     let is_v4 = packet.first().is_some_and(|first| first >> 4 == 4);
     let bytes: [u8; 4] = packet.get(16..20)?.try_into().ok()?;
     is_v4.then(|| Ipv4Addr::from(bytes))
@@ -125,14 +125,18 @@ fn receiver(packet: &[u8]) -> Option<Ipv4Addr> {
 
 /// A handle to the user-space switch that links the virtual hosts. Dropping it stops the switch.
 pub(super) struct Switch {
-    shared: Arc<Shared>,
+    shared: Arc<SwitchCore>,
     stop: CancellationToken,
     thread: Option<std::thread::JoinHandle<()>>,
 }
 
 impl Switch {
     /// Gives every host a TUN device and starts the thread that forwards packets between them.
-    pub(super) fn lay(hosts: &[Host], conditions: Weather, seed: u64) -> Result<Self, NetError> {
+    pub(super) fn start(
+        hosts: &[Host],
+        conditions: LinkConditions,
+        seed: u64,
+    ) -> Result<Self, NetError> {
         // Create each device in this namespace, then move it to its host and configure it there.
         let mut devices = Vec::new();
         for (number, host) in hosts.iter().enumerate() {
@@ -152,13 +156,13 @@ impl Switch {
                  ip {namespace_option} link set tun0 mtu 1400 up\n\
                  ip {namespace_option} route add 10.77.0.0/24 dev tun0\n"
             );
-            tool("sh", &["-s"], &script).map_err(|error| NetError::Lay(error.to_string()))?;
+            tool("sh", &["-s"], &script).map_err(|error| NetError::Setup(error.to_string()))?;
         }
 
         let impairments = Impairments::new(conditions, seed);
-        let state = Mutex::new(State {
+        let state = Mutex::new(SwitchState {
             impairments,
-            under_way: BinaryHeap::new(),
+            in_flight: BinaryHeap::new(),
             count: 0,
             uplinks: BTreeMap::new(),
             downlinks: BTreeMap::new(),
@@ -166,8 +170,12 @@ impl Switch {
         });
 
         let addresses = hosts.iter().map(|host| host.address).collect();
-        let shared =
-            Arc::new(Shared { state, sent: Notify::new(), clock: SystemClock::new(), addresses });
+        let shared = Arc::new(SwitchCore {
+            state,
+            sent: Notify::new(),
+            clock: SystemClock::new(),
+            addresses,
+        });
         let stop = CancellationToken::new();
 
         // Forward packets on a dedicated thread until the switch is dropped.
@@ -177,7 +185,7 @@ impl Switch {
         let thread = std::thread::Builder::new().name("switch".into()).spawn(move || {
             runtime.block_on(async {
                 tokio::select! {
-                    () = carry(thread_shared, devices) => {}
+                    () = forward_packets(thread_shared, devices) => {}
                     () = stopped.cancelled() => {}
                 }
             });
@@ -201,11 +209,11 @@ impl Switch {
     }
 
     pub(super) fn dropped(&self) -> u64 {
-        self.felt().dropped
+        self.packet_counts().dropped
     }
 
-    pub(super) fn felt(&self) -> Felt {
-        self.shared.state.lock().impairments.felt()
+    pub(super) fn packet_counts(&self) -> PacketCounts {
+        self.shared.state.lock().impairments.packet_counts()
     }
 }
 
@@ -221,12 +229,12 @@ impl Drop for Switch {
 
 /// Forwards packets between the hosts' TUN `devices`, each at its arrival time, until this future
 /// is dropped.
-async fn carry(shared: Arc<Shared>, devices: Vec<File>) {
+async fn forward_packets(shared: Arc<SwitchCore>, devices: Vec<File>) {
     let mut readers = tokio::task::JoinSet::new();
     for (from, device) in devices.iter().enumerate() {
         // A TUN device can be polled like a pipe. Each read returns one whole packet.
         match device.try_clone().and_then(Receiver::from_file_unchecked) {
-            Ok(reader) => drop(readers.spawn(read(Arc::clone(&shared), from, reader))),
+            Ok(reader) => drop(readers.spawn(read_packets(Arc::clone(&shared), from, reader))),
             Err(error) => {
                 tracing::error!(%error, "a device of the switch cannot be waited for");
                 return;
@@ -235,7 +243,7 @@ async fn carry(shared: Arc<Shared>, devices: Vec<File>) {
     }
 
     loop {
-        let (due, wait) = shared.due();
+        let (due, wait) = shared.take_due();
         for (to, packet) in due {
             // If the host cannot take the packet, it is lost, as with a full queue.
             let _ = (&devices[to]).write(&packet);
@@ -250,13 +258,13 @@ async fn carry(shared: Arc<Shared>, devices: Vec<File>) {
 
 /// Reads the packets that the host `from` sends through its TUN device, and queues them in the
 /// switch.
-async fn read(shared: Arc<Shared>, from: usize, device: Receiver) {
+async fn read_packets(shared: Arc<SwitchCore>, from: usize, device: Receiver) {
     let mut packet = [0; PACKET_BYTES_MAX];
     while device.readable().await.is_ok() {
         // Each read returns only one packet, so drain the device before waiting again.
         loop {
             match device.try_read(&mut packet) {
-                Ok(count) => shared.take(from, &packet[..count]),
+                Ok(count) => shared.enqueue(from, &packet[..count]),
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => break,
                 Err(error) => {
                     tracing::debug!(from, %error, "a device of the switch cannot be read");
@@ -273,13 +281,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_packet_names_its_receiver() {
+    fn the_destination_is_read_only_from_a_complete_ipv4_header() {
         let mut packet = [0_u8; 20];
         packet[0] = 0x45;
         packet[16..20].copy_from_slice(&[10, 77, 0, 3]);
-        assert_eq!(receiver(&packet), Some(Ipv4Addr::new(10, 77, 0, 3)));
+        assert_eq!(destination(&packet), Some(Ipv4Addr::new(10, 77, 0, 3)));
         packet[0] = 0x60;
-        assert_eq!(receiver(&packet), None, "version 6");
-        assert_eq!(receiver(&packet[..10]), None, "cut short");
+        assert_eq!(destination(&packet), None, "version 6");
+        assert_eq!(destination(&packet[..10]), None, "cut short");
     }
 }

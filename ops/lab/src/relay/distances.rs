@@ -9,7 +9,7 @@ use std::time::Duration;
 pub struct Distances {
     pairs: BTreeMap<(String, String), Duration>,
     /// The round-trip time of pairs that are not in `pairs`.
-    rest: Duration,
+    default_round_trip: Duration,
     cut: BTreeSet<(String, String)>,
 }
 
@@ -40,7 +40,7 @@ pub enum DistancesError {
 impl Distances {
     /// Returns distances with the same round-trip time between every two regions.
     pub fn equal(round_trip: Duration) -> Self {
-        Self { rest: round_trip, ..Self::default() }
+        Self { default_round_trip: round_trip, ..Self::default() }
     }
 
     /// Builds distances from one round-trip time per pair of the regions in `places`. For regions
@@ -75,7 +75,7 @@ impl Distances {
         if one == other {
             return Duration::ZERO;
         }
-        self.pairs.get(&pair(one, other)).copied().unwrap_or(self.rest)
+        self.pairs.get(&pair(one, other)).copied().unwrap_or(self.default_round_trip)
     }
 
     /// Sets the round-trip time between two regions.
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_named_is_as_far_as_the_rest() {
+    fn pairs_have_the_default_round_trip_until_set_and_changes_apply_both_ways() {
         let mut distances = Distances::equal(Duration::from_millis(100));
         assert_eq!(distances.round_trip("a", "b"), Duration::from_millis(100));
         distances.set("b", "a", Duration::from_millis(5));

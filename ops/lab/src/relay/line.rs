@@ -8,7 +8,7 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Jitter {
     /// The maximum extra delay. Each chunk's delay is drawn uniformly between zero and this value.
-    pub most: Duration,
+    pub max: Duration,
     /// The random seed. The same seed gives the same delays.
     pub seed: u64,
 }
@@ -25,34 +25,34 @@ impl Jitter {
 /// Arrival times never decrease. A chunk never overtakes the previous one, whatever the jitter and
 /// however the distance changes.
 #[derive(Debug)]
-pub struct Line {
+pub struct DelayLine {
     jitter: Jitter,
-    drawn: u64,
-    last: Duration,
+    rng_state: u64,
+    last_arrival: Duration,
 }
 
-impl Line {
+impl DelayLine {
     /// Creates a delay line on which nothing has been sent yet.
     pub fn new(jitter: Jitter) -> Self {
-        Self { jitter, drawn: jitter.seed, last: Duration::ZERO }
+        Self { jitter, rng_state: jitter.seed, last_arrival: Duration::ZERO }
     }
 
     /// Returns the monotonic time at which a chunk arrives that is sent at `now` with a delay of
     /// `one_way`. Adds jitter, and is never earlier than the previous chunk's arrival.
-    pub fn due(&mut self, now: Duration, one_way: Duration) -> Duration {
-        let extra = self.draw();
-        self.last = self.last.max(now + one_way + extra);
-        self.last
+    pub fn arrival_time(&mut self, now: Duration, one_way: Duration) -> Duration {
+        let extra = self.draw_jitter();
+        self.last_arrival = self.last_arrival.max(now + one_way + extra);
+        self.last_arrival
     }
 
     /// Draws the next extra delay, uniformly between zero and the jitter's maximum.
-    fn draw(&mut self) -> Duration {
-        if self.jitter.most.is_zero() {
+    fn draw_jitter(&mut self) -> Duration {
+        if self.jitter.max.is_zero() {
             return Duration::ZERO;
         }
-        let max_nanos = cast::nanos(self.jitter.most);
-        self.drawn = self.drawn.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let nanos = (u128::from(mix(self.drawn)) * u128::from(max_nanos)) >> 64;
+        let max_nanos = cast::nanos(self.jitter.max);
+        self.rng_state = self.rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let nanos = (u128::from(mix(self.rng_state)) * u128::from(max_nanos)) >> 64;
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(max_nanos))
     }
 }
@@ -75,21 +75,25 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_arrives_after_its_way_and_never_before_the_one_before_it() {
-        let mut line = Line::new(Jitter::default());
-        assert_eq!(line.due(ms(10), ms(50)), ms(60));
-        assert_eq!(line.due(ms(11), ms(50)), ms(61));
-        assert_eq!(line.due(ms(12), ms(5)), ms(61), "the way became shorter, the order stays");
-        assert_eq!(line.due(ms(80), ms(5)), ms(85));
+    fn a_chunk_arrives_after_its_delay_and_never_overtakes_the_previous_one() {
+        let mut line = DelayLine::new(Jitter::default());
+        assert_eq!(line.arrival_time(ms(10), ms(50)), ms(60));
+        assert_eq!(line.arrival_time(ms(11), ms(50)), ms(61));
+        assert_eq!(
+            line.arrival_time(ms(12), ms(5)),
+            ms(61),
+            "the way became shorter, the order stays"
+        );
+        assert_eq!(line.arrival_time(ms(80), ms(5)), ms(85));
     }
 
     #[test]
     fn jitter_is_bounded_and_the_same_seed_draws_the_same() {
-        let jitter = Jitter { most: ms(20), seed: 7 };
+        let jitter = Jitter { max: ms(20), seed: 7 };
         let run = |jitter| {
-            let mut line = Line::new(jitter);
+            let mut line = DelayLine::new(jitter);
             (0..1000)
-                .map(|step| line.due(ms(step * 100), ms(50)) - ms(step * 100))
+                .map(|step| line.arrival_time(ms(step * 100), ms(50)) - ms(step * 100))
                 .collect::<Vec<_>>()
         };
 

@@ -1,8 +1,8 @@
 //! Relays one connection. In each direction, a reader stamps every chunk with its arrival time, and
 //! a writer waits for that time before passing the chunk on.
 
-use super::line::Line;
-use super::{BYTES_ON_THE_WAY_MAX, Counters, Distances};
+use super::line::DelayLine;
+use super::{Counters, Distances, IN_FLIGHT_BYTES_MAX};
 use bytes::{Bytes, BytesMut};
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::cast;
@@ -18,17 +18,17 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 /// The maximum number of bytes that are read from a connection at a time.
-const PIECE_BYTES_MAX: usize = 64 * 1024;
+const CHUNK_BYTES_MAX: usize = 64 * 1024;
 
 /// The maximum number of chunks in flight in one direction. With a delay of 50 ms, it allows about
 /// 300,000 small messages per second.
-const PIECES_ON_THE_WAY_MAX: usize = 16 * 1024;
+const IN_FLIGHT_CHUNKS_MAX: usize = 16 * 1024;
 
 /// The regions at the two ends of a relayed connection, with access to their current distance.
 #[derive(Debug, Clone)]
 pub struct Link {
-    pub here: String,
-    pub there: String,
+    pub from_region: String,
+    pub to_region: String,
     pub distances: watch::Receiver<Distances>,
     pub clock: SystemClock,
     pub counters: Arc<Counters>,
@@ -36,13 +36,13 @@ pub struct Link {
 
 impl Link {
     fn one_way(&self) -> Duration {
-        self.distances.borrow().round_trip(&self.here, &self.there) / 2
+        self.distances.borrow().round_trip(&self.from_region, &self.to_region) / 2
     }
 
     /// Waits until the two regions are not cut off from each other.
-    async fn open(&mut self) {
-        let from_region = self.here.clone();
-        let to_region = self.there.clone();
+    async fn wait_until_open(&mut self) {
+        let from_region = self.from_region.clone();
+        let to_region = self.to_region.clone();
         // This only fails when the relay is dropped, which ends this task too.
         let _ =
             self.distances.wait_for(|distances| !distances.is_cut(&from_region, &to_region)).await;
@@ -57,7 +57,7 @@ impl Link {
 }
 
 /// A chunk of a relayed stream, with the monotonic time at which it is to be delivered.
-struct Piece {
+struct Chunk {
     due: Duration,
     body: Body,
 }
@@ -68,7 +68,7 @@ enum Body {
     /// The sender closed its side of the connection in an orderly way.
     End,
     /// The connection to the sender broke.
-    Gone,
+    Broken,
 }
 
 /// Relays the accepted connection `stream` to `destination` until it ends, delaying each direction
@@ -80,15 +80,15 @@ pub async fn relay(
     stream: TcpStream,
     destination: SocketAddr,
     mut link: Link,
-    forward_line: Line,
-    backward_line: Line,
+    forward_line: DelayLine,
+    backward_line: DelayLine,
 ) {
     // Simulate the handshake: connect after half a round trip, and start after a whole one.
     let accepted = link.clock.monotonic();
-    link.open().await;
+    link.wait_until_open().await;
     link.sleep_until(accepted + link.one_way()).await;
     let dialled = TcpStream::connect(destination).await;
-    link.open().await;
+    link.wait_until_open().await;
     link.sleep_until(accepted + link.one_way() * 2).await;
     let Ok(other) = dialled else { return };
     if stream.set_nodelay(true).and_then(|()| other.set_nodelay(true)).is_err() {
@@ -101,8 +101,8 @@ pub async fn relay(
     let broken = CancellationToken::new();
     let both = async {
         tokio::join!(
-            carry(near_read, far_write, link.clone(), forward_line, broken.clone()),
-            carry(far_read, near_write, link.clone(), backward_line, broken.clone()),
+            relay_direction(near_read, far_write, link.clone(), forward_line, broken.clone()),
+            relay_direction(far_read, near_write, link.clone(), backward_line, broken.clone()),
         );
     };
 
@@ -114,52 +114,55 @@ pub async fn relay(
 
 /// Relays one direction of a connection until it ends. Cancels `broken` if the connection broke
 /// instead of being closed.
-async fn carry(
+async fn relay_direction(
     from: OwnedReadHalf,
     to: OwnedWriteHalf,
     link: Link,
-    line: Line,
+    line: DelayLine,
     broken: CancellationToken,
 ) {
-    let (chunks, queue) = mpsc::channel(PIECES_ON_THE_WAY_MAX);
-    tokio::join!(take(from, chunks, link.clone(), line), give(to, queue, link, broken));
+    let (chunks, queue) = mpsc::channel(IN_FLIGHT_CHUNKS_MAX);
+    tokio::join!(
+        read_chunks(from, chunks, link.clone(), line),
+        write_chunks(to, queue, link, broken)
+    );
 }
 
 /// Reads chunks from `from`, stamps each with its arrival time, and queues it in `chunks`. The last
 /// chunk marks the end of the stream or its failure.
-async fn take(
+async fn read_chunks(
     mut from: OwnedReadHalf,
-    chunks: mpsc::Sender<Piece>,
+    chunks: mpsc::Sender<Chunk>,
     mut link: Link,
-    mut line: Line,
+    mut line: DelayLine,
 ) {
-    let capacity = Arc::new(Semaphore::new(BYTES_ON_THE_WAY_MAX));
+    let capacity = Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX));
     let mut buffer = BytesMut::new();
     loop {
         // Reserve capacity for a full chunk first, so that the sender waits when too much is in
         // flight.
-        let chunk_permits = cast::saturating::<u32>(PIECE_BYTES_MAX);
+        let chunk_permits = cast::saturating::<u32>(CHUNK_BYTES_MAX);
         let Ok(mut permit) = Arc::clone(&capacity).acquire_many_owned(chunk_permits).await else {
             return;
         };
-        buffer.reserve(PIECE_BYTES_MAX);
-        let read = (&mut from).take(PIECE_BYTES_MAX as u64).read_buf(&mut buffer).await;
-        link.open().await;
-        let due = line.due(link.clock.monotonic(), link.one_way());
+        buffer.reserve(CHUNK_BYTES_MAX);
+        let read = (&mut from).take(CHUNK_BYTES_MAX as u64).read_buf(&mut buffer).await;
+        link.wait_until_open().await;
+        let due = line.arrival_time(link.clock.monotonic(), link.one_way());
 
         let body = match read {
             Ok(0) => Body::End,
             Ok(count) => {
                 // Release the capacity that this chunk did not need.
-                drop(permit.split(PIECE_BYTES_MAX.saturating_sub(count)));
+                drop(permit.split(CHUNK_BYTES_MAX.saturating_sub(count)));
                 link.counters.bytes.fetch_add(count as u64, Ordering::Relaxed);
                 Body::Bytes(buffer.split().freeze(), permit)
             }
-            Err(_) => Body::Gone,
+            Err(_) => Body::Broken,
         };
 
-        let is_last = matches!(body, Body::End | Body::Gone);
-        if chunks.send(Piece { due, body }).await.is_err() || is_last {
+        let is_last = matches!(body, Body::End | Body::Broken);
+        if chunks.send(Chunk { due, body }).await.is_err() || is_last {
             return;
         }
     }
@@ -167,19 +170,19 @@ async fn take(
 
 /// Writes each chunk from `queue` to `to` at its arrival time. Cancels `broken` if writing fails or
 /// the sender's connection broke.
-async fn give(
+async fn write_chunks(
     mut to: OwnedWriteHalf,
-    mut queue: mpsc::Receiver<Piece>,
+    mut queue: mpsc::Receiver<Chunk>,
     mut link: Link,
     broken: CancellationToken,
 ) {
-    while let Some(Piece { due, body }) = queue.recv().await {
+    while let Some(Chunk { due, body }) = queue.recv().await {
         link.sleep_until(due).await;
-        link.open().await;
+        link.wait_until_open().await;
         let written = match body {
             Body::Bytes(bytes, _permit) => to.write_all(&bytes).await,
             Body::End => to.shutdown().await,
-            Body::Gone => Err(std::io::ErrorKind::ConnectionReset.into()),
+            Body::Broken => Err(std::io::ErrorKind::ConnectionReset.into()),
         };
         if written.is_err() {
             broken.cancel();

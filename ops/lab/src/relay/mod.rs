@@ -29,7 +29,7 @@ mod link;
 pub use distances::{Distances, DistancesError};
 pub use line::Jitter;
 
-use line::Line;
+use line::DelayLine;
 use link::Link;
 use saltern_pubsub::clock::SystemClock;
 use std::collections::BTreeMap;
@@ -42,19 +42,19 @@ use tokio_util::task::TaskTracker;
 
 /// The maximum number of bytes in flight in one direction of a relayed connection, like a TCP
 /// window. With a delay of 50 ms it allows 320 MB/s, which is more than test machines write.
-pub const BYTES_ON_THE_WAY_MAX: usize = 16 * 1024 * 1024;
+pub const IN_FLIGHT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// One master, or another endpoint, whose connections pass through the latency relay.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Site {
+pub struct RelayEndpoint {
     /// The endpoint's region, as named in [`Distances`].
-    pub place: String,
+    pub region: String,
     /// The source address of the endpoint's outgoing connections.
     pub source: IpAddr,
     /// The address on which the endpoint itself listens.
-    pub listens: SocketAddr,
+    pub listen_address: SocketAddr,
     /// The address on which the relay accepts connections for this endpoint.
-    pub relayed: SocketAddr,
+    pub relay_address: SocketAddr,
 }
 
 /// An error in starting the latency relay.
@@ -91,7 +91,7 @@ pub struct Relay {
 struct Counters {
     connections: AtomicU64,
     /// The number of connections that were closed because their source address was unknown.
-    strangers: AtomicU64,
+    unknown_sources: AtomicU64,
     bytes: AtomicU64,
 }
 
@@ -102,14 +102,14 @@ impl Relay {
     /// Fails if two endpoints share a source address, an address cannot be bound, or the thread
     /// cannot be started.
     pub fn start(
-        sites: Vec<Site>,
+        sites: Vec<RelayEndpoint>,
         distances: Distances,
         jitter: Jitter,
     ) -> Result<Self, RelayError> {
         // The source address of a connection must identify its region.
         let mut regions_by_source = BTreeMap::new();
         for site in &sites {
-            if regions_by_source.insert(site.source, site.place.clone()).is_some() {
+            if regions_by_source.insert(site.source, site.region.clone()).is_some() {
                 return Err(RelayError::SameSource(site.source));
             }
         }
@@ -117,8 +117,8 @@ impl Relay {
         // Bind here rather than on the relay's thread, so that the caller sees any error.
         let mut listeners = Vec::new();
         for site in sites {
-            let listen_error = |source| RelayError::Listen { address: site.relayed, source };
-            let listener = TcpListener::bind(site.relayed).map_err(listen_error)?;
+            let listen_error = |source| RelayError::Listen { address: site.relay_address, source };
+            let listener = TcpListener::bind(site.relay_address).map_err(listen_error)?;
             listener.set_nonblocking(true).map_err(listen_error)?;
             listeners.push((site, listener));
         }
@@ -130,8 +130,8 @@ impl Relay {
         let (distances, distances_receiver) = watch::channel(distances);
         let counters = Arc::new(Counters::default());
         let stop = CancellationToken::new();
-        let shared = Arc::new(Shared {
-            places: regions_by_source,
+        let shared = Arc::new(RelayContext {
+            regions_by_source,
             distances: distances_receiver,
             jitter,
             counters: Arc::clone(&counters),
@@ -157,8 +157,8 @@ impl Relay {
     }
 
     /// Returns the number of connections that were closed because their source address was unknown.
-    pub fn strangers(&self) -> u64 {
-        self.counters.strangers.load(Ordering::Relaxed)
+    pub fn unknown_source_connections(&self) -> u64 {
+        self.counters.unknown_sources.load(Ordering::Relaxed)
     }
 
     /// Returns the number of bytes that were relayed so far, in both directions together.
@@ -179,8 +179,8 @@ impl Drop for Relay {
 
 /// The settings and counters that all of the relay's connections share.
 #[derive(Debug)]
-struct Shared {
-    places: BTreeMap<IpAddr, String>,
+struct RelayContext {
+    regions_by_source: BTreeMap<IpAddr, String>,
     distances: watch::Receiver<Distances>,
     jitter: Jitter,
     counters: Arc<Counters>,
@@ -189,8 +189,8 @@ struct Shared {
 /// Accepts and relays connections for every endpoint until `stop` is cancelled. The open
 /// connections then end when the runtime is dropped.
 async fn relay_all(
-    listeners: Vec<(Site, TcpListener)>,
-    shared: Arc<Shared>,
+    listeners: Vec<(RelayEndpoint, TcpListener)>,
+    shared: Arc<RelayContext>,
     stop: CancellationToken,
 ) {
     let tasks = TaskTracker::new();
@@ -200,16 +200,18 @@ async fn relay_all(
             Ok(listener) => {
                 let accepting =
                     accept_all(site, listener, Arc::clone(&shared), clock.clone(), tasks.clone());
-                tasks.spawn(until(stop.clone(), accepting));
+                tasks.spawn(run_until_cancelled(stop.clone(), accepting));
             }
-            Err(error) => eprintln!("the relay lost its listener for {}: {error}", site.relayed),
+            Err(error) => {
+                eprintln!("the relay lost its listener for {}: {error}", site.relay_address)
+            }
         }
     }
     stop.cancelled().await;
 }
 
 /// Runs `work` until it finishes or `stop` is cancelled.
-async fn until(stop: CancellationToken, work: impl Future<Output = ()>) {
+async fn run_until_cancelled(stop: CancellationToken, work: impl Future<Output = ()>) {
     tokio::select! {
         () = work => {}
         () = stop.cancelled() => {}
@@ -219,9 +221,9 @@ async fn until(stop: CancellationToken, work: impl Future<Output = ()>) {
 /// Accepts connections to the endpoint `site` forever, and spawns a relay task for each one that
 /// comes from a known source address.
 async fn accept_all(
-    site: Site,
+    site: RelayEndpoint,
     listener: tokio::net::TcpListener,
-    shared: Arc<Shared>,
+    shared: Arc<RelayContext>,
     clock: SystemClock,
     tasks: TaskTracker,
 ) {
@@ -233,8 +235,8 @@ async fn accept_all(
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             continue;
         };
-        let Some(source_region) = shared.places.get(&from.ip()) else {
-            shared.counters.strangers.fetch_add(1, Ordering::Relaxed);
+        let Some(source_region) = shared.regions_by_source.get(&from.ip()) else {
+            shared.counters.unknown_sources.fetch_add(1, Ordering::Relaxed);
             continue;
         };
 
@@ -242,8 +244,8 @@ async fn accept_all(
         number += 1;
 
         let link = Link {
-            here: source_region.clone(),
-            there: site.place.clone(),
+            from_region: source_region.clone(),
+            to_region: site.region.clone(),
             distances: shared.distances.clone(),
             clock: clock.clone(),
             counters: Arc::clone(&shared.counters),
@@ -252,14 +254,14 @@ async fn accept_all(
         // Use a different seed for each direction, connection and endpoint, so that their jitter is
         // independent.
         let seed = |direction: u64| {
-            shared.jitter.seeded(u64::from(site.relayed.port()) ^ (number << 17) ^ direction)
+            shared.jitter.seeded(u64::from(site.relay_address.port()) ^ (number << 17) ^ direction)
         };
         tasks.spawn(link::relay(
             stream,
-            site.listens,
+            site.listen_address,
             link,
-            Line::new(seed(0)),
-            Line::new(seed(1)),
+            DelayLine::new(seed(0)),
+            DelayLine::new(seed(1)),
         ));
     }
 }

@@ -18,7 +18,7 @@ fn host(test: u8, number: u8) -> IpAddr {
 ///
 /// Returns the relay, the listener of `us`, the relay's address for `us`, and the source address
 /// from which `eu` connects.
-async fn two_sites(
+async fn start_relay(
     test: u8,
     distances: Distances,
     jitter: Jitter,
@@ -31,8 +31,18 @@ async fn two_sites(
     };
     let relayed = free(102);
     let sites = vec![
-        Site { place: "eu".into(), source: host(test, 1), listens: free(1), relayed: free(101) },
-        Site { place: "us".into(), source: host(test, 2), listens, relayed },
+        RelayEndpoint {
+            region: "eu".into(),
+            source: host(test, 1),
+            listen_address: free(1),
+            relay_address: free(101),
+        },
+        RelayEndpoint {
+            region: "us".into(),
+            source: host(test, 2),
+            listen_address: listens,
+            relay_address: relayed,
+        },
     ];
     let relay = Relay::start(sites, distances, jitter).expect("it starts");
     (relay, listener, relayed, host(test, 1))
@@ -62,9 +72,9 @@ fn ms(count: u64) -> Duration {
 }
 
 #[tokio::test]
-async fn a_round_trip_takes_what_it_should() {
+async fn a_round_trip_takes_at_least_the_configured_time() {
     let (relay, listener, relayed, from) =
-        two_sites(1, Distances::equal(ms(80)), Jitter::default()).await;
+        start_relay(1, Distances::equal(ms(80)), Jitter::default()).await;
     let echo = tokio::spawn(echo(listener));
     let clock = SystemClock::new();
 
@@ -95,20 +105,23 @@ async fn a_round_trip_takes_what_it_should() {
 
     let farther = clock.monotonic() - sent;
     assert!(farther >= ms(300), "the places moved apart: {farther:?}");
-    assert_eq!((relay.connections(), relay.strangers(), relay.bytes()), (1, 0, 20));
+    assert_eq!(
+        (relay.connections(), relay.unknown_source_connections(), relay.bytes()),
+        (1, 0, 20)
+    );
     echo.abort();
 }
 
 #[tokio::test]
-async fn a_long_stream_arrives_whole_and_in_order_whatever_the_jitter() {
-    let jitter = Jitter { most: ms(15), seed: 11 };
-    let (_relay, listener, relayed, from) = two_sites(2, Distances::equal(ms(40)), jitter).await;
+async fn a_long_stream_arrives_complete_and_in_order_despite_jitter() {
+    let jitter = Jitter { max: ms(15), seed: 11 };
+    let (_relay, listener, relayed, from) = start_relay(2, Distances::equal(ms(40)), jitter).await;
     let echo = tokio::spawn(echo(listener));
     let stream = dial(from, relayed).await;
     let (mut read, mut write) = stream.into_split();
 
     // Send more than may be in flight at once, so that back-pressure is tested too.
-    let count = BYTES_ON_THE_WAY_MAX as u64 / 8 + 100_000;
+    let count = IN_FLIGHT_BYTES_MAX as u64 / 8 + 100_000;
     let writer = tokio::spawn(async move {
         for start in (0..count).step_by(4096) {
             let block: Vec<u8> =
@@ -129,9 +142,9 @@ async fn a_long_stream_arrives_whole_and_in_order_whatever_the_jitter() {
 }
 
 #[tokio::test]
-async fn a_sender_waits_when_enough_is_on_its_way() {
+async fn a_sender_blocks_when_too_much_is_in_flight() {
     let (relay, listener, relayed, from) =
-        two_sites(3, Distances::equal(ms(20)), Jitter::default()).await;
+        start_relay(3, Distances::equal(ms(20)), Jitter::default()).await;
     let mut stream = dial(from, relayed).await;
     let (_far, _) = listener.accept().await.expect("relayed");
 
@@ -140,20 +153,20 @@ async fn a_sender_waits_when_enough_is_on_its_way() {
     let mut sent = 0usize;
     while let Ok(written) = tokio::time::timeout(ms(1500), stream.write(&block)).await {
         sent += written.expect("still open");
-        assert!(sent < 8 * BYTES_ON_THE_WAY_MAX, "the relay takes without end");
+        assert!(sent < 8 * IN_FLIGHT_BYTES_MAX, "the relay takes without end");
     }
 
     let held = usize::try_from(relay.bytes()).expect("fits");
     assert!(
-        held <= BYTES_ON_THE_WAY_MAX + (32 << 20),
+        held <= IN_FLIGHT_BYTES_MAX + (32 << 20),
         "held by the relay and the far kernel: {held}"
     );
 }
 
 #[tokio::test]
-async fn the_end_of_a_connection_arrives_as_late_as_its_bytes() {
+async fn closing_a_connection_is_delayed_like_its_data() {
     let (_relay, listener, relayed, from) =
-        two_sites(4, Distances::equal(ms(100)), Jitter::default()).await;
+        start_relay(4, Distances::equal(ms(100)), Jitter::default()).await;
     let stream = dial(from, relayed).await;
     let (mut far, _) = listener.accept().await.expect("relayed");
     let clock = SystemClock::new();
@@ -168,13 +181,13 @@ async fn the_end_of_a_connection_arrives_as_late_as_its_bytes() {
 }
 
 #[tokio::test]
-async fn strangers_are_refused_and_a_cut_is_silence() {
+async fn unknown_sources_are_refused_and_a_cut_holds_data_back() {
     let (relay, listener, relayed, from) =
-        two_sites(5, Distances::equal(ms(10)), Jitter::default()).await;
+        start_relay(5, Distances::equal(ms(10)), Jitter::default()).await;
     let echo = tokio::spawn(echo(listener));
     let mut stranger = dial(host(5, 77), relayed).await;
     assert!(matches!(stranger.read(&mut [0]).await, Ok(0) | Err(_)), "its distance is unknown");
-    assert_eq!((relay.connections(), relay.strangers()), (0, 1));
+    assert_eq!((relay.connections(), relay.unknown_source_connections()), (0, 1));
 
     let mut stream = dial(from, relayed).await;
     stream.write_all(&[1]).await.expect("sent");
@@ -190,10 +203,15 @@ async fn strangers_are_refused_and_a_cut_is_silence() {
 }
 
 #[tokio::test]
-async fn two_sites_at_one_address_are_refused() {
+async fn two_endpoints_with_the_same_source_address_are_refused() {
     let site = |number| {
         let address = (host(6, number), 0).into();
-        Site { place: format!("p{number}"), source: host(6, 1), listens: address, relayed: address }
+        RelayEndpoint {
+            region: format!("p{number}"),
+            source: host(6, 1),
+            listen_address: address,
+            relay_address: address,
+        }
     };
     let refused = Relay::start(vec![site(1), site(2)], Distances::default(), Jitter::default())
         .expect_err("ambiguous");

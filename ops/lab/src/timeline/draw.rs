@@ -4,7 +4,7 @@
 //! The drawing has only shapes and text. Its colours come from the page's stylesheet, so it works
 //! in light and dark mode. Each shape has a `<title>`, which browsers show as a tooltip.
 
-use super::{Band, Moment, Series};
+use super::{Band, Series, StepStats};
 use maud::{Markup, html};
 
 /// The width of the drawing. All lengths are in SVG user units.
@@ -173,7 +173,7 @@ impl Drawing<'_> {
     /// Draws the operations per second as bars, stacked by outcome.
     fn throughput(&mut self) {
         let series = self.series;
-        let total = |moment: &Moment| moment.done + moment.refused + moment.unknown;
+        let total = |moment: &StepStats| moment.done + moment.refused + moment.unknown;
         let peak = series.moments.iter().map(total).max().unwrap_or(0).max(1);
         let rate = |count: u64| format!("{:.0}", count as f64 * 1e3 / series.step_ms as f64);
         self.frame("operations", "a second", &[(0.0, "0".into()), (1.0, rate(peak))]);
@@ -213,7 +213,7 @@ impl Drawing<'_> {
     }
 
     /// Draws a line through the levels that `level_of` returns, with a gap where it returns `None`.
-    fn line(&mut self, class: &str, title: &str, level_of: impl Fn(&Moment) -> Option<f64>) {
+    fn line(&mut self, class: &str, title: &str, level_of: impl Fn(&StepStats) -> Option<f64>) {
         let series = self.series;
         let mut path = String::new();
         let mut after_gap = true;

@@ -13,7 +13,7 @@ const STEP_MS_MIN: u64 = 250;
 
 /// The statistics of one time step of a timeline.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Moment {
+pub struct StepStats {
     /// The number of operations that succeeded.
     pub done: u64,
     /// The number of operations that were refused.
@@ -48,7 +48,7 @@ pub struct Series {
     /// The length of one time step, in milliseconds.
     pub step_ms: u64,
     /// The statistics of each time step.
-    pub moments: Vec<Moment>,
+    pub moments: Vec<StepStats>,
     /// The phases of the run.
     pub phases: Vec<Band>,
     /// The faults that were injected.
@@ -62,7 +62,7 @@ pub struct Series {
 
 /// The outcome of one client operation, as counted in a timeline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ended {
+pub enum PlottedOutcome {
     /// The operation succeeded. Holds its latency in milliseconds.
     Done(u64),
     /// The operation was refused.
@@ -76,17 +76,17 @@ impl Series {
     /// Each operation is its time in milliseconds and its outcome.
     ///
     /// The caller adds the phases, faults, leaders and minion counts.
-    pub fn new(length_ms: u64, operations: impl Iterator<Item = (u64, Ended)>) -> Self {
+    pub fn new(length_ms: u64, operations: impl Iterator<Item = (u64, PlottedOutcome)>) -> Self {
         let step_ms = length_ms.div_ceil(POINTS_MAX).div_ceil(STEP_MS_MIN).max(1) * STEP_MS_MIN;
-        let moments = vec![Moment::default(); (length_ms / step_ms + 1) as usize];
+        let moments = vec![StepStats::default(); (length_ms / step_ms + 1) as usize];
         let mut took = vec![Vec::new(); moments.len()];
         let mut series = Self { length_ms, step_ms, moments, ..Self::default() };
         for (at_ms, outcome) in operations {
             let step = series.step_at(at_ms);
             match outcome {
-                Ended::Done(ms) => took[step].push(ms),
-                Ended::Refused => series.moments[step].refused += 1,
-                Ended::Unknown => series.moments[step].unknown += 1,
+                PlottedOutcome::Done(ms) => took[step].push(ms),
+                PlottedOutcome::Refused => series.moments[step].refused += 1,
+                PlottedOutcome::Unknown => series.moments[step].unknown += 1,
             }
         }
 
@@ -107,7 +107,7 @@ impl Series {
 
 /// Turns named start times, in milliseconds, into consecutive bands. Each band lasts until the next
 /// one starts, and the last until `length_ms`. Neighbouring bands with the same name are merged.
-pub fn successive<'a>(
+pub fn consecutive_bands<'a>(
     beginnings: impl Iterator<Item = (u64, &'a str)>,
     length_ms: u64,
 ) -> Vec<Band> {

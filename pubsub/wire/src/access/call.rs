@@ -5,7 +5,7 @@
 //! would allow `uptime; id`. An argument without a pattern is rejected, or else `env=` or `shell=`
 //! could turn an allowed command into a different one.
 
-use super::{AccessError, PATTERNS_MAX, shown};
+use super::{AccessError, PATTERNS_MAX, excerpt};
 use crate::Value;
 use crate::catalog;
 use crate::function::Invocation;
@@ -47,7 +47,7 @@ pub struct CallPattern {
 
 /// The name or position that identifies one argument of a call.
 #[derive(PartialEq)]
-enum Slot<'a> {
+enum ArgumentKey<'a> {
     Named(&'a str),
     Position(usize),
 }
@@ -60,7 +60,7 @@ impl CallPattern {
     pub(super) fn check(&self, budget: &mut Budget) -> Result<(), AccessError> {
         if !(1..=FUNCTION_NAME_BYTES_MAX).contains(&self.function.len()) {
             return Err(AccessError::Pattern(
-                shown(&self.function),
+                excerpt(&self.function),
                 "functions",
                 FUNCTION_NAME_BYTES_MAX,
             ));
@@ -68,14 +68,14 @@ impl CallPattern {
 
         let count = self.args.len() + self.kwargs.len();
         if count > PATTERNS_MAX {
-            return Err(AccessError::Many(count, "arguments"));
+            return Err(AccessError::TooManyPatterns(count, "arguments"));
         }
 
         for pattern in self.args.iter().chain(self.kwargs.values()) {
-            let compiled =
-                anchored(pattern, budget).map_err(|over| AccessError::Cost("arguments", over))?;
+            let compiled = compile_anchored(pattern, budget)
+                .map_err(|over| AccessError::Cost("arguments", over))?;
             if compiled.is_none() {
-                return Err(AccessError::Regex(shown(pattern)));
+                return Err(AccessError::Regex(excerpt(pattern)));
             }
         }
 
@@ -96,8 +96,8 @@ impl CallPattern {
         call: &Invocation,
         budget: &mut Budget,
     ) -> Result<bool, OverBudget> {
-        let patterns = slots(&call.function, &self.args, &self.kwargs);
-        let given = slots(&call.function, &call.arguments, &call.keywords);
+        let patterns = key_by_parameter(&call.function, &self.args, &self.kwargs);
+        let given = key_by_parameter(&call.function, &call.arguments, &call.keywords);
 
         // Reject any argument that has no pattern.
         if !given.iter().all(|(key, _)| patterns.iter().any(|(other_key, _)| other_key == key)) {
@@ -121,7 +121,7 @@ impl CallPattern {
 
             // This runs in the state machine and must be deterministic. So charge for the worst
             // case, which does not depend on the version of the regex engine.
-            let Some((regex, steps_per_byte)) = anchored(pattern, budget)? else {
+            let Some((regex, steps_per_byte)) = compile_anchored(pattern, budget)? else {
                 return Ok(false);
             };
 
@@ -153,20 +153,20 @@ impl fmt::Display for CallPattern {
 ///
 /// A positional item is keyed by its parameter's name if the catalog has a single-valued parameter
 /// at that position. This makes positional and keyword arguments comparable.
-fn slots<'a, T>(
+fn key_by_parameter<'a, T>(
     function: &str,
     positional: &'a [T],
     named: impl IntoIterator<Item = (&'a String, &'a T)>,
-) -> Vec<(Slot<'a>, &'a T)> {
+) -> Vec<(ArgumentKey<'a>, &'a T)> {
     let parameters = catalog::parameters_of(function).unwrap_or_default();
     let key_at = |position| match catalog::by_position(parameters, position) {
-        Some(parameter) if parameter.is_single() => Slot::Named(parameter.name),
-        Some(_) | None => Slot::Position(position),
+        Some(parameter) if parameter.is_single() => ArgumentKey::Named(parameter.name),
+        Some(_) | None => ArgumentKey::Position(position),
     };
     (0..)
         .map(key_at)
         .zip(positional)
-        .chain(named.into_iter().map(|(name, item)| (Slot::Named(name), item)))
+        .chain(named.into_iter().map(|(name, item)| (ArgumentKey::Named(name), item)))
         .collect()
 }
 
@@ -174,7 +174,10 @@ fn slots<'a, T>(
 /// worst-case number of steps per input byte, or `None` if the pattern is invalid or too large.
 ///
 /// Fails if compiling exceeds `budget`.
-fn anchored(pattern: &str, budget: &mut Budget) -> Result<Option<(Regex, u64)>, OverBudget> {
+fn compile_anchored(
+    pattern: &str,
+    budget: &mut Budget,
+) -> Result<Option<(Regex, u64)>, OverBudget> {
     let steps_before = budget.steps();
 
     // Parse the pattern without the anchors first, because `a)|(b` would break out of them.
@@ -197,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_that_would_hold_up_apply_are_refused_and_ordinary_ones_are_not() {
+    fn only_patterns_that_are_expensive_to_compile_are_rejected() {
         let check = |pattern: &str| {
             let args = vec![pattern.to_owned(); 32];
             CallPattern { function: "test.arg".into(), args, kwargs: BTreeMap::new() }
@@ -209,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn every_argument_has_to_fit_its_pattern_whole_in_any_spelling() {
+    fn every_positional_or_named_argument_must_fully_match_its_pattern() {
         let kwargs = [("cwd".into(), "/srv".into()), ("timeout".into(), "[0-9]*".into())].into();
         let pattern =
             CallPattern { function: "cmd.*".into(), args: vec!["uptime|df".into()], kwargs };

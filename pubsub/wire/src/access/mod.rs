@@ -89,7 +89,7 @@ impl FromStr for Role {
         let known = [Self::Viewer, Self::Operator, Self::Admin]
             .into_iter()
             .find(|role| role.as_str() == text);
-        known.ok_or_else(|| AccessError::Role(shown(text)))
+        known.ok_or_else(|| AccessError::Role(excerpt(text)))
     }
 }
 
@@ -119,16 +119,16 @@ pub enum AccessError {
         "an operator needs at least one pattern of {0}: without any it may do nothing; \
          '*' is all of them"
     )]
-    Empty(&'static str),
+    MissingPatterns(&'static str),
     /// The grant has patterns of the named kind, but its role does not use them.
     #[error("the role {0} has no patterns of {1}: leave them out, or make it an operator")]
-    Idle(Role, &'static str),
+    PatternsNotAllowed(Role, &'static str),
     /// The grant has more than [`PATTERNS_MAX`] patterns of the named kind.
     #[error(
         "{0} patterns of {1} are too many: at most {PATTERNS_MAX}; \
          put some together with *, ? and [...]"
     )]
-    Many(usize, &'static str),
+    TooManyPatterns(usize, &'static str),
     /// A pattern is empty, too long, or contains whitespace or control characters. The fields are
     /// the pattern, its kind and the maximum length in bytes.
     #[error("{0:?} is no pattern of {1}: use 1 to {2} bytes without spaces")]
@@ -151,7 +151,7 @@ pub enum AccessError {
 }
 
 /// Returns the first 80 characters of a client's input, for use in an error message.
-fn shown(text: &str) -> String {
+fn excerpt(text: &str) -> String {
     text.chars().take(80).collect()
 }
 
@@ -267,7 +267,7 @@ pub enum Denied {
 
 impl Grant {
     /// Creates a grant with the given role and no patterns.
-    pub fn of(role: Role) -> Self {
+    pub fn from_role(role: Role) -> Self {
         Self {
             role,
             functions: Vec::new(),
@@ -279,12 +279,12 @@ impl Grant {
 
     /// Creates a grant that allows everything.
     pub fn admin() -> Self {
-        Self::of(Role::Admin)
+        Self::from_role(Role::Admin)
     }
 
     /// Creates a read-only grant for all minions.
     pub fn viewer() -> Self {
-        Self::of(Role::Viewer)
+        Self::from_role(Role::Viewer)
     }
 
     /// Validates the grant.
@@ -296,16 +296,16 @@ impl Grant {
         self.check_push()?;
 
         // A grant that only allows pushing needs no function or target patterns.
-        if !self.push.is_empty() && self.runnable().is_empty() && self.targets.is_empty() {
+        if !self.push.is_empty() && self.allowed_functions().is_empty() && self.targets.is_empty() {
             return Ok(());
         }
 
         // Check the argument patterns.
         if !self.calls.is_empty() && self.role != Role::Operator {
-            return Err(AccessError::Idle(self.role, "arguments"));
+            return Err(AccessError::PatternsNotAllowed(self.role, "arguments"));
         }
         if self.calls.len() > PATTERNS_MAX {
-            return Err(AccessError::Many(self.calls.len(), "calls"));
+            return Err(AccessError::TooManyPatterns(self.calls.len(), "calls"));
         }
 
         let mut budget = Budget::full();
@@ -324,16 +324,18 @@ impl Grant {
                 Role::Operator
                     if patterns.is_empty() && (kind == TARGETS || self.calls.is_empty()) =>
                 {
-                    return Err(AccessError::Empty(kind));
+                    return Err(AccessError::MissingPatterns(kind));
                 }
                 Role::Operator => {}
                 Role::Viewer | Role::Admin if patterns.is_empty() => continue,
                 Role::Viewer if kind == TARGETS => {}
-                Role::Viewer | Role::Admin => return Err(AccessError::Idle(self.role, kind)),
+                Role::Viewer | Role::Admin => {
+                    return Err(AccessError::PatternsNotAllowed(self.role, kind));
+                }
             }
 
             if patterns.len() > PATTERNS_MAX {
-                return Err(AccessError::Many(patterns.len(), kind));
+                return Err(AccessError::TooManyPatterns(patterns.len(), kind));
             }
 
             let is_valid = |text: &&String| {
@@ -343,7 +345,7 @@ impl Grant {
                         .any(|character| character.is_whitespace() || character.is_control())
             };
             if let Some(invalid) = patterns.iter().find(|text| !is_valid(text)) {
-                return Err(AccessError::Pattern(shown(invalid), kind, bytes_max));
+                return Err(AccessError::Pattern(excerpt(invalid), kind, bytes_max));
             }
 
             // Limit the worst-case cost of matching one name against all of these globs.
@@ -358,18 +360,18 @@ impl Grant {
     }
 
     /// Returns the set of minions whose data the holder of this grant may read.
-    pub fn sight(&self) -> Sight {
+    pub fn read_scope(&self) -> ReadScope {
         let role_reads_all = match self.role {
             Role::Admin => true,
             Role::Viewer => self.targets.is_empty(),
             Role::Operator => false,
         };
         if role_reads_all || self.targets.iter().any(|pattern| pattern == "*") {
-            return Sight(None);
+            return ReadScope(None);
         }
 
         let compile = |pattern: &String| (pattern.clone(), Glob::new(pattern));
-        Sight(Some(self.targets.iter().map(compile).collect()))
+        ReadScope(Some(self.targets.iter().map(compile).collect()))
     }
 
     /// Checks that this grant has at least the role `needs`. `caller` is the name of the grant's
@@ -412,7 +414,7 @@ impl Grant {
         for minion in minions {
             is_empty = false;
             let is_allowed = match minion {
-                Some(minion) => any_within(
+                Some(minion) => any_match_within_budget(
                     caller,
                     globs.iter().map(|glob| glob.matches_within(minion.as_str(), &mut budget)),
                 )?,
@@ -425,7 +427,7 @@ impl Grant {
                 return Err(Denied::Target {
                     who: caller.into(),
                     minion,
-                    allowed: list(&self.targets),
+                    allowed: format_patterns(&self.targets),
                 });
             }
         }
@@ -439,7 +441,7 @@ impl Grant {
 
     /// Returns the functions that this grant allows, for display. The function globs come first,
     /// followed by the functions with argument patterns.
-    pub fn runnable(&self) -> Vec<String> {
+    pub fn allowed_functions(&self) -> Vec<String> {
         self.functions.iter().cloned().chain(self.calls.iter().map(ToString::to_string)).collect()
     }
 
@@ -449,7 +451,7 @@ impl Grant {
     /// function glob also allows the function.
     fn may_call(&self, caller: &str, call: &Invocation, budget: &mut Budget) -> Result<(), Denied> {
         let caller = caller.to_owned();
-        let function = shown(&call.function);
+        let function = excerpt(&call.function);
         let patterns: Vec<&CallPattern> =
             self.calls.iter().filter(|pattern| pattern.covers(&call.function)).collect();
         if patterns.is_empty()
@@ -458,15 +460,22 @@ impl Grant {
             return Err(Denied::Function {
                 who: caller,
                 function,
-                allowed: list(&self.runnable()),
+                allowed: format_patterns(&self.allowed_functions()),
             });
         }
 
         if !patterns.is_empty()
-            && !any_within(&caller, patterns.iter().map(|pattern| pattern.allows(call, budget)))?
+            && !any_match_within_budget(
+                &caller,
+                patterns.iter().map(|pattern| pattern.allows(call, budget)),
+            )?
         {
             let allowed: Vec<String> = patterns.iter().map(ToString::to_string).collect();
-            return Err(Denied::Arguments { who: caller, function, allowed: list(&allowed) });
+            return Err(Denied::Arguments {
+                who: caller,
+                function,
+                allowed: format_patterns(&allowed),
+            });
         }
 
         Ok(())
@@ -476,7 +485,7 @@ impl Grant {
 /// Returns whether any of the lazily evaluated pattern matches in `results` is true.
 ///
 /// Fails with [`Denied::Cost`] for `caller` if the work budget runs out before a match is found.
-fn any_within(
+fn any_match_within_budget(
     caller: &str,
     mut results: impl Iterator<Item = Result<bool, OverBudget>>,
 ) -> Result<bool, Denied> {
@@ -487,33 +496,33 @@ fn any_within(
 /// The set of minions whose data an API client may read. It holds globs with their source text, or
 /// `None` (the default) for all minions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Sight(Option<Arc<[(String, Glob)]>>);
+pub struct ReadScope(Option<Arc<[(String, Glob)]>>);
 
-impl Sight {
+impl ReadScope {
     /// Returns whether the client may read the data of all minions.
-    pub fn is_whole(&self) -> bool {
+    pub fn is_unrestricted(&self) -> bool {
         self.0.is_none()
     }
 
     /// Returns whether the client may read the data of `minion`.
-    pub fn has(&self, minion: &MinionId) -> bool {
+    pub fn contains(&self, minion: &MinionId) -> bool {
         self.0
             .as_ref()
             .is_none_or(|patterns| patterns.iter().any(|(_, glob)| glob.matches(minion.as_str())))
     }
 }
 
-impl fmt::Display for Sight {
+impl fmt::Display for ReadScope {
     /// Formats the scope as a comma-separated list of its globs, or as `all`.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(patterns) = &self.0 else { return out.pad("all") };
         let texts: Vec<String> = patterns.iter().map(|(text, _)| text.clone()).collect();
-        out.pad(&list(&texts))
+        out.pad(&format_patterns(&texts))
     }
 }
 
 /// Joins patterns with commas for a message, or returns `none` if there are none.
-fn list(patterns: &[String]) -> String {
+fn format_patterns(patterns: &[String]) -> String {
     if patterns.is_empty() { "none".into() } else { patterns.join(", ") }
 }
 
@@ -540,15 +549,15 @@ impl FromStr for TokenId {
     fn from_str(text: &str) -> Result<Self, AccessError> {
         let mut bytes = [0; 8];
         match hex::decode_to_slice(text, &mut bytes) {
-            Ok(()) if is_lower(text) => Ok(Self(bytes)),
-            Ok(()) | Err(_) => Err(AccessError::Id(shown(text))),
+            Ok(()) if is_lowercase(text) => Ok(Self(bytes)),
+            Ok(()) | Err(_) => Err(AccessError::Id(excerpt(text))),
         }
     }
 }
 
 /// Returns whether `text` has no upper-case letters. Requiring this gives each hexadecimal id or
 /// token exactly one spelling.
-fn is_lower(text: &str) -> bool {
+fn is_lowercase(text: &str) -> bool {
     !text.bytes().any(|byte| byte.is_ascii_uppercase())
 }
 
@@ -585,7 +594,7 @@ impl ApiToken {
     /// Returns the public key derived from the token, which the cluster stores instead of the
     /// token.
     ///
-    /// The key can verify the token and proofs of it ([`crate::access::proof`]), but cannot be used
+    /// The key can verify the token and proofs of it ([`crate::access::profrom_role`]), but cannot be used
     /// to create either.
     pub fn public_key(&self) -> PublicKey {
         public_key_of(&self.text())
@@ -612,7 +621,7 @@ impl FromStr for ApiToken {
         let id = id.parse().map_err(|_| AccessError::Token)?;
         let mut bytes = [0; 32];
         match hex::decode_to_slice(secret, &mut bytes) {
-            Ok(()) if is_lower(secret) => Ok(Self { id, secret: bytes }),
+            Ok(()) if is_lowercase(secret) => Ok(Self { id, secret: bytes }),
             Ok(()) | Err(_) => Err(AccessError::Token),
         }
     }
@@ -628,7 +637,7 @@ pub fn check_name(name: &str) -> Result<(), AccessError> {
     if has_valid_length && name.bytes().all(allowed) {
         Ok(())
     } else {
-        Err(AccessError::Name(shown(name)))
+        Err(AccessError::Name(excerpt(name)))
     }
 }
 

@@ -39,7 +39,7 @@ impl TokenProof {
     /// `binding`.
     pub fn new(token_text: &str, binding: &ChannelBinding) -> Self {
         let id = token_text.parse::<ApiToken>().ok().map(|token| token.id);
-        Self { id, signature: key_of(token_text).sign(CONTEXT, &binding.0) }
+        Self { id, signature: signing_key_of(token_text).sign(CONTEXT, &binding.0) }
     }
 
     /// Parses the value of an `Authorization` header. Returns `None` if it has another scheme or is
@@ -56,7 +56,7 @@ impl TokenProof {
 
     /// Returns whether this proof was made with the token whose public key is `key`, for the TLS
     /// connection with this `binding`.
-    pub fn proves(&self, key: &PublicKey, binding: &ChannelBinding) -> bool {
+    pub fn is_valid_for(&self, key: &PublicKey, binding: &ChannelBinding) -> bool {
         key.verify(CONTEXT, &binding.0, &self.signature).is_ok()
     }
 }
@@ -72,11 +72,11 @@ impl fmt::Display for TokenProof {
 
 /// Returns the public key derived from an API token or a bootstrap token.
 pub fn public_key_of(token_text: &str) -> PublicKey {
-    key_of(token_text).public_key()
+    signing_key_of(token_text).public_key()
 }
 
 /// Derives the ed25519 signing key from the text of a token.
-fn key_of(token_text: &str) -> Identity {
+fn signing_key_of(token_text: &str) -> Identity {
     Identity::from_seed(blake3::derive_key("saltern 2026 API token", token_text.as_bytes()))
 }
 
@@ -85,15 +85,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proof_is_good_for_one_token_on_one_connection() {
+    fn a_proof_is_valid_for_one_token_on_one_connection() {
         let token = ApiToken::from_random([7; 40]);
         let binding = ChannelBinding([1; 32]);
         for (token_text, id) in [(token.text(), Some(token.id)), ("bootstrap".into(), None)] {
             let proof = TokenProof::parse(&TokenProof::new(&token_text, &binding).to_string())
                 .expect("a proof");
-            assert!(proof.id == id && proof.proves(&public_key_of(&token_text), &binding));
-            assert!(!proof.proves(&public_key_of(&token_text), &ChannelBinding([2; 32])));
-            assert!(!proof.proves(&public_key_of("another"), &binding));
+            assert!(proof.id == id && proof.is_valid_for(&public_key_of(&token_text), &binding));
+            assert!(!proof.is_valid_for(&public_key_of(&token_text), &ChannelBinding([2; 32])));
+            assert!(!proof.is_valid_for(&public_key_of("another"), &binding));
         }
 
         assert_eq!(

@@ -1,7 +1,7 @@
 //! The permission to push files. Function patterns never imply it, because a pushed state tree runs
 //! as root on every minion that applies it.
 
-use super::{AccessError, Denied, Grant, PATTERNS_MAX, Role, list, shown};
+use super::{AccessError, Denied, Grant, PATTERNS_MAX, Role, excerpt, format_patterns};
 use crate::files::{Environment, TreeKind};
 use crate::limits::NAME_BYTES_MAX;
 use crate::target::Glob;
@@ -53,12 +53,12 @@ impl Grant {
             who: caller.into(),
             verb,
             needs: format!("{sign}{tree}/{environment}"),
-            has: list(&self.push),
+            has: format_patterns(&self.push),
         })
     }
 
     /// Returns whether this grant allows pushing to at least one environment of `tree`.
-    pub fn pushes_to(&self, tree: TreeKind) -> bool {
+    pub fn can_push_to_tree(&self, tree: TreeKind) -> bool {
         self.role == Role::Admin || self.push_patterns(tree).next().is_some()
     }
 
@@ -66,14 +66,14 @@ impl Grant {
     /// many, or if one is malformed.
     pub(super) fn check_push(&self) -> Result<(), AccessError> {
         if !self.push.is_empty() && self.role != Role::Operator {
-            return Err(AccessError::Idle(self.role, "pushes"));
+            return Err(AccessError::PatternsNotAllowed(self.role, "pushes"));
         }
         if self.push.len() > PATTERNS_MAX {
-            return Err(AccessError::Many(self.push.len(), "pushes"));
+            return Err(AccessError::TooManyPatterns(self.push.len(), "pushes"));
         }
 
         match self.push.iter().find(|text| PushPattern::parse(text).is_none()) {
-            Some(invalid) => Err(AccessError::Push(shown(invalid))),
+            Some(invalid) => Err(AccessError::Push(excerpt(invalid))),
             None => Ok(()),
         }
     }

@@ -9,11 +9,15 @@ fn call(function: &str) -> Invocation {
 /// Returns an operator's grant with these function and target globs.
 fn operator(functions: &[&str], targets: &[&str]) -> Grant {
     let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-    Grant { functions: texts(functions), targets: texts(targets), ..Grant::of(Role::Operator) }
+    Grant {
+        functions: texts(functions),
+        targets: texts(targets),
+        ..Grant::from_role(Role::Operator)
+    }
 }
 
 #[test]
-fn a_token_is_read_as_it_was_written_and_nothing_else_is_one() {
+fn a_token_round_trips_and_malformed_tokens_are_rejected() {
     let token = ApiToken::from_random([0xab; 40]);
     let text = token.text();
     assert_eq!(text.len(), TOKEN_CHARS);
@@ -69,7 +73,7 @@ fn an_invalid_grant_is_refused() {
 }
 
 #[test]
-fn an_operator_reaches_what_fits_both_of_its_patterns_and_an_empty_target_set_is_refused() {
+fn an_operator_needs_a_matching_function_and_a_nonempty_set_of_matching_minions() {
     let id = |name: &str| MinionId::new(name).expect("an id");
     let web = id("web-1");
     let db = id("db-1");
@@ -112,7 +116,7 @@ fn an_operator_reaches_what_fits_both_of_its_patterns_and_an_empty_target_set_is
 }
 
 #[test]
-fn targets_bound_what_is_read() {
+fn target_patterns_limit_which_minions_can_be_read() {
     let web = MinionId::new("web-1").expect("an id");
     let db = MinionId::new("db-1").expect("an id");
     let viewer = |targets: &[&str]| Grant { role: Role::Viewer, ..operator(&[], targets) };
@@ -124,13 +128,13 @@ fn targets_bound_what_is_read() {
         (operator(&["*"], &["web-*"]), [true, false]),
         (without_targets, [false, false]),
     ] {
-        let scope = grant.sight();
-        assert_eq!([scope.has(&web), scope.has(&db)], can_read, "{grant:?}");
+        let scope = grant.read_scope();
+        assert_eq!([scope.contains(&web), scope.contains(&db)], can_read, "{grant:?}");
     }
 }
 
 #[test]
-fn roles_are_ordered_and_have_one_word_each() {
+fn roles_are_ordered_and_role_and_token_names_are_validated() {
     assert!(Role::Viewer < Role::Operator && Role::Operator < Role::Admin);
     for role in [Role::Viewer, Role::Operator, Role::Admin] {
         assert_eq!(role.to_string().parse(), Ok(role));

@@ -1,9 +1,9 @@
 //! The results of a plan or a state run across all of its minions, grouped so that each distinct
 //! change appears once.
 
-use super::Missing;
+use super::MissingMinion;
 use crate::fetch::Revisions;
-use crate::plan::{Cause, PlanId};
+use crate::plan::{ChangeCause, PlanId};
 use crate::{JobId, LogicalTime, MinionId, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 /// The changes that the states of one job made or would make, grouped across all minions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Changes {
+pub struct JobChanges {
     /// The job id.
     pub jid: JobId,
     /// The plan id that applies exactly the results shown here. Null unless the job is a plan.
@@ -19,7 +19,7 @@ pub struct Changes {
     /// The revisions of files and pillar that the job uses.
     pub revisions: Revisions,
     /// The distinct changes, in the order in which the states run.
-    pub changes: Vec<Change>,
+    pub changes: Vec<GroupedChange>,
     /// The minions on which no state needs a change.
     pub unchanged: Vec<MinionId>,
     /// The errors that prevented any state from running, each with the affected minions.
@@ -28,7 +28,7 @@ pub struct Changes {
     /// minions that ran it.
     pub commands: BTreeMap<String, Vec<MinionId>>,
     /// The minions that have not returned.
-    pub missing: Vec<Missing>,
+    pub missing: Vec<MissingMinion>,
 }
 
 /// The configuration drift on one minion, according to its newest plan. A state has drifted if the
@@ -47,7 +47,7 @@ pub struct Drift {
 
 /// One distinct state result, and the minions that reported it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Change {
+pub struct GroupedChange {
     /// The result of the state.
     #[serde(flatten)]
     pub state: StateSummary,
@@ -69,7 +69,7 @@ pub struct StateSummary {
     /// The outcome of the state.
     pub status: StateStatus,
     /// The reason why the state would make a change. Set only in a plan.
-    pub cause: Option<Cause>,
+    pub cause: Option<ChangeCause>,
     /// The state's human-readable comment.
     pub comment: String,
     /// Salt's mapping of changes.
@@ -117,13 +117,13 @@ impl StateSummary {
     /// Returns a short label for the result: the cause of the change if there is one (as in a
     /// plan), and otherwise the status.
     pub fn label(&self) -> &'static str {
-        self.cause.map_or(self.status.as_str(), Cause::as_str)
+        self.cause.map_or(self.status.as_str(), ChangeCause::as_str)
     }
 
     /// Returns whether the state would make a change because the host was modified since the state
     /// was last applied.
     pub fn is_drift(&self) -> bool {
-        self.cause.is_some_and(Cause::is_drift)
+        self.cause.is_some_and(ChangeCause::is_drift)
     }
 
     /// Returns at most `lines_max` lines that describe the result: first the comment, then the
@@ -137,14 +137,17 @@ impl StateSummary {
         let comment = if omit_comment { "" } else { self.comment.as_str() };
 
         let comment_lines = comment.lines().map(str::to_owned);
-        comment_lines.chain(flatten(String::new(), &self.changes)).take(lines_max).collect()
+        comment_lines
+            .chain(flatten_to_lines(String::new(), &self.changes))
+            .take(lines_max)
+            .collect()
     }
 }
 
-impl Changes {
+impl JobChanges {
     /// Formats the job's revisions as a comma-separated list with entries like
     /// `files/base 1a2b3c4d5e6f`.
-    pub fn revisions_in_words(&self) -> String {
+    pub fn format_revisions(&self) -> String {
         let mut entries = Vec::new();
         for (tree, revisions) in
             [("files", &self.revisions.files), ("pillar", &self.revisions.pillar)]
@@ -162,12 +165,11 @@ impl Changes {
 ///
 /// A multi-line string gets its keys on a line of their own, followed by its lines. A top-level
 /// `diff` is shown without its key and its empty header. Empty strings are skipped.
-fn flatten(path: String, value: &Value) -> Box<dyn Iterator<Item = String> + '_> {
+fn flatten_to_lines(path: String, value: &Value) -> Box<dyn Iterator<Item = String> + '_> {
     match value {
-        Value::Object(map) => Box::new(
-            map.iter()
-                .flat_map(move |(key, value)| flatten(format!("{path:.200}{key:.200}: "), value)),
-        ),
+        Value::Object(map) => Box::new(map.iter().flat_map(move |(key, value)| {
+            flatten_to_lines(format!("{path:.200}{key:.200}: "), value)
+        })),
         Value::String(text) if path == "diff: " || text.contains('\n') => {
             let head = (path != "diff: ").then(|| path.trim_end().to_owned());
             Box::new(

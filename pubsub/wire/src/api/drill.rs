@@ -139,7 +139,7 @@ impl Fault {
 
     /// Returns whether this fault stops the master from responding to requests. Such a fault cannot
     /// be reverted early, and ends only when its time is over.
-    pub fn silences(&self) -> bool {
+    pub fn makes_unresponsive(&self) -> bool {
         matches!(self, Self::Crash { .. } | Self::Freeze { .. } | Self::Restart {})
     }
 }
@@ -147,7 +147,7 @@ impl Fault {
 /// A step that undoes a cluster-wide action of a drill.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
-pub enum Undo {
+pub enum UndoStep {
     /// Lets a drained master accept minions again.
     Undrain {
         /// The name of the master.
@@ -163,7 +163,7 @@ pub enum Undo {
 }
 
 /// Formats the step as the command that an operator would run to perform it.
-impl fmt::Display for Undo {
+impl fmt::Display for UndoStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Undrain { master } => write!(f, "saltern cluster undrain {master}"),
@@ -182,7 +182,7 @@ pub struct UndoList {
     /// coordinator's requests may arrive out of order.
     pub version: u64,
     /// The steps to perform, in order.
-    pub undos: Vec<Undo>,
+    pub undos: Vec<UndoStep>,
 }
 
 impl UndoList {
@@ -289,7 +289,7 @@ pub struct DrillView {
     /// The cluster-wide undo steps that this master would perform if the coordinator disappeared,
     /// or is about to perform because the coordinator has disappeared.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub pending_undos: Vec<Undo>,
+    pub pending_undos: Vec<UndoStep>,
     /// The minions that are using this master although it knows that their keys are not accepted.
     /// This list should never be non-empty for more than a moment.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_no_path() {
+    fn a_report_name_cannot_be_a_path() {
         for good in ["20261123-180000-leader-crash", "a", "a..b", "0.x_y"] {
             assert_eq!(good.parse::<ReportName>().expect(good).as_str(), good);
         }

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_failure_has_a_status_and_a_remedy_of_its_own() {
+    fn every_error_code_has_an_error_status_and_a_distinct_remedy() {
         let mut remedies = std::collections::BTreeSet::new();
         for code in [
             Invalid, NotFound, NoMatch, NoQuorum, Unknown, Busy, Denied, Forbidden, Conflict,

@@ -82,7 +82,7 @@ pub struct RemoveSources {
 
 /// The result of pushing files to an environment, or of removing its sources.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Pushed {
+pub struct PushResult {
     /// The tree that the environment belongs to: files or pillar.
     pub tree: TreeKind,
     /// The affected environment.
@@ -95,7 +95,7 @@ pub struct Pushed {
     pub warnings: Vec<String>,
 }
 
-impl std::fmt::Display for Pushed {
+impl std::fmt::Display for PushResult {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(out, "{}/{} is ", self.tree, self.environment)?;
         match self.commit {

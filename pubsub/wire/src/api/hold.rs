@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The result of killing a job. The job is offered to no more minions, and the minions that may be
 /// running it have been asked to stop.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Killed {
+pub struct KillResult {
     /// The id of the job that was killed.
     pub killed: JobId,
     /// The number of minions that had not accepted the job and will no longer be offered it.

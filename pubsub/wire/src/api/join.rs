@@ -98,7 +98,7 @@ impl JoinRequest {
     /// Creates a join request and signs it with `identity`, which must be the private key for
     /// `joiner.public_key`.
     pub fn new(secret: JoinSecret, joiner: Joiner, identity: &Identity) -> Self {
-        let signature = identity.sign(JOIN_CONTEXT, &statement(&secret, &joiner));
+        let signature = identity.sign(JOIN_CONTEXT, &message_to_sign(&secret, &joiner));
         Self { secret, joiner, signature }
     }
 
@@ -107,7 +107,7 @@ impl JoinRequest {
     ///
     /// Fails if the signature is invalid.
     pub fn verify(&self) -> Result<&Joiner, SignatureError> {
-        let statement = statement(&self.secret, &self.joiner);
+        let statement = message_to_sign(&self.secret, &self.joiner);
         self.joiner.public_key.verify(JOIN_CONTEXT, &statement, &self.signature)?;
         Ok(&self.joiner)
     }
@@ -118,7 +118,7 @@ const JOIN_CONTEXT: &str = "saltern join";
 
 /// Returns the bytes that a joining master signs: the 32-byte BLAKE3 hash of the secret, followed
 /// by the encoded `joiner`.
-fn statement(secret: &JoinSecret, joiner: &Joiner) -> Vec<u8> {
+fn message_to_sign(secret: &JoinSecret, joiner: &Joiner) -> Vec<u8> {
     [blake3::hash(secret.0.as_bytes()).as_bytes().as_slice(), &encode(joiner)].concat()
 }
 
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_join_is_believed_from_the_holder_of_the_key_only_and_exactly_as_it_was_signed() {
+    fn a_join_request_verifies_only_if_unmodified_and_signed_with_the_joiners_key() {
         let joiner_identity = Identity::from_seed([1; 32]);
         let other_identity = Identity::from_seed([2; 32]);
 

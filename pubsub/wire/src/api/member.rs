@@ -92,7 +92,7 @@ pub struct MemberPlan {
 
 /// The response to a request to change a master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct MemberAnswer {
+pub struct MemberResponse {
     /// The plan for the change.
     pub plan: MemberPlan,
     /// Whether the change has been fully carried out.
@@ -116,7 +116,7 @@ pub struct TransferRequest {
 
 /// The result of a leadership transfer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct TransferAnswer {
+pub struct TransferResponse {
     /// The name of the previous leader.
     pub from: String,
     /// The name of the new leader, or in a dry run of the master that would become the leader.

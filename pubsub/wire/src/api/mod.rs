@@ -31,11 +31,11 @@ mod token;
 pub use audit::AuditPage;
 pub use error::{ApiError, ApiErrorBody, ApiErrorCode};
 pub use history::{HistoryStep, HistoryStepKind, JobHistory};
-pub use hold::Killed;
+pub use hold::KillResult;
 pub use join::{
     JoinGrant, JoinRequest, JoinSecret, JoinToken, JoinTokenRequest, JoinTokenView, Joiner,
 };
-pub use region::{Candidate, Forecast, Outlook, RoundTrip, TimingStatus};
+pub use region::{Forecast, LeaderCandidate, Outlook, RoundTrip, TimingStatus};
 pub use snapshot::BackupStatus;
 pub use token::{ClientToken, NewToken, TokenRequest, WhoAmI};
 
@@ -162,7 +162,7 @@ pub struct KeyChanges {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Submit")]
-pub struct Submit {
+pub struct SubmitJobRequest {
     /// The minions to run the job on.
     pub target: Target,
     /// The function to run, as `module.function`.
@@ -193,7 +193,7 @@ pub struct Submit {
 
 /// The response to a job submission.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Submitted {
+pub struct SubmittedJob {
     /// The id of the new job.
     pub jid: JobId,
     /// The ids of the targeted minions, sorted.
@@ -201,7 +201,7 @@ pub struct Submitted {
     /// The ids in a list target that did not belong to an accepted minion. The job does not run on
     /// them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub unmatched: Vec<Missing>,
+    pub unmatched: Vec<MissingMinion>,
 }
 
 /// A page of jobs, newest first.
@@ -274,7 +274,7 @@ pub struct ReturnView {
 
 /// A minion that has not returned for a job, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Missing {
+pub struct MissingMinion {
     /// The id of the minion.
     pub minion: MinionId,
     /// The job's status on the minion, such as `held`, `waiting`, `accepted`, `expired`,
@@ -292,7 +292,7 @@ pub struct Missing {
     pub activity: Option<String>,
 }
 
-impl Missing {
+impl MissingMinion {
     /// Creates the entry for a minion whose presence and activity are not known.
     pub fn new(minion: MinionId, state: Progress, reason: impl Into<String>) -> Self {
         Self { minion, state, reason: reason.into(), presence: None, activity: None }
@@ -327,11 +327,11 @@ pub struct JobView {
     /// The returns, by minion id.
     pub returns: BTreeMap<MinionId, ReturnView>,
     /// The targeted minions that have not returned, each with the reason.
-    pub missing: Vec<Missing>,
+    pub missing: Vec<MissingMinion>,
     /// The ids in a list target that did not belong to an accepted minion. The job does not run on
     /// them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub unmatched: Vec<Missing>,
+    pub unmatched: Vec<MissingMinion>,
     /// The value to pass as `after` to get the next page of `returns`. Absent if there are no more
     /// pages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -357,7 +357,7 @@ pub enum JobEvent {
     },
     /// A minion will no longer return, for example because the job expired or the minion is
     /// unreachable.
-    Missing(Missing),
+    Missing(MissingMinion),
     /// The new progress of a batch, after some minions got a slot or the job was paused, resumed or
     /// stopped.
     Batch(BatchView),
@@ -381,7 +381,7 @@ pub struct Coverage {
 
 impl Coverage {
     /// Returns whether every master reported its minion sessions.
-    pub fn is_whole(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         self.masters_heard >= self.masters_all
     }
 }

@@ -40,19 +40,19 @@ pub struct MoveRequest {
 
 /// The progress of minions that were asked to move to another master.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct MoveAnswer {
+pub struct MoveResponse {
     /// The minions that have moved, each with the name of its new master. That is the requested
     /// master or, if none was requested, any master other than the previous one.
     pub moved: BTreeMap<MinionId, String>,
     /// The minions that have been asked to move and have not arrived yet.
     pub asked: Vec<MinionId>,
     /// The minions that will not move, each with the reason.
-    pub stayed: Vec<Stayed>,
+    pub stayed: Vec<UnmovedMinion>,
 }
 
 /// A minion that will not move to another master, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Stayed {
+pub struct UnmovedMinion {
     /// The id of the minion.
     pub minion: MinionId,
     /// A human-readable reason.

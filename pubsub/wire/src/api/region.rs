@@ -71,12 +71,12 @@ pub struct Outlook {
     /// The name of the master that would eventually be the leader, if that can be predicted.
     pub leader: Option<String>,
     /// The masters that could become the leader, each with its estimated commit latency.
-    pub candidates: Vec<Candidate>,
+    pub candidates: Vec<LeaderCandidate>,
 }
 
 /// A master that could become the Raft leader, with its estimated commit latency.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Candidate {
+pub struct LeaderCandidate {
     /// The master's name.
     pub name: String,
     /// The master's region.

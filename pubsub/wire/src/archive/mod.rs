@@ -29,7 +29,7 @@
 mod read;
 mod write;
 
-pub use read::{ArchiveError, Part, Reader, Verified};
+pub use read::{ArchiveError, ArchiveSection, Reader, VerifiedArchive};
 pub use write::Writer;
 
 use crate::codec::Encoded;
@@ -156,19 +156,23 @@ impl Statement for ArchiveSeal {
 }
 
 /// Returns the start of the checksum chain, which is the hash of [`MAGIC`].
-fn first_sum() -> [u8; SUM_BYTES] {
+fn initial_checksum() -> [u8; SUM_BYTES] {
     *blake3::hash(&MAGIC).as_bytes()
 }
 
 /// Computes a section's checksum from the previous section's checksum and its own header and body.
-fn sum(previous: &[u8; SUM_BYTES], header: &[u8; HEADER_BYTES], body: &[u8]) -> [u8; SUM_BYTES] {
+fn section_checksum(
+    previous: &[u8; SUM_BYTES],
+    header: &[u8; HEADER_BYTES],
+    body: &[u8],
+) -> [u8; SUM_BYTES] {
     let mut hasher = blake3::Hasher::new();
     hasher.update(previous).update(header).update(body);
     *hasher.finalize().as_bytes()
 }
 
 /// Encodes the header of section `number`, whose body is `len` bytes long.
-fn header(kind: u8, number: u64, len: u32) -> [u8; HEADER_BYTES] {
+fn encode_header(kind: u8, number: u64, len: u32) -> [u8; HEADER_BYTES] {
     let mut bytes = [0; HEADER_BYTES];
     bytes[0] = kind;
     bytes[4..12].copy_from_slice(&number.to_be_bytes());

@@ -3,7 +3,8 @@
 
 use super::{
     ArchiveEnd, ArchiveHead, FORMAT, HEADER_BYTES, KIND_END, KIND_HEAD, KIND_ROWS, MAGIC,
-    SECTION_BYTES_MAX, SUM_BYTES, TABLE_BYTES_MAX, first_sum, header, sum,
+    SECTION_BYTES_MAX, SUM_BYTES, TABLE_BYTES_MAX, encode_header, initial_checksum,
+    section_checksum,
 };
 use crate::codec::CodecError;
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ use std::ops::Range;
 pub enum ArchiveError {
     /// The file does not begin with the magic string.
     #[error("this is no saltern archive: it does not begin with \"saltern archive\"")]
-    Foreign,
+    NotAnArchive,
     /// The archive was written by a newer program, in a format that this build cannot read.
     #[error("the archive has format {found}, this program reads up to {FORMAT}: use a newer one")]
     Newer {
@@ -24,24 +25,24 @@ pub enum ArchiveError {
         found: u32,
     },
     /// A section is corrupt or out of place.
-    #[error("{place} is not what was written: {cause}")]
-    Wrong {
+    #[error("{place} is not what was written: {reason}")]
+    Corrupt {
         /// The number of the section and its byte range in the file.
-        place: Place,
+        place: SectionLocation,
         /// A description of the defect.
-        cause: String,
+        reason: String,
     },
     /// The file ends before its end section is complete.
     #[error("the archive was cut: it ends at byte {at} in {place}, and has no end section")]
-    Cut {
+    Truncated {
         /// The length of the file, in bytes.
         at: u64,
         /// The incomplete section in which the file ends.
-        place: Place,
+        place: SectionLocation,
     },
     /// Extra bytes follow the end section.
     #[error("the archive ends at byte {at}, and something follows it")]
-    Behind {
+    TrailingBytes {
         /// The offset in bytes at which the file should end.
         at: u64,
     },
@@ -53,7 +54,7 @@ pub enum ArchiveError {
 
 /// The location of a section in an archive file, for error messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct SectionLocation {
     /// The number of the section. The head is section 0.
     pub section: u64,
     /// The section's byte range in the file. Without a valid header, the range covers only the
@@ -61,7 +62,7 @@ pub struct Place {
     pub bytes: Range<u64>,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for SectionLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "section {} (bytes {} to {})", self.section, self.bytes.start, self.bytes.end)
     }
@@ -69,7 +70,7 @@ impl fmt::Display for Place {
 
 /// A decoded section of an archive whose checksum was verified.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Part {
+pub enum ArchiveSection {
     /// The first section, which describes the archive.
     Head(Box<ArchiveHead>),
     /// A section with rows of one table.
@@ -85,7 +86,7 @@ pub enum Part {
 
 /// A summary of an archive that was read completely and whose signature is valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Verified {
+pub struct VerifiedArchive {
     /// The first section, which describes the archive.
     pub head: ArchiveHead,
     /// The last section, with the row count of each table and the totals for operators.
@@ -104,18 +105,18 @@ pub struct Reader {
     /// Received bytes that do not form a complete section yet.
     buffer: Vec<u8>,
     /// The offset in the file at which `buffer` begins.
-    at: u64,
+    offset: u64,
     /// The number of the next section.
-    number: u64,
+    next_section: u64,
     /// Whether the magic string has been read.
-    begun: bool,
+    has_read_magic: bool,
     /// The checksum of the previous section.
-    before: [u8; SUM_BYTES],
+    previous_checksum: [u8; SUM_BYTES],
     head: Option<ArchiveHead>,
     /// The number of rows read so far, by table name.
     rows: BTreeMap<String, u64>,
     /// The table name and key of the last row, used to check the order of rows.
-    last: Option<(String, Vec<u8>)>,
+    last_row: Option<(String, Vec<u8>)>,
     /// The end section, once it has been read, and the checksum that its seal must name.
     end: Option<(ArchiveEnd, [u8; SUM_BYTES])>,
     failed: Option<ArchiveError>,
@@ -132,13 +133,13 @@ impl Reader {
     pub fn new() -> Self {
         Self {
             buffer: Vec::new(),
-            at: 0,
-            number: 0,
-            begun: false,
-            before: first_sum(),
+            offset: 0,
+            next_section: 0,
+            has_read_magic: false,
+            previous_checksum: initial_checksum(),
             head: None,
             rows: BTreeMap::new(),
-            last: None,
+            last_row: None,
             end: None,
             failed: None,
         }
@@ -148,24 +149,24 @@ impl Reader {
     ///
     /// Fails if the file is not an archive, has a newer format, has a corrupt section, or continues
     /// after its end section. The signature is only checked by [`Self::finish`].
-    pub fn push(&mut self, bytes: &[u8]) -> Result<Vec<Part>, ArchiveError> {
+    pub fn push(&mut self, bytes: &[u8]) -> Result<Vec<ArchiveSection>, ArchiveError> {
         if let Some(failed) = &self.failed {
             return Err(failed.clone());
         }
         self.buffer.extend_from_slice(bytes);
-        self.take().inspect_err(|error| self.failed = Some(error.clone()))
+        self.take_sections().inspect_err(|error| self.failed = Some(error.clone()))
     }
 
     /// Verifies and decodes all complete sections in the buffer, and removes them from it.
-    fn take(&mut self) -> Result<Vec<Part>, ArchiveError> {
+    fn take_sections(&mut self) -> Result<Vec<ArchiveSection>, ArchiveError> {
         let mut sections = Vec::new();
         let mut used = 0;
-        if !self.begun {
+        if !self.has_read_magic {
             let Some(magic) = self.buffer.get(..MAGIC.len()) else { return Ok(sections) };
             if magic != MAGIC {
-                return Err(ArchiveError::Foreign);
+                return Err(ArchiveError::NotAnArchive);
             }
-            self.begun = true;
+            self.has_read_magic = true;
             used = MAGIC.len();
         }
 
@@ -173,7 +174,7 @@ impl Reader {
             // Nothing may follow the end section.
             if self.end.is_some() {
                 if used < self.buffer.len() {
-                    return Err(ArchiveError::Behind { at: self.at + used as u64 });
+                    return Err(ArchiveError::TrailingBytes { at: self.offset + used as u64 });
                 }
                 break;
             }
@@ -183,31 +184,34 @@ impl Reader {
             let Some((header_bytes, rest)) = rest.split_first_chunk::<HEADER_BYTES>() else {
                 break;
             };
-            let start = self.at + used as u64;
+            let start = self.offset + used as u64;
             let (kind, len) = self.read_header(header_bytes, start)?;
             let section_len = HEADER_BYTES + len + SUM_BYTES;
             let Some(body) = rest.get(..len) else { break };
             let Some(stored_checksum) = rest.get(len..len + SUM_BYTES) else { break };
 
             // Verify the checksum before decoding the body.
-            let location = Place { section: self.number, bytes: start..start + section_len as u64 };
-            let expected = sum(&self.before, header_bytes, body);
+            let location = SectionLocation {
+                section: self.next_section,
+                bytes: start..start + section_len as u64,
+            };
+            let expected = section_checksum(&self.previous_checksum, header_bytes, body);
             if expected != stored_checksum {
-                return Err(ArchiveError::Wrong {
+                return Err(ArchiveError::Corrupt {
                     place: location,
-                    cause: "its checksum does not fit".into(),
+                    reason: "its checksum does not fit".into(),
                 });
             }
 
             let body = body.to_vec();
-            sections.push(self.section(kind, &body, &location)?);
+            sections.push(self.decode_section(kind, &body, &location)?);
             used += section_len;
-            self.number += 1;
-            self.before = expected;
+            self.next_section += 1;
+            self.previous_checksum = expected;
         }
 
         self.buffer.drain(..used);
-        self.at += used as u64;
+        self.offset += used as u64;
         Ok(sections)
     }
 
@@ -219,12 +223,15 @@ impl Reader {
         from: u64,
     ) -> Result<(u8, usize), ArchiveError> {
         let corrupt = |cause: &str| {
-            let place = Place { section: self.number, bytes: from..from + HEADER_BYTES as u64 };
-            Err(ArchiveError::Wrong { place, cause: cause.into() })
+            let place = SectionLocation {
+                section: self.next_section,
+                bytes: from..from + HEADER_BYTES as u64,
+            };
+            Err(ArchiveError::Corrupt { place, reason: cause.into() })
         };
         let [kind, .., l0, l1, l2, l3, _, _, _, _] = *bytes;
         let len = u32::from_be_bytes([l0, l1, l2, l3]);
-        if header(kind, self.number, len) != *bytes {
+        if encode_header(kind, self.next_section, len) != *bytes {
             return corrupt("its header does not fit its checksum, or is that of another section");
         }
         if len as usize > SECTION_BYTES_MAX {
@@ -235,28 +242,33 @@ impl Reader {
 
     /// Decodes the body of a section, and checks that a section of this kind is allowed at this
     /// point.
-    fn section(&mut self, kind: u8, body: &[u8], place: &Place) -> Result<Part, ArchiveError> {
-        let corrupt = |cause: String| ArchiveError::Wrong { place: place.clone(), cause };
+    fn decode_section(
+        &mut self,
+        kind: u8,
+        body: &[u8],
+        place: &SectionLocation,
+    ) -> Result<ArchiveSection, ArchiveError> {
+        let corrupt = |cause: String| ArchiveError::Corrupt { place: place.clone(), reason: cause };
         match (kind, &self.head) {
             (KIND_HEAD, None) => {
                 let head: ArchiveHead =
-                    crate::decode(body).map_err(|error| newer(&error, corrupt))?;
+                    crate::decode(body).map_err(|error| from_codec_error(&error, corrupt))?;
                 if head.format > FORMAT {
                     return Err(ArchiveError::Newer { found: head.format });
                 }
 
                 self.head = Some(head.clone());
-                Ok(Part::Head(Box::new(head)))
+                Ok(ArchiveSection::Head(Box::new(head)))
             }
             (KIND_ROWS, Some(_)) => {
                 let (table, rows) =
                     parse_rows(body).ok_or_else(|| corrupt("its rows do not parse".into()))?;
-                self.count(&table, &rows).map_err(corrupt)?;
-                Ok(Part::Rows { table, rows })
+                self.count_rows(&table, &rows).map_err(corrupt)?;
+                Ok(ArchiveSection::Rows { table, rows })
             }
             (KIND_END, Some(_)) => {
                 let end: ArchiveEnd =
-                    crate::decode(body).map_err(|error| newer(&error, corrupt))?;
+                    crate::decode(body).map_err(|error| from_codec_error(&error, corrupt))?;
                 if end.rows != self.rows {
                     return Err(corrupt(format!(
                         "it counts the rows {:?}, there are {:?}",
@@ -264,8 +276,8 @@ impl Reader {
                     )));
                 }
 
-                self.end = Some((end.clone(), self.before));
-                Ok(Part::End(Box::new(end)))
+                self.end = Some((end.clone(), self.previous_checksum));
+                Ok(ArchiveSection::End(Box::new(end)))
             }
             (kind, _) => Err(corrupt(format!("a section of kind {kind} has no place there"))),
         }
@@ -273,9 +285,9 @@ impl Reader {
 
     /// Adds `rows` to the row count of `table`. Fails unless the keys are strictly ascending and
     /// all rows of the table are contiguous.
-    fn count(&mut self, table: &str, rows: &[(Vec<u8>, Vec<u8>)]) -> Result<(), String> {
+    fn count_rows(&mut self, table: &str, rows: &[(Vec<u8>, Vec<u8>)]) -> Result<(), String> {
         for (key, _) in rows {
-            let in_order = match &self.last {
+            let in_order = match &self.last_row {
                 Some((last_table, last_key)) if last_table == table => last_key < key,
                 Some(_) | None => !self.rows.contains_key(table),
             };
@@ -283,7 +295,7 @@ impl Reader {
                 return Err(format!("a row of the table {table} is not in order"));
             }
 
-            self.last = Some((table.to_owned(), key.clone()));
+            self.last_row = Some((table.to_owned(), key.clone()));
             *self.rows.entry(table.to_owned()).or_default() += 1;
         }
         Ok(())
@@ -294,18 +306,18 @@ impl Reader {
     ///
     /// Fails with the error of an earlier [`Self::push`], with `NotAnArchive` or `Truncated` if the
     /// file is incomplete, or with `Seal` unless a master of the archive's cluster signed it.
-    pub fn finish(self) -> Result<Verified, ArchiveError> {
+    pub fn finish(self) -> Result<VerifiedArchive, ArchiveError> {
         if let Some(failed) = self.failed {
             return Err(failed);
         }
 
-        let length = self.at + self.buffer.len() as u64;
+        let length = self.offset + self.buffer.len() as u64;
         let (Some(head), Some((end, sum))) = (self.head, self.end) else {
-            let place = Place { section: self.number, bytes: self.at..length };
-            return Err(if self.begun {
-                ArchiveError::Cut { at: length, place }
+            let place = SectionLocation { section: self.next_section, bytes: self.offset..length };
+            return Err(if self.has_read_magic {
+                ArchiveError::Truncated { at: length, place }
             } else {
-                ArchiveError::Foreign
+                ArchiveError::NotAnArchive
             });
         };
 
@@ -336,13 +348,13 @@ impl Reader {
         }
 
         let written_by = certificate.name.clone();
-        Ok(Verified { head, end, bytes: length, sections: self.number, written_by })
+        Ok(VerifiedArchive { head, end, bytes: length, sections: self.next_section, written_by })
     }
 }
 
 /// Converts a decoding error. A record from a newer build becomes `Newer`, and `corrupt` builds the
 /// error for every other case.
-fn newer(error: &CodecError, corrupt: impl Fn(String) -> ArchiveError) -> ArchiveError {
+fn from_codec_error(error: &CodecError, corrupt: impl Fn(String) -> ArchiveError) -> ArchiveError {
     match error {
         CodecError::Newer { found, .. } => ArchiveError::Newer { found: u32::from(*found) },
         CodecError::Short
@@ -365,8 +377,8 @@ fn parse_rows(body: &[u8]) -> Option<Rows> {
 
     let mut rows = Vec::new();
     while !rest.is_empty() {
-        let (key, remaining) = field(rest)?;
-        let (value, remaining) = field(remaining)?;
+        let (key, remaining) = split_field(rest)?;
+        let (value, remaining) = split_field(remaining)?;
         rows.push((key.to_vec(), value.to_vec()));
         rest = remaining;
     }
@@ -375,7 +387,7 @@ fn parse_rows(body: &[u8]) -> Option<Rows> {
 
 /// Splits off a field that is prefixed with its 4-byte length. Returns the field and the remaining
 /// bytes, or `None` if `bytes` is too short.
-fn field(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+fn split_field(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (len, rest) = bytes.split_first_chunk::<4>()?;
     rest.split_at_checked(usize::try_from(u32::from_be_bytes(*len)).ok()?)
 }

@@ -47,7 +47,9 @@ fn archive(rows: &[(&'static str, usize, usize)]) -> Vec<u8> {
     let (mut writer, mut bytes) = Writer::new(&head());
     for (table, count, len) in rows {
         for row in 0..*count {
-            bytes.extend(writer.row(table, &row.to_be_bytes(), &vec![7; *len]).unwrap_or_default());
+            bytes.extend(
+                writer.add_row(table, &row.to_be_bytes(), &vec![7; *len]).unwrap_or_default(),
+            );
         }
     }
 
@@ -58,12 +60,15 @@ fn archive(rows: &[(&'static str, usize, usize)]) -> Vec<u8> {
 
 /// Builds an archive of four sections: the head, three rows of `keys`, two rows of `jobs`, and the
 /// end.
-fn small() -> Vec<u8> {
+fn small_archive() -> Vec<u8> {
     archive(&[("keys", 3, 10), ("jobs", 2, 5)])
 }
 
 /// Reads and verifies an archive, pushing `chunk_len` bytes at a time.
-fn read(bytes: &[u8], chunk_len: usize) -> Result<(Vec<Part>, Verified), ArchiveError> {
+fn read(
+    bytes: &[u8],
+    chunk_len: usize,
+) -> Result<(Vec<ArchiveSection>, VerifiedArchive), ArchiveError> {
     let mut reader = Reader::new();
     let mut parts = Vec::new();
     for chunk in bytes.chunks(chunk_len) {
@@ -73,8 +78,8 @@ fn read(bytes: &[u8], chunk_len: usize) -> Result<(Vec<Part>, Verified), Archive
 }
 
 #[test]
-fn it_is_read_as_it_was_written_however_it_is_cut() {
-    let bytes = small();
+fn an_archive_reads_back_unchanged_in_chunks_of_any_size() {
+    let bytes = small_archive();
     let (sections, verified) = read(&bytes, bytes.len()).expect("whole");
 
     assert_eq!(
@@ -83,8 +88,12 @@ fn it_is_read_as_it_was_written_however_it_is_cut() {
     );
     assert_eq!(verified.head, head());
     assert_eq!(verified.end.rows, BTreeMap::from([("jobs".into(), 2), ("keys".into(), 3)]));
-    let [Part::Head(_), Part::Rows { table, rows }, Part::Rows { .. }, Part::End(_)] =
-        sections.as_slice()
+    let [
+        ArchiveSection::Head(_),
+        ArchiveSection::Rows { table, rows },
+        ArchiveSection::Rows { .. },
+        ArchiveSection::End(_),
+    ] = sections.as_slice()
     else {
         panic!("{sections:?}")
     };
@@ -104,29 +113,29 @@ fn it_is_read_as_it_was_written_however_it_is_cut() {
 }
 
 #[test]
-fn rows_are_gathered_to_sections_of_bounded_size() {
+fn rows_are_grouped_into_sections_of_bounded_size() {
     let bytes = archive(&[("returns", 30, 100_000)]);
     let (parts, verified) = read(&bytes, 64 * 1024).expect("whole");
     assert!(verified.sections > 8, "{} sections", verified.sections);
 
     let max_rows_per_section = parts
         .iter()
-        .map(|part| if let Part::Rows { rows, .. } = part { rows.len() } else { 0 })
+        .map(|part| if let ArchiveSection::Rows { rows, .. } = part { rows.len() } else { 0 })
         .max();
     assert_eq!(max_rows_per_section, Some(3));
 }
 
 #[test]
-fn every_flipped_bit_is_found_and_nothing_before_it_is_doubted() {
-    let bytes = small();
+fn every_flipped_bit_is_reported_in_its_own_section() {
+    let bytes = small_archive();
     for bit in 0..bytes.len() * 8 {
         let mut corrupted = bytes.clone();
         corrupted[bit / 8] ^= 1 << (bit % 8);
 
         let at = (bit / 8) as u64;
         match read(&corrupted, bytes.len()) {
-            Err(ArchiveError::Foreign) => assert!(at < 16),
-            Err(ArchiveError::Wrong { place, .. }) => {
+            Err(ArchiveError::NotAnArchive) => assert!(at < 16),
+            Err(ArchiveError::Corrupt { place, .. }) => {
                 assert!(place.bytes.contains(&at), "byte {at}: {place}")
             }
             other => panic!("byte {at}: {other:?}"),
@@ -135,23 +144,26 @@ fn every_flipped_bit_is_found_and_nothing_before_it_is_doubted() {
 }
 
 #[test]
-fn a_cut_and_a_longer_file_are_told_apart() {
-    let bytes = small();
+fn truncation_and_trailing_bytes_give_different_errors() {
+    let bytes = small_archive();
     for len in 0..bytes.len() {
         match read(&bytes[..len], 100) {
-            Err(ArchiveError::Foreign) => assert!(len < 16),
-            Err(ArchiveError::Cut { at, .. }) => assert_eq!(at, len as u64),
+            Err(ArchiveError::NotAnArchive) => assert!(len < 16),
+            Err(ArchiveError::Truncated { at, .. }) => assert_eq!(at, len as u64),
             other => panic!("{len} bytes: {other:?}"),
         }
     }
 
     let longer = [bytes.as_slice(), b"x"].concat();
-    assert_eq!(read(&longer, 9).err(), Some(ArchiveError::Behind { at: bytes.len() as u64 }));
+    assert_eq!(
+        read(&longer, 9).err(),
+        Some(ArchiveError::TrailingBytes { at: bytes.len() as u64 })
+    );
 }
 
 #[test]
-fn a_section_that_was_left_out_or_moved_is_found() {
-    let bytes = small();
+fn a_missing_or_moved_section_is_detected() {
+    let bytes = small_archive();
 
     // Find the byte ranges of the first three sections from the lengths in their headers.
     let section_range = |from: usize| {
@@ -175,7 +187,7 @@ fn a_section_that_was_left_out_or_moved_is_found() {
     .concat();
 
     for corrupted in [without, swapped] {
-        let Err(ArchiveError::Wrong { place, .. }) = read(&corrupted, 50) else {
+        let Err(ArchiveError::Corrupt { place, .. }) = read(&corrupted, 50) else {
             panic!("it was taken")
         };
         assert_eq!(place.section, 1);
@@ -183,7 +195,7 @@ fn a_section_that_was_left_out_or_moved_is_found() {
 }
 
 #[test]
-fn only_a_master_of_the_cluster_can_have_written_it() {
+fn an_archive_must_be_signed_by_the_master_that_it_names() {
     // The arguments are key seeds. The valid ones are 1 for the CA and 2 for the signer.
     let read_signed_by =
         |ca: u8, signer: u8| {
@@ -211,7 +223,7 @@ fn only_a_master_of_the_cluster_can_have_written_it() {
 }
 
 #[test]
-fn a_newer_format_is_named() {
+fn a_newer_format_is_reported_as_newer() {
     let (writer, mut bytes) = Writer::new(&ArchiveHead { format: FORMAT + 1, ..head() });
     bytes.extend(
         writer.finish(BTreeMap::new(), certificate(), |seal| Signed::new(seal, &identity(2))),
@@ -220,14 +232,14 @@ fn a_newer_format_is_named() {
 }
 
 #[test]
-fn an_archive_of_the_first_format_is_read_for_ever() {
+fn an_archive_of_the_first_format_stays_readable() {
     let frozen: &[u8] = include_bytes!("../../tests/corpus/archive/small");
-    assert_eq!(read(frozen, 33).expect("whole").0, read(&small(), 33).expect("whole").0);
+    assert_eq!(read(frozen, 33).expect("whole").0, read(&small_archive(), 33).expect("whole").0);
 }
 
 #[test]
 fn fuzz_archive() {
-    crate::keep!("archive", "small", small());
+    crate::keep!("archive", "small", small_archive());
     crate::keep!("archive", "empty", archive(&[]));
 
     crate::fuzz!("archive", |bytes: &[u8]| {

@@ -3,7 +3,7 @@
 
 use super::{
     ArchiveEnd, ArchiveHead, ArchiveSeal, KIND_END, KIND_HEAD, KIND_ROWS, MAGIC, SECTION_BYTES,
-    SUM_BYTES, first_sum, header, sum,
+    SUM_BYTES, encode_header, initial_checksum, section_checksum,
 };
 use crate::cast;
 use crate::crypto::Signed;
@@ -16,9 +16,9 @@ use std::collections::BTreeMap;
 pub struct Writer {
     cluster: ClusterId,
     /// The number of the next section.
-    number: u64,
+    next_section: u64,
     /// The checksum of the previous section.
-    before: [u8; SUM_BYTES],
+    previous_checksum: [u8; SUM_BYTES],
     /// The table of the rows in `body`.
     table: &'static str,
     /// The body of the section that is being filled.
@@ -32,18 +32,24 @@ impl Writer {
     /// string and the head section.
     pub fn new(head: &ArchiveHead) -> (Self, Vec<u8>) {
         let cluster = head.cluster;
-        let before = first_sum();
-        let mut writer =
-            Self { cluster, number: 0, before, table: "", body: Vec::new(), rows: BTreeMap::new() };
+        let before = initial_checksum();
+        let mut writer = Self {
+            cluster,
+            next_section: 0,
+            previous_checksum: before,
+            table: "",
+            body: Vec::new(),
+            rows: BTreeMap::new(),
+        };
         let mut bytes = MAGIC.to_vec();
-        bytes.extend(writer.section(KIND_HEAD, &crate::encode(head)));
+        bytes.extend(writer.encode_section(KIND_HEAD, &crate::encode(head)));
         (writer, bytes)
     }
 
     /// Adds a row. Returns the bytes of the previous section if this row starts a new one.
     ///
     /// The caller must add all rows of a table together, in ascending key order.
-    pub fn row(&mut self, table: &'static str, key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
+    pub fn add_row(&mut self, table: &'static str, key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
         let full =
             self.body.len() >= SECTION_BYTES || (self.table != table && !self.body.is_empty());
         let section = full.then(|| self.flush());
@@ -78,28 +84,28 @@ impl Writer {
         let rows = std::mem::take(&mut self.rows);
         let seal = ArchiveSeal {
             cluster: self.cluster,
-            sum: self.before,
+            sum: self.previous_checksum,
             rows: rows.clone(),
             counts: counts.clone(),
         };
 
         let end = ArchiveEnd { rows, counts, seal: sign(&seal), certificate };
-        bytes.extend(self.section(KIND_END, &crate::encode(&end)));
+        bytes.extend(self.encode_section(KIND_END, &crate::encode(&end)));
         bytes
     }
 
     /// Returns the buffered rows as an encoded section, and empties the buffer.
     fn flush(&mut self) -> Vec<u8> {
         let body = std::mem::take(&mut self.body);
-        self.section(KIND_ROWS, &body)
+        self.encode_section(KIND_ROWS, &body)
     }
 
     /// Wraps `body` in a header and a checksum, and advances the checksum chain.
-    fn section(&mut self, kind: u8, body: &[u8]) -> Vec<u8> {
-        let header = header(kind, self.number, cast::saturating::<u32>(body.len()));
-        let sum = sum(&self.before, &header, body);
-        self.number += 1;
-        self.before = sum;
+    fn encode_section(&mut self, kind: u8, body: &[u8]) -> Vec<u8> {
+        let header = encode_header(kind, self.next_section, cast::saturating::<u32>(body.len()));
+        let sum = section_checksum(&self.previous_checksum, &header, body);
+        self.next_section += 1;
+        self.previous_checksum = sum;
         [header.as_slice(), body, &sum].concat()
     }
 }

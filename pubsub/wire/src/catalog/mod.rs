@@ -22,7 +22,7 @@ mod tests;
 
 pub use flag::Flag;
 pub use parameter::{
-    ANY_TEXT, ANYTHING, Form, Parameter, by_name, by_position, text, usage, value,
+    ANY_TEXT, ANYTHING, Parameter, ParameterKind, by_name, by_position, text, usage, value,
 };
 
 /// The functions of stock Salt that set a grain but have no row in the catalog, because only the

@@ -18,7 +18,7 @@ pub struct Parameter {
     /// The parameter's name, without the `*` or `**` of a variadic parameter.
     pub name: &'static str,
     /// The way in which a caller passes the argument.
-    pub form: Form,
+    pub form: ParameterKind,
     /// Whether an argument that a user typed stays a string. Otherwise it may be parsed as a
     /// number, boolean, list or mapping.
     pub takes_text: bool,
@@ -26,7 +26,7 @@ pub struct Parameter {
 
 /// The kind of a parameter, as in a Python signature: required, optional, `*args` or `**kwargs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum ParameterKind {
     /// The argument must be given, by position or by name.
     Required,
     /// The argument may be omitted. The string is the default that the usage text shows.
@@ -39,7 +39,7 @@ pub enum Form {
 
 /// Creates a required parameter whose argument stays a string.
 pub const fn text(name: &'static str) -> Parameter {
-    Parameter { name, form: Form::Required, takes_text: true }
+    Parameter { name, form: ParameterKind::Required, takes_text: true }
 }
 
 /// Creates a required parameter that takes a value of any type.
@@ -50,22 +50,22 @@ pub const fn value(name: &'static str) -> Parameter {
 impl Parameter {
     /// Makes the parameter optional. The usage text shows `default` as its default value.
     pub const fn or(self, default: &'static str) -> Self {
-        Self { form: Form::Optional(default), ..self }
+        Self { form: ParameterKind::Optional(default), ..self }
     }
 
     /// Returns whether the parameter takes exactly one argument, unlike `*args` and `**kwargs`.
     pub fn is_single(&self) -> bool {
-        matches!(self.form, Form::Required | Form::Optional(_))
+        matches!(self.form, ParameterKind::Required | ParameterKind::Optional(_))
     }
 
     /// Makes the parameter take all further positional arguments.
     pub(super) const fn rest(self) -> Self {
-        Self { form: Form::Rest, ..self }
+        Self { form: ParameterKind::Rest, ..self }
     }
 
     /// Makes the parameter take all further keyword arguments.
     pub(super) const fn keywords(self) -> Self {
-        Self { form: Form::Keywords, ..self }
+        Self { form: ParameterKind::Keywords, ..self }
     }
 }
 
@@ -74,10 +74,10 @@ impl fmt::Display for Parameter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = self.name;
         match self.form {
-            Form::Required => f.write_str(name),
-            Form::Optional(default) => write!(f, "{name}={default}"),
-            Form::Rest => write!(f, "*{name}"),
-            Form::Keywords => write!(f, "**{name}"),
+            ParameterKind::Required => f.write_str(name),
+            ParameterKind::Optional(default) => write!(f, "{name}={default}"),
+            ParameterKind::Rest => write!(f, "*{name}"),
+            ParameterKind::Keywords => write!(f, "**{name}"),
         }
     }
 }
@@ -92,7 +92,7 @@ pub fn usage(function: &str, parameters: &[Parameter]) -> String {
 /// if the function takes fewer arguments.
 pub fn by_position(parameters: &[Parameter], position: usize) -> Option<&Parameter> {
     let single = parameters.iter().take_while(|parameter| parameter.is_single()).nth(position);
-    single.or_else(|| parameters.iter().find(|parameter| parameter.form == Form::Rest))
+    single.or_else(|| parameters.iter().find(|parameter| parameter.form == ParameterKind::Rest))
 }
 
 /// Returns the parameter that takes the keyword argument `name`, falling back to `**kwargs`.
@@ -100,5 +100,5 @@ pub fn by_position(parameters: &[Parameter], position: usize) -> Option<&Paramet
 pub fn by_name<'a>(parameters: &'a [Parameter], name: &str) -> Option<&'a Parameter> {
     let single =
         parameters.iter().find(|parameter| parameter.is_single() && parameter.name == name);
-    single.or_else(|| parameters.iter().find(|parameter| parameter.form == Form::Keywords))
+    single.or_else(|| parameters.iter().find(|parameter| parameter.form == ParameterKind::Keywords))
 }

@@ -39,7 +39,7 @@ fn every_row_has_a_summary_and_a_name_of_its_own() {
 }
 
 #[test]
-fn a_function_without_a_row_gets_the_cautious_answers() {
+fn a_function_outside_the_catalog_gets_the_safe_defaults() {
     for function in ["custom.run", "test.custom", "pillar.custom", "state.show_custom", ""] {
         assert!(!has(function, Flag::Idempotent), "{function}");
         assert!(!has(function, Flag::AllowedInShadow), "{function}");

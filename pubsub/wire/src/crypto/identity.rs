@@ -38,7 +38,7 @@ impl Identity {
 
     /// Signs `message` together with `context`, which names the kind of statement.
     pub fn sign(&self, context: &str, message: &[u8]) -> Signature {
-        self.sign_message(&framed(context, message))
+        self.sign_message(&prefix_with_context(context, message))
     }
 
     /// Signs bytes that already include their context string, as returned by [`Signed::message`].
@@ -55,7 +55,7 @@ impl fmt::Debug for Identity {
 
 /// Returns the bytes to sign: `len(context) ‖ context ‖ message`. The length prefix ensures that no
 /// two (context, message) pairs give the same bytes.
-fn framed(context: &str, message: &[u8]) -> Vec<u8> {
+fn prefix_with_context(context: &str, message: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(1 + context.len() + message.len());
     bytes.push(cast::saturating::<u8>(context.len()));
     bytes.extend_from_slice(context.as_bytes());
@@ -85,7 +85,7 @@ impl PublicKey {
         message: &[u8],
         signature: &Signature,
     ) -> Result<(), SignatureError> {
-        let framed = framed(context, message);
+        let framed = prefix_with_context(context, message);
 
         // A simulated swarm caches successful checks. Without that cache, `digest` is `None`.
         let digest = memo::digest_of(&self.0, &framed, &signature.0);
@@ -93,12 +93,12 @@ impl PublicKey {
             return Ok(());
         }
 
-        let key = VerifyingKey::from_bytes(&self.0).map_err(|_| SignatureError::Key)?;
+        let key = VerifyingKey::from_bytes(&self.0).map_err(|_| SignatureError::InvalidKey)?;
         let signature = ed25519_dalek::Signature::from_bytes(&signature.0);
         key.verify_strict(&framed, &signature).map_err(|_| SignatureError::Forged)?;
 
         if let Some(digest) = digest {
-            memo::note(digest);
+            memo::record_valid(digest);
         }
         Ok(())
     }
@@ -186,7 +186,7 @@ hex_bytes!(Signature, 64);
 pub enum SignatureError {
     /// The signer's key is not a point of the curve.
     #[error("the signer's public key is not an ed25519 key")]
-    Key,
+    InvalidKey,
     /// The signature does not match the key and the signed bytes.
     #[error("the signature does not verify")]
     Forged,
@@ -212,12 +212,12 @@ pub struct Signed<T> {
     body: Vec<u8>,
     signature: Signature,
     #[serde(skip)]
-    of: PhantomData<fn() -> T>,
+    value_type: PhantomData<fn() -> T>,
 }
 
 impl<T> Clone for Signed<T> {
     fn clone(&self) -> Self {
-        Self { body: self.body.clone(), signature: self.signature, of: PhantomData }
+        Self { body: self.body.clone(), signature: self.signature, value_type: PhantomData }
     }
 }
 
@@ -246,19 +246,19 @@ impl<T: Statement> Signed<T> {
     pub fn new(value: &T, identity: &Identity) -> Self {
         let body = encode(value);
         let signature = identity.sign(T::CONTEXT, &body);
-        Self { body, signature, of: PhantomData }
+        Self { body, signature, value_type: PhantomData }
     }
 
     /// Returns the exact bytes that a signature of `value` covers. Use this to sign with a key that
     /// is not an [`Identity`], such as a threshold key.
     pub fn message(value: &T) -> Vec<u8> {
-        framed(T::CONTEXT, &encode(value))
+        prefix_with_context(T::CONTEXT, &encode(value))
     }
 
     /// Combines `value` with a signature that was made elsewhere over [`Signed::message`]. The
     /// signature is not checked here, because the receiver verifies it.
-    pub fn with(value: &T, signature: Signature) -> Self {
-        Self { body: encode(value), signature, of: PhantomData }
+    pub fn from_parts(value: &T, signature: Signature) -> Self {
+        Self { body: encode(value), signature, value_type: PhantomData }
     }
 
     /// Checks the signature against the key `signer`, and then decodes the value.
@@ -276,7 +276,7 @@ impl<T: Statement> Signed<T> {
     /// find out which key to pass to [`Signed::verify`] when the value names its own signer.
     ///
     /// Fails if the bytes do not decode as a `T`.
-    pub fn peek(&self) -> Result<T, CodecError> {
+    pub fn decode_unverified(&self) -> Result<T, CodecError> {
         decode(&self.body)
     }
 
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_signed_verifies_and_nothing_else_does() {
+    fn a_signature_verifies_only_with_its_key_and_unchanged_bytes() {
         let alice = Identity::from_seed([1; 32]);
         let mallory = Identity::from_seed([2; 32]);
         let signed = Signed::new(&Note("x".into()), &alice);
@@ -350,19 +350,19 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_key_verify_nothing() {
+    fn an_invalid_public_key_fails_verification() {
         let signature = Identity::from_seed([1; 32]).sign("a", b"b");
         let errors = (0..=u8::MAX).map(|byte| PublicKey([byte; 32]).verify("a", b"b", &signature));
         let errors: Vec<_> =
             errors.map(|verified| verified.expect_err("a forged signature")).collect();
         assert!(
-            errors.contains(&SignatureError::Key),
+            errors.contains(&SignatureError::InvalidKey),
             "half of all texts of 32 bytes are no point of the curve"
         );
     }
 
     #[test]
-    fn a_signature_of_one_sort_is_not_one_of_another() {
+    fn a_signature_is_valid_only_in_its_own_context() {
         let alice = Identity::from_seed([1; 32]);
         let signature = alice.sign("a", b"bc");
         assert_eq!(alice.public_key().verify("ab", b"c", &signature), Err(SignatureError::Forged));

@@ -34,7 +34,7 @@ pub struct Sealer {
 pub enum UnsealError {
     /// The input is too short to hold a nonce and an authentication tag.
     #[error("a sealed secret has at least 29 bytes, this one has {len}")]
-    Short {
+    TooShort {
         /// The length of the input, in bytes.
         len: usize,
     },
@@ -53,7 +53,7 @@ pub enum UnsealError {
         "the secret does not open as {context:?}: it was sealed under another state secret, \
          or its bytes changed"
     )]
-    Sealed {
+    DecryptionFailed {
         /// The context with which decryption was attempted.
         context: &'static str,
     },
@@ -93,7 +93,7 @@ impl Sealer {
         sealed: &[u8],
     ) -> Result<Zeroizing<Vec<u8>>, UnsealError> {
         let Some((prefix, body)) = sealed.split_first_chunk::<PREFIX_BYTES>() else {
-            return Err(UnsealError::Short { len: sealed.len() });
+            return Err(UnsealError::TooShort { len: sealed.len() });
         };
 
         let [version, nonce @ ..] = *prefix;
@@ -101,14 +101,14 @@ impl Sealer {
             return Err(UnsealError::Version { found: version });
         }
         if body.len() < 16 {
-            return Err(UnsealError::Short { len: sealed.len() });
+            return Err(UnsealError::TooShort { len: sealed.len() });
         }
 
         let payload = Payload { msg: body, aad: context.as_bytes() };
         self.cipher(context)
             .decrypt(&Nonce::from(nonce), payload)
             .map(Zeroizing::new)
-            .map_err(|_| UnsealError::Sealed { context })
+            .map_err(|_| UnsealError::DecryptionFailed { context })
     }
 
     /// Derives the key for `context` from the state secret, and returns a cipher with that key.
@@ -140,18 +140,21 @@ mod tests {
         let ours = Sealer::new([1; 32]);
         let sealed = ours.seal("cluster ca", b"the key", [9; 12]);
         assert_eq!(ours.open("cluster ca", &sealed).expect("ours").as_slice(), b"the key");
-        assert_eq!(ours.open("pillar", &sealed), Err(UnsealError::Sealed { context: "pillar" }));
+        assert_eq!(
+            ours.open("pillar", &sealed),
+            Err(UnsealError::DecryptionFailed { context: "pillar" })
+        );
 
         let theirs = Sealer::new([2; 32]);
         assert_eq!(
             theirs.open("cluster ca", &sealed),
-            Err(UnsealError::Sealed { context: "cluster ca" })
+            Err(UnsealError::DecryptionFailed { context: "cluster ca" })
         );
         assert!(!sealed.windows(7).any(|window| window == b"the key"), "the plain text is visible");
     }
 
     #[test]
-    fn every_changed_byte_and_every_cut_is_refused() {
+    fn a_modified_or_truncated_secret_is_rejected() {
         let sealer = Sealer::new([1; 32]);
         let sealed = sealer.seal("x", b"secret", [3; 12]);
         for at in 0..sealed.len() {
@@ -162,6 +165,6 @@ mod tests {
         }
 
         assert_eq!(sealer.open("x", &[2; 40]), Err(UnsealError::Version { found: 2 }));
-        assert_eq!(sealer.open("x", &[1; 28]), Err(UnsealError::Short { len: 28 }));
+        assert_eq!(sealer.open("x", &[1; 28]), Err(UnsealError::TooShort { len: 28 }));
     }
 }

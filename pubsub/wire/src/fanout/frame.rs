@@ -58,7 +58,7 @@ pub enum SealError {
     },
     /// The frame would be too long to send.
     #[error("the frame would have {len} bytes, the limit is {max}")]
-    Large {
+    TooLarge {
         /// The length that the frame would have, in bytes.
         len: usize,
         /// The limit, in bytes.
@@ -87,21 +87,21 @@ impl FrameHeader {
     pub fn parse(frame: &[u8]) -> Result<Self, OpenError> {
         let len = frame.len();
         if len > FANOUT_FRAME_BYTES_MAX {
-            return Err(OpenError::Large { len, max: FANOUT_FRAME_BYTES_MAX });
+            return Err(OpenError::TooLarge { len, max: FANOUT_FRAME_BYTES_MAX });
         }
         if len < FRAME_HEADER_BYTES + TAG_BYTES + SIGNATURE_BYTES {
-            return Err(OpenError::Short { len });
+            return Err(OpenError::TooShort { len });
         }
 
-        let (version, rest) = frame.split_first().ok_or(OpenError::Short { len })?;
+        let (version, rest) = frame.split_first().ok_or(OpenError::TooShort { len })?;
         if *version != VERSION {
             return Err(OpenError::Version { found: *version });
         }
 
-        let (master, rest) = rest.split_first_chunk().ok_or(OpenError::Short { len })?;
-        let (epoch, rest) = rest.split_first_chunk().ok_or(OpenError::Short { len })?;
-        let (stream, rest) = rest.split_first_chunk().ok_or(OpenError::Short { len })?;
-        let (counter, _) = rest.split_first_chunk().ok_or(OpenError::Short { len })?;
+        let (master, rest) = rest.split_first_chunk().ok_or(OpenError::TooShort { len })?;
+        let (epoch, rest) = rest.split_first_chunk().ok_or(OpenError::TooShort { len })?;
+        let (stream, rest) = rest.split_first_chunk().ok_or(OpenError::TooShort { len })?;
+        let (counter, _) = rest.split_first_chunk().ok_or(OpenError::TooShort { len })?;
         Ok(Self {
             master: MasterId(u64::from_be_bytes(*master)),
             epoch: u32::from_be_bytes(*epoch),
@@ -153,7 +153,7 @@ impl FrameSealer {
     }
 
     /// Returns the number of frames sealed so far.
-    pub fn sealed(&self) -> u64 {
+    pub fn frames_sealed(&self) -> u64 {
         self.counter
     }
 
@@ -169,7 +169,7 @@ impl FrameSealer {
         let plaintext = encode(broadcast);
         let len = FRAME_HEADER_BYTES + plaintext.len() + TAG_BYTES + SIGNATURE_BYTES;
         if len > FANOUT_FRAME_BYTES_MAX {
-            return Err(SealError::Large { len, max: FANOUT_FRAME_BYTES_MAX });
+            return Err(SealError::TooLarge { len, max: FANOUT_FRAME_BYTES_MAX });
         }
 
         let header = FrameHeader {
@@ -209,13 +209,13 @@ impl fmt::Debug for FrameSealer {
 pub enum OpenError {
     /// The frame is too short to hold a header, a tag and a signature.
     #[error("a frame has at least 105 bytes, this one has {len}")]
-    Short {
+    TooShort {
         /// The length of the frame, in bytes.
         len: usize,
     },
     /// The frame exceeds the size limit.
     #[error("the frame has {len} bytes, the limit is {max}")]
-    Large {
+    TooLarge {
         /// The length of the frame, in bytes.
         len: usize,
         /// The limit, in bytes.
@@ -262,7 +262,7 @@ pub enum OpenError {
     },
     /// The frame's body does not decrypt under the key of its epoch.
     #[error("the frame does not decrypt under the key of epoch {epoch}")]
-    Sealed {
+    DecryptionFailed {
         /// The frame's epoch.
         epoch: u32,
     },
@@ -272,21 +272,21 @@ pub enum OpenError {
 }
 
 /// A fan-out key on the receiving side, with the counter that protects against replays.
-struct Generation {
+struct ReceiveKey {
     key: FanoutKey,
     cipher: Aes256Gcm,
     /// The lowest frame counter that is still accepted.
-    next: u64,
+    next_counter: u64,
 }
 
-impl Generation {
+impl ReceiveKey {
     fn new(key: FanoutKey) -> Self {
         let cipher = Aes256Gcm::new(&key.key.into());
-        Self { key, cipher, next: 0 }
+        Self { key, cipher, next_counter: 0 }
     }
 
     /// Returns whether `header` names this key.
-    fn fits(&self, header: &FrameHeader) -> bool {
+    fn matches(&self, header: &FrameHeader) -> bool {
         self.key.epoch == header.epoch && self.key.stream == header.stream
     }
 }
@@ -297,16 +297,16 @@ impl Generation {
 pub struct FrameOpener {
     /// The master's identity key, which verifies the signatures.
     public_key: PublicKey,
-    current: Generation,
+    current: ReceiveKey,
     /// The previous key, and the time at which it expires.
-    previous: Option<(Generation, Duration)>,
+    previous: Option<(ReceiveKey, Duration)>,
 }
 
 impl FrameOpener {
     /// Creates an opener for the frames of the master with the identity `public_key`. `key` is the
     /// fan-out key that the master sent through its session.
     pub fn new(public_key: PublicKey, key: FanoutKey) -> Self {
-        Self { public_key, current: Generation::new(key), previous: None }
+        Self { public_key, current: ReceiveKey::new(key), previous: None }
     }
 
     /// Returns the master whose frames this opener accepts.
@@ -327,7 +327,7 @@ impl FrameOpener {
             return;
         }
 
-        let previous = std::mem::replace(&mut self.current, Generation::new(key));
+        let previous = std::mem::replace(&mut self.current, ReceiveKey::new(key));
         self.previous = Some((previous, now + PREVIOUS_KEY_ACCEPTED));
     }
 
@@ -345,7 +345,7 @@ impl FrameOpener {
         // Check the signature first, because every accepted minion can encrypt with the key.
         let (signed, signature) = frame
             .split_last_chunk::<SIGNATURE_BYTES>()
-            .ok_or(OpenError::Short { len: frame.len() })?;
+            .ok_or(OpenError::TooShort { len: frame.len() })?;
         self.public_key
             .verify(CONTEXT, signed, &Signature(*signature))
             .map_err(|_| OpenError::Forged { master })?;
@@ -354,30 +354,33 @@ impl FrameOpener {
         self.previous.take_if(|(_, until)| *until <= now);
 
         let newest = self.current.key.epoch;
-        let key = if self.current.fits(&header) {
+        let key = if self.current.matches(&header) {
             &mut self.current
         } else {
             match &mut self.previous {
-                Some((previous, _)) if previous.fits(&header) => previous,
+                Some((previous, _)) if previous.matches(&header) => previous,
                 Some(_) | None => {
                     return Err(OpenError::UnknownEpoch { epoch: header.epoch, newest });
                 }
             }
         };
 
-        if header.counter < key.next {
-            return Err(OpenError::Replayed { counter: header.counter, expected: key.next });
+        if header.counter < key.next_counter {
+            return Err(OpenError::Replayed {
+                counter: header.counter,
+                expected: key.next_counter,
+            });
         }
 
         // Advance the replay counter only after the frame has decrypted.
         let (header_bytes, body) = signed
             .split_first_chunk::<FRAME_HEADER_BYTES>()
-            .ok_or(OpenError::Short { len: frame.len() })?;
+            .ok_or(OpenError::TooShort { len: frame.len() })?;
         let plaintext = key
             .cipher
             .decrypt(&Nonce::from(header.nonce()), Payload { msg: body, aad: header_bytes })
-            .map_err(|_| OpenError::Sealed { epoch: header.epoch })?;
-        key.next = header.counter.saturating_add(1);
+            .map_err(|_| OpenError::DecryptionFailed { epoch: header.epoch })?;
+        key.next_counter = header.counter.saturating_add(1);
         Ok(decode(&plaintext)?)
     }
 }
@@ -421,24 +424,24 @@ mod tests {
     }
 
     /// Returns a master's sealer and a minion's opener that share the key of epoch 1.
-    fn pair() -> (FrameSealer, FrameOpener) {
+    fn sealer_and_opener() -> (FrameSealer, FrameOpener) {
         let master = Identity::from_seed([1; 32]);
         let opener = FrameOpener::new(master.public_key(), key(1));
         (FrameSealer::new(key(1), master), opener)
     }
 
     #[test]
-    fn a_frame_under_another_key_of_the_same_name_does_not_open() {
-        let (_, mut opener) = pair();
+    fn a_frame_under_a_different_key_of_the_same_epoch_does_not_decrypt() {
+        let (_, mut opener) = sealer_and_opener();
         let mut sealer =
             FrameSealer::new(FanoutKey { key: [9; 32], ..key(1) }, Identity::from_seed([1; 32]));
         let frame = sealer.seal(&keepalive(1)).expect("seal");
-        assert_eq!(opener.open(&frame, NOW), Err(OpenError::Sealed { epoch: 1 }));
+        assert_eq!(opener.open(&frame, NOW), Err(OpenError::DecryptionFailed { epoch: 1 }));
     }
 
     #[test]
     fn frames_open_in_order_and_never_twice() {
-        let (mut sealer, mut opener) = pair();
+        let (mut sealer, mut opener) = sealer_and_opener();
         let first = sealer.seal(&keepalive(1)).expect("seal");
         let second = sealer.seal(&keepalive(2)).expect("seal");
         assert_eq!(opener.open(&first, NOW), Ok(keepalive(1)));
@@ -449,7 +452,7 @@ mod tests {
 
     #[test]
     fn every_changed_byte_is_refused() {
-        let (mut sealer, mut opener) = pair();
+        let (mut sealer, mut opener) = sealer_and_opener();
         let frame = sealer.seal(&keepalive(1)).expect("seal");
         for at in 0..frame.len() {
             let mut corrupted = frame.to_vec();
@@ -462,15 +465,15 @@ mod tests {
 
     #[test]
     fn an_accepted_minion_that_knows_the_key_cannot_forge() {
-        let (_, mut opener) = pair();
+        let (_, mut opener) = sealer_and_opener();
         let mut insider = FrameSealer::new(key(1), Identity::from_seed([66; 32]));
         let forged = insider.seal(&keepalive(1)).expect("seal");
         assert_eq!(opener.open(&forged, NOW), Err(OpenError::Forged { master: MasterId(7) }));
     }
 
     #[test]
-    fn another_masters_frame_is_named() {
-        let (_, mut opener) = pair();
+    fn a_frame_of_another_master_is_reported_as_such() {
+        let (_, mut opener) = sealer_and_opener();
         let other = FanoutKey { master: MasterId(8), ..key(1).clone() };
         let frame = FrameSealer::new(other, Identity::from_seed([1; 32]))
             .seal(&keepalive(1))
@@ -480,8 +483,8 @@ mod tests {
     }
 
     #[test]
-    fn the_previous_key_is_good_for_thirty_seconds() {
-        let (mut old, mut opener) = pair();
+    fn the_previous_key_is_accepted_for_thirty_seconds() {
+        let (mut old, mut opener) = sealer_and_opener();
         let mut new = FrameSealer::new(key(2), Identity::from_seed([1; 32]));
         let early = new.seal(&keepalive(10)).expect("seal");
         assert_eq!(opener.open(&early, NOW), Err(OpenError::UnknownEpoch { epoch: 2, newest: 1 }));
@@ -501,8 +504,8 @@ mod tests {
     }
 
     #[test]
-    fn an_older_key_does_not_come_back() {
-        let (_, mut opener) = pair();
+    fn an_older_key_does_not_replace_a_newer_one() {
+        let (_, mut opener) = sealer_and_opener();
         opener.rekey(key(3), NOW);
         opener.rekey(key(2), NOW);
         let frame = FrameSealer::new(key(3), Identity::from_seed([1; 32]))
@@ -512,20 +515,20 @@ mod tests {
     }
 
     #[test]
-    fn a_used_up_key_refuses() {
-        let (mut sealer, _) = pair();
+    fn sealing_fails_once_the_key_has_reached_its_frame_limit() {
+        let (mut sealer, _) = sealer_and_opener();
         sealer.counter = FRAMES_PER_KEY_MAX - 1;
         assert!(sealer.seal(&keepalive(1)).is_ok());
         assert_eq!(sealer.seal(&keepalive(2)), Err(SealError::Exhausted { epoch: 1 }));
     }
 
     #[test]
-    fn lengths_and_versions_are_named() {
-        let (_, mut opener) = pair();
-        assert_eq!(opener.open(&[1; 104], NOW), Err(OpenError::Short { len: 104 }));
+    fn wrong_lengths_and_versions_have_their_own_errors() {
+        let (_, mut opener) = sealer_and_opener();
+        assert_eq!(opener.open(&[1; 104], NOW), Err(OpenError::TooShort { len: 104 }));
         assert_eq!(opener.open(&[2; 105], NOW), Err(OpenError::Version { found: 2 }));
         let len = FANOUT_FRAME_BYTES_MAX + 1;
-        let expect = OpenError::Large { len, max: FANOUT_FRAME_BYTES_MAX };
+        let expect = OpenError::TooLarge { len, max: FANOUT_FRAME_BYTES_MAX };
         assert_eq!(opener.open(&vec![1; len], NOW), Err(expect));
     }
 }

@@ -53,6 +53,6 @@ pub enum FormatError {
 }
 
 /// Returns the first 200 characters of untrusted `text`, for use in a message.
-fn shown(text: &str) -> String {
+fn truncate_for_message(text: &str) -> String {
     text.chars().take(200).collect()
 }

@@ -1,6 +1,6 @@
 //! Names of trees, environments and files.
 
-use super::{FormatError, shown};
+use super::{FormatError, truncate_for_message};
 use crate::limits::{FILE_NAME_BYTES_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, TREE_DEPTH_MAX};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -58,7 +58,7 @@ impl FromStr for TreeKind {
         Self::ALL
             .into_iter()
             .find(|kind| kind.as_str() == text)
-            .ok_or_else(|| FormatError::TreeKind(shown(text)))
+            .ok_or_else(|| FormatError::TreeKind(truncate_for_message(text)))
     }
 }
 
@@ -78,7 +78,7 @@ impl Environment {
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
         let starts_alphanumeric = text.starts_with(|first: char| first.is_ascii_alphanumeric());
         if !starts_alphanumeric || text.len() > NAME_BYTES_MAX || !text.bytes().all(allowed) {
-            return Err(FormatError::Environment(shown(&text)));
+            return Err(FormatError::Environment(truncate_for_message(&text)));
         }
         Ok(Self(text))
     }
@@ -137,7 +137,7 @@ pub fn check_name(name: &[u8]) -> Result<&str, FormatError> {
         Ok(text) if text.len() > FILE_NAME_BYTES_MAX => "is longer than 255 bytes",
         Ok(text) => return Ok(text),
     };
-    Err(FormatError::Name(shown(&String::from_utf8_lossy(name)), reason))
+    Err(FormatError::Name(truncate_for_message(&String::from_utf8_lossy(name)), reason))
 }
 
 /// Splits a path inside a tree into its components, skipping empty ones and `.`. An empty result
@@ -157,5 +157,5 @@ pub fn split_path(path: &str) -> Result<Vec<&str>, FormatError> {
     } else {
         return Ok(names);
     };
-    Err(FormatError::Path(shown(path), reason))
+    Err(FormatError::Path(truncate_for_message(path), reason))
 }

@@ -1,6 +1,6 @@
 //! Git's objects and their ids.
 
-use super::{FormatError, shown};
+use super::{FormatError, truncate_for_message};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha1_checked::{Digest, Sha1};
@@ -46,7 +46,8 @@ impl FromStr for ObjectId {
 
     fn from_str(text: &str) -> Result<Self, FormatError> {
         let mut bytes = [0; 20];
-        hex::decode_to_slice(text, &mut bytes).map_err(|_| FormatError::Id(shown(text)))?;
+        hex::decode_to_slice(text, &mut bytes)
+            .map_err(|_| FormatError::Id(truncate_for_message(text)))?;
         Ok(Self(bytes))
     }
 }
@@ -86,7 +87,7 @@ impl ObjectKind {
     }
 
     /// Parses git's name of an object type. Returns `None` unless it is `commit`, `tree` or `blob`.
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         [Self::Commit, Self::Tree, Self::Blob].into_iter().find(|kind| kind.as_str() == name)
     }
 
@@ -174,8 +175,8 @@ impl Commit {
             .map(str::parse)
             .collect::<Result<_, _>>()?;
 
-        let subject =
-            shown(message.lines().next().unwrap_or_default()).replace(char::is_control, " ");
+        let subject = truncate_for_message(message.lines().next().unwrap_or_default())
+            .replace(char::is_control, " ");
         Ok(Self { tree: tree.parse()?, parents, subject })
     }
 

@@ -183,7 +183,7 @@ impl Modes {
 
     /// Returns the permission bits of the entry at `path`, or the default for `kind` if the path is
     /// not listed.
-    pub fn of(&self, path: &str, kind: EntryKind) -> u32 {
+    pub fn mode_of(&self, path: &str, kind: EntryKind) -> u32 {
         self.0.get(path).copied().unwrap_or(kind.default_mode())
     }
 }

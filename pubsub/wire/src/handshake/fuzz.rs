@@ -7,9 +7,9 @@ use super::*;
 
 /// A source of entropy that always gives the same bytes, so that recorded handshake messages stay
 /// valid.
-struct Fixed(u8);
+struct FixedEntropy(u8);
 
-impl Entropy for Fixed {
+impl Entropy for FixedEntropy {
     fn fill(&self, out: &mut [u8]) {
         for (at, byte) in out.iter_mut().enumerate() {
             *byte = self.0.wrapping_add(u8::try_from(at % 251).unwrap_or(0));
@@ -38,20 +38,25 @@ fn certificate() -> Signed<Certificate> {
 }
 
 fn initiator() -> Initiator {
-    let expectation = Expectation {
+    let expectation = MasterRequirements {
         ca: identity(1).public_key().fingerprint(),
         cluster: Some(cluster()),
         generation_min: 1,
     };
-    Initiator::new(identity(3), MinionId::new("web-1").expect("valid"), expectation, &Fixed(11))
+    Initiator::new(
+        identity(3),
+        MinionId::new("web-1").expect("valid"),
+        expectation,
+        &FixedEntropy(11),
+    )
 }
 
 fn responder() -> Responder {
-    Responder::new(identity(2), certificate(), identity(1).public_key(), &Fixed(22))
+    Responder::new(identity(2), certificate(), identity(1).public_key(), &FixedEntropy(22))
 }
 
 /// Runs a successful handshake and returns its three messages.
-fn recorded() -> [Vec<u8>; 3] {
+fn record_handshake() -> [Vec<u8>; 3] {
     let mut initiator = initiator();
     let mut responder = responder();
     let hello = initiator.hello().expect("hello");
@@ -62,14 +67,14 @@ fn recorded() -> [Vec<u8>; 3] {
 
 #[test]
 fn fuzz_handshake_hello() {
-    let [hello, _, _] = recorded();
+    let [hello, _, _] = record_handshake();
     crate::keep!("handshake_hello", "good", hello);
     crate::fuzz!("handshake_hello", |bytes: &[u8]| responder().handle_hello(bytes).is_ok());
 }
 
 #[test]
 fn fuzz_handshake_answer() {
-    let [_, answer, _] = recorded();
+    let [_, answer, _] = record_handshake();
     crate::keep!("handshake_answer", "good", answer);
 
     crate::fuzz!("handshake_answer", |bytes: &[u8]| {
@@ -85,7 +90,7 @@ fn fuzz_handshake_answer() {
 
 #[test]
 fn fuzz_handshake_proof() {
-    let [hello, _, proof] = recorded();
+    let [hello, _, proof] = record_handshake();
     crate::keep!("handshake_proof", "good", proof);
 
     crate::fuzz!("handshake_proof", |bytes: &[u8]| {
@@ -103,15 +108,16 @@ fn fuzz_handshake_master_proof() {
     let mut first = initiator();
     let hello = first.hello().expect("hello");
     let impostor = |payload: &[u8]| {
-        let mut noise = Noise::responder(&Fixed(22));
+        let mut noise = Noise::responder(&FixedEntropy(22));
         noise.read(1, &hello).expect("hello");
         noise.write(2, payload)
     };
 
     // Seed the corpus with the proof that the real master would send.
-    let mut noise = Noise::responder(&Fixed(22));
+    let mut noise = Noise::responder(&FixedEntropy(22));
     noise.read(1, &hello).expect("hello");
-    let signature = identity(2).sign(MASTER_CONTEXT, &bound(&noise.hash(), noise.own_static()));
+    let signature =
+        identity(2).sign(MASTER_CONTEXT, &binding_message(&noise.hash(), noise.own_static()));
     let proof = encode(&MasterProof {
         certificate: certificate(),
         ca: identity(1).public_key(),
@@ -140,7 +146,7 @@ fn fuzz_handshake_minion_proof() {
     // master's side, the encrypted message and the plain payload.
     let handshake_with = |payload: &dyn Fn(&Noise) -> Vec<u8>| {
         let mut responder = responder();
-        let mut noise = Noise::initiator(&Fixed(11));
+        let mut noise = Noise::initiator(&FixedEntropy(11));
         let hello = noise.write(1, &[SESSION_VERSION]).expect("hello");
         let answer = responder.handle_hello(&hello).expect("answer");
         noise.read(2, &answer).expect("answer");
@@ -150,7 +156,8 @@ fn fuzz_handshake_minion_proof() {
 
     // Seed the corpus with the proof that the real minion would send.
     let valid_proof = |noise: &Noise| {
-        let signature = identity(3).sign(MINION_CONTEXT, &bound(&noise.hash(), noise.own_static()));
+        let signature =
+            identity(3).sign(MINION_CONTEXT, &binding_message(&noise.hash(), noise.own_static()));
         let minion = MinionId::new("web-1").expect("valid");
         encode(&MinionProof { minion, public_key: identity(3).public_key(), signature })
     };

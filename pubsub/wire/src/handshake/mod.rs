@@ -145,7 +145,7 @@ impl Encoded for MinionProof {
 
 /// The conditions that a master must meet for a minion to open a session with it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Expectation {
+pub struct MasterRequirements {
     /// The fingerprint of the cluster CA, from the configuration or the join token.
     pub ca: Fingerprint,
     /// The id of the minion's cluster, or `None` if the minion has not learned it yet.
@@ -197,7 +197,7 @@ pub struct Initiator {
     noise: Noise,
     identity: Identity,
     minion: MinionId,
-    expectation: Expectation,
+    expectation: MasterRequirements,
 }
 
 impl Initiator {
@@ -206,7 +206,7 @@ impl Initiator {
     pub fn new(
         identity: Identity,
         minion: MinionId,
-        expectation: Expectation,
+        expectation: MasterRequirements,
         entropy: &dyn Entropy,
     ) -> Self {
         Self { noise: Noise::initiator(entropy), identity, minion, expectation }
@@ -242,12 +242,13 @@ impl Initiator {
         // The master signed the handshake hash as it was before its own message.
         let hash = self.noise.hash();
         let body = self.noise.read(2, message)?;
-        let proof: MasterProof = parse(2, &body)?;
-        let peer = self.check(&proof, &hash)?;
+        let proof: MasterProof = decode_payload(2, &body)?;
+        let peer = self.verify_master(&proof, &hash)?;
 
         // The master is genuine, so the minion can reveal its id and prove its own identity.
         let hash = self.noise.hash();
-        let signature = self.identity.sign(MINION_CONTEXT, &bound(&hash, self.noise.own_static()));
+        let signature =
+            self.identity.sign(MINION_CONTEXT, &binding_message(&hash, self.noise.own_static()));
         let proof =
             MinionProof { minion: self.minion, public_key: self.identity.public_key(), signature };
         let final_message = self.noise.write(3, &encode(&proof))?;
@@ -258,7 +259,11 @@ impl Initiator {
 
     /// Checks the master's CA, certificate, cluster, generation and signature, in this order.
     /// `hash` is the handshake hash that the master must have signed.
-    fn check(&self, proof: &MasterProof, hash: &[u8; 32]) -> Result<ProvenMaster, HandshakeError> {
+    fn verify_master(
+        &self,
+        proof: &MasterProof,
+        hash: &[u8; 32],
+    ) -> Result<ProvenMaster, HandshakeError> {
         let expected = self.expectation.ca;
         let found = proof.ca.fingerprint();
         if found != expected {
@@ -286,7 +291,7 @@ impl Initiator {
         let remote = self.noise.remote_static(2)?;
         certificate
             .public_key
-            .verify(MASTER_CONTEXT, &bound(hash, &remote), &proof.signature)
+            .verify(MASTER_CONTEXT, &binding_message(hash, &remote), &proof.signature)
             .map_err(|_| HandshakeError::Forged {
                 role: "master",
                 claimed: certificate.public_key.fingerprint(),
@@ -332,7 +337,8 @@ impl Responder {
         }
 
         let hash = self.noise.hash();
-        let signature = self.identity.sign(MASTER_CONTEXT, &bound(&hash, self.noise.own_static()));
+        let signature =
+            self.identity.sign(MASTER_CONTEXT, &binding_message(&hash, self.noise.own_static()));
         let proof = MasterProof { certificate: self.certificate.clone(), ca: self.ca, signature };
         self.noise.write(2, &encode(&proof))
     }
@@ -347,13 +353,17 @@ impl Responder {
     ) -> Result<Established<ProvenMinion>, HandshakeError> {
         let hash = self.noise.hash();
         let body = self.noise.read(3, message)?;
-        let proof: MinionProof = parse(3, &body)?;
+        let proof: MinionProof = decode_payload(3, &body)?;
 
         // The minion's key must have signed this handshake and the minion's Noise static key.
         let remote = self.noise.remote_static(3)?;
-        proof.public_key.verify(MINION_CONTEXT, &bound(&hash, &remote), &proof.signature).map_err(
-            |_| HandshakeError::Forged { role: "minion", claimed: proof.public_key.fingerprint() },
-        )?;
+        proof
+            .public_key
+            .verify(MINION_CONTEXT, &binding_message(&hash, &remote), &proof.signature)
+            .map_err(|_| HandshakeError::Forged {
+                role: "minion",
+                claimed: proof.public_key.fingerprint(),
+            })?;
 
         let (sender, receiver) = self.noise.split(3)?;
         let peer = ProvenMinion { minion: proof.minion, public_key: proof.public_key };
@@ -363,7 +373,7 @@ impl Responder {
 
 /// Returns the bytes that a peer signs to bind its Noise static key to its identity. Both parts
 /// have a fixed length, so the concatenation is unambiguous.
-fn bound(hash: &[u8; 32], noise_static: &[u8; 32]) -> [u8; 64] {
+fn binding_message(hash: &[u8; 32], noise_static: &[u8; 32]) -> [u8; 64] {
     let mut bytes = [0; 64];
     bytes[..32].copy_from_slice(hash);
     bytes[32..].copy_from_slice(noise_static);
@@ -371,7 +381,7 @@ fn bound(hash: &[u8; 32], noise_static: &[u8; 32]) -> [u8; 64] {
 }
 
 /// Decodes the payload of handshake message number `step`.
-fn parse<T: Encoded>(step: u8, body: &[u8]) -> Result<T, HandshakeError> {
+fn decode_payload<T: Encoded>(step: u8, body: &[u8]) -> Result<T, HandshakeError> {
     decode_bounded(body, NOISE_MESSAGE_BYTES_MAX)
         .map_err(|cause| HandshakeError::Malformed { step, cause })
 }

@@ -173,7 +173,7 @@ impl fmt::Debug for Noise {
 pub enum CipherError {
     /// The message is longer than one Noise message may be.
     #[error("the message has {len} bytes, the limit is {max}")]
-    Large {
+    TooLarge {
         /// The length of the message, in bytes.
         len: usize,
         /// The limit, in bytes.
@@ -200,7 +200,7 @@ impl SendCipher {
     pub fn encrypt(&mut self, plaintext: &[u8]) -> Result<Vec<u8>, CipherError> {
         let len = plaintext.len();
         if len > NOISE_BODY_BYTES_MAX {
-            return Err(CipherError::Large { len, max: NOISE_BODY_BYTES_MAX });
+            return Err(CipherError::TooLarge { len, max: NOISE_BODY_BYTES_MAX });
         }
 
         let mut message = vec![0; len + TAG_BYTES];
@@ -232,7 +232,7 @@ impl ReceiveCipher {
     pub fn decrypt(&mut self, message: &[u8]) -> Result<Vec<u8>, CipherError> {
         let len = message.len();
         if len > NOISE_MESSAGE_BYTES_MAX {
-            return Err(CipherError::Large { len, max: NOISE_MESSAGE_BYTES_MAX });
+            return Err(CipherError::TooLarge { len, max: NOISE_MESSAGE_BYTES_MAX });
         }
 
         let mut plaintext = vec![0; len];

@@ -121,7 +121,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn bytes_of_a_slot_are_frozen() {
+    fn the_encoding_of_a_slot_is_stable() {
         let ticket = Ticket { number: 258, secret: [7; 16] };
         let slot = Slot { wait_ms: 1_500, ticket: Some(ticket) };
         let mut frozen = vec![0x51, 0, 0, 0x05, 0xdc, 0, 0, 0, 0, 0, 0, 1, 2];

@@ -7,9 +7,9 @@ use parking_lot::Mutex;
 
 /// A deterministic source of entropy. Successive calls give different bytes, but the same seed
 /// gives the same sequence.
-struct Counting(Mutex<u8>);
+struct SeededEntropy(Mutex<u8>);
 
-impl Entropy for Counting {
+impl Entropy for SeededEntropy {
     fn fill(&self, out: &mut [u8]) {
         let mut next = self.0.lock();
         for byte in out {
@@ -19,8 +19,8 @@ impl Entropy for Counting {
     }
 }
 
-fn entropy(seed: u8) -> Counting {
-    Counting(Mutex::new(seed))
+fn entropy(seed: u8) -> SeededEntropy {
+    SeededEntropy(Mutex::new(seed))
 }
 
 fn cluster() -> ClusterId {
@@ -40,15 +40,15 @@ fn certificate(identity: &Identity, generation: u64, ca: &Identity) -> Signed<Ce
 
 /// The keys of a CA, a master and a minion, and the minion's id. The master's certificate and the
 /// minion's lowest accepted generation are both 3.
-struct World {
+struct HandshakePeers {
     ca: Identity,
     master: Identity,
     minion: Identity,
     id: MinionId,
 }
 
-fn world() -> World {
-    World {
+fn test_peers() -> HandshakePeers {
+    HandshakePeers {
         ca: Identity::from_seed([1; 32]),
         master: Identity::from_seed([2; 32]),
         minion: Identity::from_seed([3; 32]),
@@ -56,9 +56,9 @@ fn world() -> World {
     }
 }
 
-impl World {
-    fn expectation(&self) -> Expectation {
-        Expectation {
+impl HandshakePeers {
+    fn expectation(&self) -> MasterRequirements {
+        MasterRequirements {
             ca: self.ca.public_key().fingerprint(),
             cluster: Some(cluster()),
             generation_min: 3,
@@ -76,7 +76,7 @@ impl World {
 
     /// Runs the first two messages of a handshake, and returns whether the minion (`initiator`)
     /// accepts the master (`responder`).
-    fn verdict(
+    fn verify_master(
         &self,
         mut initiator: Initiator,
         mut responder: Responder,
@@ -88,8 +88,8 @@ impl World {
 }
 
 #[test]
-fn the_right_pair_comes_together_and_talks_both_ways() {
-    let peers = world();
+fn genuine_peers_complete_the_handshake_and_exchange_messages() {
+    let peers = test_peers();
     let mut initiator = peers.initiator();
     let mut responder = peers.responder();
     let hello = initiator.hello().expect("hello");
@@ -116,7 +116,7 @@ const NOISE_BODY: usize = crate::limits::NOISE_BODY_BYTES_MAX;
 
 #[test]
 fn the_same_entropy_gives_the_same_bytes() {
-    let peers = world();
+    let peers = test_peers();
     let run = || {
         let mut initiator = peers.initiator();
         let mut responder = peers.responder();
@@ -129,8 +129,8 @@ fn the_same_entropy_gives_the_same_bytes() {
 }
 
 #[test]
-fn a_message_of_a_session_passes_once_and_in_order() {
-    let peers = world();
+fn session_messages_decrypt_only_once_and_in_order() {
+    let peers = test_peers();
     let mut initiator = peers.initiator();
     let mut responder = peers.responder();
     let answer = responder.handle_hello(&initiator.hello().expect("hello")).expect("answer");
@@ -149,12 +149,12 @@ fn a_message_of_a_session_passes_once_and_in_order() {
     assert!(minion.receiver.decrypt(&second).is_err(), "reflected");
 
     let large = minion.sender.encrypt(&vec![0; NOISE_BODY + 1]);
-    assert_eq!(large, Err(CipherError::Large { len: NOISE_BODY + 1, max: NOISE_BODY }));
+    assert_eq!(large, Err(CipherError::TooLarge { len: NOISE_BODY + 1, max: NOISE_BODY }));
 }
 
 #[test]
 fn a_master_of_another_ca_is_refused() {
-    let peers = world();
+    let peers = test_peers();
     let other = Identity::from_seed([9; 32]);
     let certificate = certificate(&peers.master, 3, &other);
     let responder =
@@ -162,72 +162,72 @@ fn a_master_of_another_ca_is_refused() {
     let expected = peers.ca.public_key().fingerprint();
     let found = other.public_key().fingerprint();
     assert_eq!(
-        peers.verdict(peers.initiator(), responder).err(),
+        peers.verify_master(peers.initiator(), responder).err(),
         Some(HandshakeError::WrongCa { expected, found })
     );
 }
 
 #[test]
 fn a_certificate_that_the_ca_did_not_sign_is_refused() {
-    let peers = world();
+    let peers = test_peers();
     let self_made = certificate(&peers.master, 3, &Identity::from_seed([9; 32]));
     let responder =
         Responder::new(peers.master.clone(), self_made, peers.ca.public_key(), &entropy(22));
     let expect = HandshakeError::NotCertified(SignatureError::Forged);
-    assert_eq!(peers.verdict(peers.initiator(), responder).err(), Some(expect));
+    assert_eq!(peers.verify_master(peers.initiator(), responder).err(), Some(expect));
 }
 
 #[test]
 fn a_stolen_certificate_does_not_help_without_its_key() {
-    let peers = world();
+    let peers = test_peers();
     let thief = Identity::from_seed([66; 32]);
     let certificate = certificate(&peers.master, 3, &peers.ca);
     let responder = Responder::new(thief, certificate, peers.ca.public_key(), &entropy(22));
     let expect =
         HandshakeError::Forged { role: "master", claimed: peers.master.public_key().fingerprint() };
-    assert_eq!(peers.verdict(peers.initiator(), responder).err(), Some(expect));
+    assert_eq!(peers.verify_master(peers.initiator(), responder).err(), Some(expect));
 }
 
 #[test]
 fn another_cluster_and_a_fenced_generation_are_refused() {
-    let peers = world();
+    let peers = test_peers();
 
     // The master belongs to another cluster of the same generation.
     let elsewhere = ClusterId::from_bytes([6; 16]);
-    let expectation = Expectation { cluster: Some(elsewhere), ..peers.expectation() };
+    let expectation = MasterRequirements { cluster: Some(elsewhere), ..peers.expectation() };
     let initiator =
         Initiator::new(peers.minion.clone(), peers.id.clone(), expectation, &entropy(11));
     let expect = HandshakeError::WrongCluster { expected: elsewhere, found: cluster() };
-    assert_eq!(peers.verdict(initiator, peers.responder()).err(), Some(expect));
+    assert_eq!(peers.verify_master(initiator, peers.responder()).err(), Some(expect));
 
     // A master of another cluster with a higher generation passes, because its cluster may have
     // been restored from the minion's. Its master list is checked later.
     let expectation =
-        Expectation { cluster: Some(elsewhere), generation_min: 2, ..peers.expectation() };
+        MasterRequirements { cluster: Some(elsewhere), generation_min: 2, ..peers.expectation() };
     let initiator =
         Initiator::new(peers.minion.clone(), peers.id.clone(), expectation, &entropy(11));
-    assert!(peers.verdict(initiator, peers.responder()).is_ok(), "it may be a successor");
+    assert!(peers.verify_master(initiator, peers.responder()).is_ok(), "it may be a successor");
 
     // The master's certificate is older than the lowest generation that the minion accepts.
-    let expectation = Expectation { generation_min: 4, ..peers.expectation() };
+    let expectation = MasterRequirements { generation_min: 4, ..peers.expectation() };
     let initiator =
         Initiator::new(peers.minion.clone(), peers.id.clone(), expectation, &entropy(11));
     let expect = HandshakeError::OldGeneration { lowest: 4, found: 3 };
-    assert_eq!(peers.verdict(initiator, peers.responder()).err(), Some(expect));
+    assert_eq!(peers.verify_master(initiator, peers.responder()).err(), Some(expect));
 
     // The minion has not learned its cluster's id yet.
-    let expectation = Expectation { cluster: None, ..peers.expectation() };
+    let expectation = MasterRequirements { cluster: None, ..peers.expectation() };
     let initiator =
         Initiator::new(peers.minion.clone(), peers.id.clone(), expectation, &entropy(11));
     assert!(
-        peers.verdict(initiator, peers.responder()).is_ok(),
+        peers.verify_master(initiator, peers.responder()).is_ok(),
         "a minion that does not know its cluster yet"
     );
 }
 
 #[test]
-fn a_minion_that_claims_a_foreign_key_is_refused() {
-    let peers = world();
+fn a_minion_that_claims_another_minions_key_is_refused() {
+    let peers = test_peers();
     let mut responder = peers.responder();
     let mut noise = Noise::initiator(&entropy(11));
     let answer = responder
@@ -237,7 +237,7 @@ fn a_minion_that_claims_a_foreign_key_is_refused() {
 
     // The thief signs with its own key, but presents the real minion's public key.
     let thief = Identity::from_seed([66; 32]);
-    let signature = thief.sign(MINION_CONTEXT, &bound(&noise.hash(), noise.own_static()));
+    let signature = thief.sign(MINION_CONTEXT, &binding_message(&noise.hash(), noise.own_static()));
     let claimed = peers.minion.public_key();
     let proof = MinionProof { minion: peers.id.clone(), public_key: claimed, signature };
     let message = noise.write(3, &encode(&proof)).expect("write");
@@ -246,8 +246,8 @@ fn a_minion_that_claims_a_foreign_key_is_refused() {
 }
 
 #[test]
-fn a_recorded_proof_is_worth_nothing_in_another_session() {
-    let peers = world();
+fn recorded_messages_cannot_be_replayed_in_another_session() {
+    let peers = test_peers();
     let mut initiator = peers.initiator();
     let mut responder = peers.responder();
     let hello = initiator.hello().expect("hello");
@@ -270,7 +270,7 @@ fn a_recorded_proof_is_worth_nothing_in_another_session() {
 
 #[test]
 fn every_changed_byte_of_every_message_is_refused() {
-    let peers = world();
+    let peers = test_peers();
 
     // Runs a handshake and returns the lengths of its three messages. `flip` names a message, by
     // its number, and the byte in it whose lowest bit is flipped in transit.
@@ -305,8 +305,8 @@ fn every_changed_byte_of_every_message_is_refused() {
 }
 
 #[test]
-fn another_version_and_rubbish_are_named() {
-    let peers = world();
+fn a_wrong_version_and_garbage_give_specific_errors() {
+    let peers = test_peers();
     let mut noise = Noise::initiator(&entropy(11));
     let hello = noise.write(1, &[9]).expect("write");
     assert_eq!(peers.responder().handle_hello(&hello), Err(HandshakeError::Version { found: 9 }));

@@ -81,14 +81,14 @@ impl Budget {
 
     /// Charges for `bytes` of memory that stay in use until the request ends. Fails, without
     /// charging, if they do not fit.
-    pub(crate) fn keep(&mut self, bytes: usize) -> Result<(), OverBudget> {
-        self.check_room(bytes)?;
+    pub(crate) fn charge_memory(&mut self, bytes: usize) -> Result<(), OverBudget> {
+        self.check_memory(bytes)?;
         self.bytes += bytes;
         Ok(())
     }
 
     /// Checks that `bytes` of temporary memory fit into the budget, without charging for them.
-    pub(crate) fn check_room(&self, bytes: usize) -> Result<(), OverBudget> {
+    pub(crate) fn check_memory(&self, bytes: usize) -> Result<(), OverBudget> {
         if bytes > self.bytes_max - self.bytes {
             Err(OverBudget::Memory(self.bytes_max))
         } else {

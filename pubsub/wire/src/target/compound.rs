@@ -14,18 +14,18 @@
 //! word opened it. This makes `(E@web-(a|b) or db*)` parse as intended. Only parentheses cause
 //! recursion, which is limited to [`TARGET_DEPTH_MAX`] levels.
 
-use super::{Compiler, Node, TargetError, shown};
+use super::{Compiler, Node, TargetError, truncate_for_message};
 use crate::limits::TARGET_DEPTH_MAX;
 use std::collections::BTreeSet;
 
 /// Parses a compound target into a tree of nodes. Fails on a syntax error or if the compiler's
 /// budget runs out.
 pub(super) fn parse(text: &str, compiler: Compiler<'_>) -> Result<Node, TargetError> {
-    let words = words(text);
-    compiler.budget.keep(words.capacity() * size_of::<Word<'_>>())?;
+    let words = split_words(text);
+    compiler.budget.charge_memory(words.capacity() * size_of::<Word<'_>>())?;
 
     let mut parser = Parser { words: &words, at: 0, open: Vec::new(), compiler };
-    let node = parser.any()?;
+    let node = parser.parse_or()?;
     match parser.peek() {
         None => Ok(node),
         Some(word) => {
@@ -43,13 +43,17 @@ struct Word<'a> {
 
 impl Word<'_> {
     fn unexpected(&self, expected: &'static str) -> TargetError {
-        TargetError::Unexpected { word: shown(self.text), position: self.position, expected }
+        TargetError::Unexpected {
+            word: truncate_for_message(self.text),
+            position: self.position,
+            expected,
+        }
     }
 }
 
 /// Splits a compound target into words at whitespace. Grouping parentheses become words of their
 /// own.
-fn words(text: &str) -> Vec<Word<'_>> {
+fn split_words(text: &str) -> Vec<Word<'_>> {
     let mut tokens = Vec::new();
     let mut position = 1;
     for piece in text.split_inclusive(char::is_whitespace) {
@@ -63,7 +67,7 @@ fn words(text: &str) -> Vec<Word<'_>> {
             at += 1;
         }
 
-        let body = &word[..unopened(word)];
+        let body = &word[..len_without_group_closers(word)];
         if !body.is_empty() {
             tokens.push(Word { text: body, position: at });
         }
@@ -83,7 +87,7 @@ fn words(text: &str) -> Vec<Word<'_>> {
 
 /// Returns the length of `word` in bytes, without the trailing `)` characters that close a group. A
 /// `)` that is escaped, or whose `(` is in the same word, belongs to the word.
-fn unopened(word: &str) -> usize {
+fn len_without_group_closers(word: &str) -> usize {
     let body = word.trim_end_matches(')');
     let mut open = 0_usize;
     let mut escaped = false;
@@ -125,56 +129,56 @@ impl<'a> Parser<'a, '_> {
     }
 
     /// Parses one or more operands joined by `or`.
-    fn any(&mut self) -> Result<Node, TargetError> {
-        let mut nodes = vec![self.all()?];
+    fn parse_or(&mut self) -> Result<Node, TargetError> {
+        let mut nodes = vec![self.parse_and()?];
         while self.take_if("or") {
-            nodes.push(self.all()?);
+            nodes.push(self.parse_and()?);
         }
-        Ok(single(merge_ids(nodes), Node::Any))
+        Ok(join_nodes(merge_ids(nodes), Node::Any))
     }
 
     /// Parses one or more operands joined by `and`. As in Salt, `a not b` means `a and not b`.
-    fn all(&mut self) -> Result<Node, TargetError> {
-        let mut nodes = vec![self.not()?];
+    fn parse_and(&mut self) -> Result<Node, TargetError> {
+        let mut nodes = vec![self.parse_not()?];
         while self.take_if("and") || self.peek().is_some_and(|word| word.text == "not") {
-            nodes.push(self.not()?);
+            nodes.push(self.parse_not()?);
         }
-        Ok(single(merge_excluded_ids(nodes), Node::All))
+        Ok(join_nodes(merge_excluded_ids(nodes), Node::All))
     }
 
     /// Parses a term with any number of `not`s before it.
-    fn not(&mut self) -> Result<Node, TargetError> {
+    fn parse_not(&mut self) -> Result<Node, TargetError> {
         let mut negated = false;
         while self.take_if("not") {
             negated = !negated;
         }
-        let node = self.word()?;
+        let node = self.parse_term()?;
         Ok(if negated { Node::Not(Box::new(node)) } else { node })
     }
 
     /// Parses a single term or a group in parentheses.
-    fn word(&mut self) -> Result<Node, TargetError> {
-        let Some(word) = self.peek() else { return Err(self.ended(OPERAND)) };
+    fn parse_term(&mut self) -> Result<Node, TargetError> {
+        let Some(word) = self.peek() else { return Err(self.unexpected_end(OPERAND)) };
         self.at += 1;
 
         // Charge for four nodes, because the vector that holds the node grows by doubling and is
         // copied once when ids are merged.
-        self.compiler.budget.keep(4 * size_of::<Node>())?;
+        self.compiler.budget.charge_memory(4 * size_of::<Node>())?;
         match word.text {
-            "(" => self.parenthesis(word.position),
+            "(" => self.parse_group(word.position),
             ")" | "and" | "or" => Err(word.unexpected(OPERAND)),
-            _ => operand(word, &mut self.compiler),
+            _ => compile_operand(word, &mut self.compiler),
         }
     }
 
     /// Parses the rest of a group whose opening parenthesis is at `position`.
-    fn parenthesis(&mut self, position: usize) -> Result<Node, TargetError> {
+    fn parse_group(&mut self, position: usize) -> Result<Node, TargetError> {
         if self.open.len() == TARGET_DEPTH_MAX {
-            return Err(TargetError::Deep { position });
+            return Err(TargetError::TooDeep { position });
         }
 
         self.open.push(position);
-        let node = self.any()?;
+        let node = self.parse_or()?;
         match self.peek() {
             Some(word) if word.text == ")" => {
                 self.at += 1;
@@ -187,10 +191,10 @@ impl<'a> Parser<'a, '_> {
     }
 
     /// Returns the error for an expression that ends where `expected` should follow.
-    fn ended(&self, expected: &'static str) -> TargetError {
+    fn unexpected_end(&self, expected: &'static str) -> TargetError {
         match self.words.last() {
             Some(last) => TargetError::Unfinished {
-                word: shown(last.text),
+                word: truncate_for_message(last.text),
                 position: last.position,
                 expected,
             },
@@ -237,7 +241,7 @@ fn merge_excluded_ids(nodes: Vec<Node>) -> Vec<Node> {
 }
 
 /// Combines `nodes` with `join`, or returns the node itself if there is only one.
-fn single(mut nodes: Vec<Node>, join: fn(Vec<Node>) -> Node) -> Node {
+fn join_nodes(mut nodes: Vec<Node>, join: fn(Vec<Node>) -> Node) -> Node {
     match nodes.pop() {
         Some(node) if nodes.is_empty() => node,
         Some(node) => {
@@ -250,7 +254,7 @@ fn single(mut nodes: Vec<Node>, join: fn(Vec<Node>) -> Node) -> Node {
 
 /// Compiles a word that is neither an operator nor a parenthesis. The word is either a glob or a
 /// matcher's letter, `@` and a pattern.
-fn operand(word: Word<'_>, compiler: &mut Compiler<'_>) -> Result<Node, TargetError> {
+fn compile_operand(word: Word<'_>, compiler: &mut Compiler<'_>) -> Result<Node, TargetError> {
     let Word { text, position } = word;
     let mut chars = text.chars();
     let (Some(engine), Some('@')) = (chars.next(), chars.next()) else {
@@ -262,8 +266,12 @@ fn operand(word: Word<'_>, compiler: &mut Compiler<'_>) -> Result<Node, TargetEr
         return Err(word.unexpected("something after the '@', without a space"));
     }
 
-    let unsupported =
-        |meaning| TargetError::Unsupported { word: shown(text), position, engine, meaning };
+    let unsupported = |meaning| TargetError::Unsupported {
+        word: truncate_for_message(text),
+        position,
+        engine,
+        meaning,
+    };
     match engine {
         'G' => compiler.grain(body, position + 2),
         'E' => compiler.regex(body, position + 2),
@@ -274,6 +282,6 @@ fn operand(word: Word<'_>, compiler: &mut Compiler<'_>) -> Result<Node, TargetEr
         'S' => Err(unsupported("subnet")),
         'N' => Err(unsupported("node group")),
         'R' => Err(unsupported("range")),
-        _ => Err(TargetError::NoSuchEngine { word: shown(text), position, engine }),
+        _ => Err(TargetError::NoSuchEngine { word: truncate_for_message(text), position, engine }),
     }
 }

@@ -17,7 +17,7 @@ fn compound(expression: String) -> Target {
 
 /// Returns a compound target that joins as many copies of `word` with `or` as the length limit
 /// allows.
-fn filled(word: &str) -> Target {
+fn longest_or_of(word: &str) -> Target {
     compound(vec![word; (TARGET_BYTES_MAX + 4) / (word.len() + 4)].join(" or "))
 }
 
@@ -39,11 +39,11 @@ fn no_target_takes_more_memory_than_the_budget() {
     // These targets must be rejected as too expensive.
     let many_cjk_chars: String = ('\u{4e00}'..).step_by(2).take(10_000).collect();
     let too_expensive = [
-        filled(r"J@a:::::::::::::::\w{19}"),
-        filled(r"E@(?u)\w{19}"),
-        filled("E@a{9999}"),
-        filled(r"J@a:[\x00-\x{10FFFF}]"),
-        filled(&format!("G@a:::::::::::::::{}", "?".repeat(1000))),
+        longest_or_of(r"J@a:::::::::::::::\w{19}"),
+        longest_or_of(r"E@(?u)\w{19}"),
+        longest_or_of("E@a{9999}"),
+        longest_or_of(r"J@a:[\x00-\x{10FFFF}]"),
+        longest_or_of(&format!("G@a:::::::::::::::{}", "?".repeat(1000))),
         compound(format!("E@(?u){}", r"\w".repeat(10_000))),
         compound(format!("E@(?i){}", r"\p{Any}".repeat(100))),
         compound(format!("E@[{many_cjk_chars}]")),
@@ -52,8 +52,8 @@ fn no_target_takes_more_memory_than_the_budget() {
     ];
 
     // These may compile or be rejected, as long as they stay within the memory limit.
-    let borderline =
-        ["a", "?", "L@a", "E@a", "G@a:b", "(not a)", "[a]*[a]*[a]", &"[".repeat(1000)].map(filled);
+    let borderline = ["a", "?", "L@a", "E@a", "G@a:b", "(not a)", "[a]*[a]*[a]", &"[".repeat(1000)]
+        .map(longest_or_of);
     let regexes = ["a", ".", "a|", "()", "a*", "[ab]", r"\b", "(?i)a", "ä"]
         .map(|piece| compound(format!("E@{}", piece.repeat(43_000 / piece.len()))));
 
@@ -68,7 +68,7 @@ fn no_target_takes_more_memory_than_the_budget() {
             "{target:.40} took {peak} bytes"
         );
 
-        let is_too_expensive = matches!(error, Some(TargetError::Cost(_)));
+        let is_too_expensive = matches!(error, Some(TargetError::TooExpensive(_)));
         assert!(
             is_too_expensive || (error.is_none() && number >= too_expensive.len()),
             "{target:.40}: {error:?}"
@@ -77,7 +77,7 @@ fn no_target_takes_more_memory_than_the_budget() {
 }
 
 #[test]
-fn a_target_by_pillar_is_refused_before_it_is_compiled_where_it_is_not_allowed() {
+fn a_forbidden_pillar_target_is_rejected_before_its_regex_is_compiled() {
     let mut budget = Budget::full();
     let refused = compound(r"J@a:::::::::::::::\w{19}".into()).matcher(&mut budget);
 
@@ -95,12 +95,12 @@ fn a_spent_budget_is_an_error_even_under_not() {
         let mut budget = Budget::small();
         let matcher = compound(expression).job_matcher(&mut budget).expect("it compiles");
 
-        assert!(matcher.decides(&id(0), &data, Some(&data), &mut budget).is_err());
+        assert!(matcher.matches_with_pillar(&id(0), &data, Some(&data), &mut budget).is_err());
     }
 }
 
 #[test]
-fn large_honest_targets_fit_the_budget_on_ten_thousand_minions() {
+fn large_legitimate_targets_fit_the_budget_on_ten_thousand_minions() {
     let grains = map(json!({"os": "Debian", "roles": ["web", "cache"], "rack": "r999"}));
 
     // Each case is a target and the number of the 10,000 minions that it must select.
@@ -144,7 +144,7 @@ fn an_ordinary_glob_fits_the_quick_budget_on_ten_thousand_minions() {
 }
 
 #[test]
-fn stored_targets_add_up_in_the_budget_of_their_reader() {
+fn compiling_stored_targets_repeatedly_exhausts_the_callers_budget() {
     let stored = compound("E@a{9999}".into());
     let mut budget = Budget::small();
 
@@ -154,25 +154,26 @@ fn stored_targets_add_up_in_the_budget_of_their_reader() {
 
 /// Returns an operator's permissions to run `test.arg` on `targets`, with arguments that match
 /// `argument_patterns`.
-fn operator(targets: Vec<String>, argument_patterns: &[&str]) -> Grant {
+fn operator_grant(targets: Vec<String>, argument_patterns: &[&str]) -> Grant {
     let args = argument_patterns.iter().map(|pattern| (*pattern).to_owned()).collect();
     let calls = vec![CallPattern { function: "test.arg".into(), args, kwargs: Default::default() }];
-    Grant { targets, calls, ..Grant::of(Role::Operator) }
+    Grant { targets, calls, ..Grant::from_role(Role::Operator) }
 }
 
 #[test]
 fn a_grant_with_expensive_patterns_is_refused_when_it_is_made() {
-    let slow_globs = operator(vec![format!("*{}b*", "?".repeat(100)); 64], &[]);
+    let slow_globs = operator_grant(vec![format!("*{}b*", "?".repeat(100)); 64], &[]);
     assert!(matches!(slow_globs.check(), Err(AccessError::Cost("targets", _))));
 
-    let slow_regex = operator(vec!["*".into()], &[&format!("(?i){}", r"\p{Any}".repeat(100))]);
+    let slow_regex =
+        operator_grant(vec!["*".into()], &[&format!("(?i){}", r"\p{Any}".repeat(100))]);
     assert!(matches!(slow_regex.check(), Err(AccessError::Cost("arguments", _))));
 }
 
 #[test]
-fn a_large_honest_grant_reaches_ten_thousand_minions() {
+fn a_large_legitimate_grant_can_be_checked_on_ten_thousand_minions() {
     let targets = (0..63).map(|team| format!("*-team{team}-*")).chain(["web-*".into()]).collect();
-    let grant = operator(targets, &[r"[\w.-]{1,15}"]);
+    let grant = operator_grant(targets, &[r"[\w.-]{1,15}"]);
     assert_eq!(grant.check(), Ok(()));
 
     let minions: Vec<MinionId> = (0..10_000).map(id).collect();
@@ -182,7 +183,7 @@ fn a_large_honest_grant_reaches_ten_thousand_minions() {
 
 #[test]
 fn an_argument_that_is_too_expensive_to_check_is_denied() {
-    let grant = operator(vec!["*".into()], &["[ab]*a[ab]{999}"]);
+    let grant = operator_grant(vec!["*".into()], &["[ab]*a[ab]{999}"]);
     let call = Invocation::from_words("test.arg", &["ab".repeat(100_000)]).expect("a call");
 
     let denied = grant.may_run("ci", &call, [Some(&id(0))].into_iter());

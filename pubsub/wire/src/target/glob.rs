@@ -38,7 +38,7 @@ enum Segment {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Token {
     /// A `?`, which matches any character.
-    One,
+    AnyChar,
     /// A literal character.
     Char(char),
     /// A set such as `[a-z]`, which matches a character inside these inclusive ranges, or outside
@@ -62,8 +62,8 @@ impl Glob {
                 // Consecutive stars mean the same as one star.
                 '*' if tokens.is_empty() && !segments.is_empty() => {}
                 '*' => segments.push(Segment::new(std::mem::take(&mut tokens))),
-                '?' => tokens.push(Token::One),
-                '[' if may_close => match set(&chars[at..]) {
+                '?' => tokens.push(Token::AnyChar),
+                '[' if may_close => match parse_set(&chars[at..]) {
                     Some((token, length)) => {
                         tokens.push(token);
                         at += length;
@@ -90,7 +90,7 @@ impl Glob {
     pub fn new_within(pattern: &str, budget: &mut Budget) -> Result<Self, OverBudget> {
         budget.spend(8 * pattern.len() as u64)?;
         let glob = Self::new(pattern);
-        budget.keep(glob.segments().map(Segment::bytes).sum())?;
+        budget.charge_memory(glob.segments().map(Segment::bytes).sum())?;
         Ok(glob)
     }
 
@@ -188,7 +188,7 @@ impl Segment {
             Self::Tokens(tokens) => {
                 let mut chars = text.chars();
                 for token in tokens {
-                    if !token.takes(chars.next(), budget)? {
+                    if !token.matches(chars.next(), budget)? {
                         return Ok(None);
                     }
                 }
@@ -211,7 +211,7 @@ impl Segment {
             Self::Tokens(tokens) => {
                 let mut chars = text.chars();
                 for token in tokens.iter().rev() {
-                    if !token.takes(chars.next_back(), budget)? {
+                    if !token.matches(chars.next_back(), budget)? {
                         return Ok(None);
                     }
                 }
@@ -251,11 +251,11 @@ impl Segment {
 impl Token {
     /// Returns whether this token matches the character `c`. `None` is the end of the text, which
     /// no token matches.
-    fn takes(&self, c: Option<char>, budget: &mut Budget) -> Result<bool, OverBudget> {
+    fn matches(&self, c: Option<char>, budget: &mut Budget) -> Result<bool, OverBudget> {
         budget.spend(self.steps())?;
         let Some(c) = c else { return Ok(false) };
         Ok(match self {
-            Self::One => true,
+            Self::AnyChar => true,
             Self::Char(literal) => *literal == c,
             Self::Set { negated, ranges } => {
                 ranges.iter().any(|(low, high)| *low <= c && c <= *high) != *negated
@@ -265,14 +265,14 @@ impl Token {
 
     fn steps(&self) -> u64 {
         match self {
-            Self::One | Self::Char(_) => 1,
+            Self::AnyChar | Self::Char(_) => 1,
             Self::Set { ranges, .. } => 1 + ranges.len() as u64 / 2,
         }
     }
 
     fn bytes(&self) -> usize {
         match self {
-            Self::One | Self::Char(_) => size_of::<Self>(),
+            Self::AnyChar | Self::Char(_) => size_of::<Self>(),
             Self::Set { ranges, .. } => {
                 size_of::<Self>() + ranges.capacity() * size_of::<(char, char)>()
             }
@@ -282,7 +282,7 @@ impl Token {
 
 /// Parses a character set from `chars`, which begin just after its `[`. Returns the token and the
 /// number of characters consumed, including the `]`. Returns `None` if the set is never closed.
-fn set(chars: &[char]) -> Option<(Token, usize)> {
+fn parse_set(chars: &[char]) -> Option<(Token, usize)> {
     let negated = chars.first() == Some(&'!');
     let start = usize::from(negated);
 
@@ -317,7 +317,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn globs_mean_what_they_mean_in_python() {
+    fn globs_match_like_pythons_fnmatch() {
         for (pattern, text, expect) in [
             ("*", "", true),
             ("*", "web-a", true),

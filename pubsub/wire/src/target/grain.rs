@@ -33,7 +33,7 @@ const VALUE_STEPS: u64 = 4;
 
 /// The result of matching a pattern. `Ok(None)` means that the result is unknown, because it
 /// depends on a masked secret.
-type Decision = Result<Option<bool>, OverBudget>;
+type MatchResult = Result<Option<bool>, OverBudget>;
 
 /// A parsed grain or pillar target. It matches if any of its splits into a path and a value does.
 #[derive(Debug, Clone)]
@@ -46,7 +46,7 @@ struct Split {
     path: Vec<String>,
     value: Pattern,
     /// Whether the pattern is `*`, which matches any value that exists.
-    exists: bool,
+    matches_any_value: bool,
 }
 
 /// The pattern that a lowercased grain or pillar value must match.
@@ -65,7 +65,7 @@ impl GrainPattern {
     /// Parses `name:glob`. Fails if that exceeds `budget`.
     pub(super) fn glob(text: &str, budget: &mut Budget) -> Result<Self, OverBudget> {
         let mut splits = Vec::new();
-        for (path, value) in divisions(text) {
+        for (path, value) in split_at_each_colon(text) {
             let glob = Glob::new_within(&value.to_lowercase(), budget)?;
             splits.push(Split::new(path, value, Pattern::Glob(glob), budget)?);
         }
@@ -82,7 +82,7 @@ impl GrainPattern {
         budget: &mut Budget,
     ) -> Result<Self, TargetError> {
         let mut splits = Vec::new();
-        for (path, value) in divisions(text) {
+        for (path, value) in split_at_each_colon(text) {
             match Regex::new(value, position, Subject::Value, budget) {
                 Ok(regex) => splits.push(Split::new(path, value, Pattern::Regex(regex), budget)?),
                 Err(TargetError::Regex { .. }) if !splits.is_empty() => {}
@@ -102,28 +102,32 @@ impl GrainPattern {
         grains: &Map,
         budget: &mut Budget,
     ) -> Result<bool, OverBudget> {
-        let found = any(self.0.iter().map(|split| match split.path.split_first() {
-            Some((name, rest)) if name == "id" => split.found(&id.into(), rest, false, budget),
-            Some(_) | None => split.found_in(grains, &split.path, false, budget),
+        let found = any_match(self.0.iter().map(|split| match split.path.split_first() {
+            Some((name, rest)) if name == "id" => {
+                split.matches_at_path(&id.into(), rest, false, budget)
+            }
+            Some(_) | None => split.matches_in_map(grains, &split.path, false, budget),
         }));
         Ok(found? == Some(true))
     }
 
     /// Returns whether the pattern matches `pillar`, in which secrets are masked. Returns `None` if
     /// the result depends on a secret.
-    pub(super) fn decides(&self, pillar: &Map, budget: &mut Budget) -> Decision {
-        any(self.0.iter().map(|split| split.found_in(pillar, &split.path, true, budget)))
+    pub(super) fn matches_pillar(&self, pillar: &Map, budget: &mut Budget) -> MatchResult {
+        any_match(
+            self.0.iter().map(|split| split.matches_in_map(pillar, &split.path, true, budget)),
+        )
     }
 }
 
 /// Returns each way to split `text` at a colon into a path and a value.
-fn divisions(text: &str) -> impl Iterator<Item = (&str, &str)> {
+fn split_at_each_colon(text: &str) -> impl Iterator<Item = (&str, &str)> {
     text.match_indices(':').take(SPLITS_MAX).map(|(at, _)| (&text[..at], &text[at + 1..]))
 }
 
 /// Combines results with a three-valued `or`. Returns true if any result is true, otherwise `None`
 /// (unknown) if any is unknown, and otherwise false.
-fn any(results: impl IntoIterator<Item = Decision>) -> Decision {
+fn any_match(results: impl IntoIterator<Item = MatchResult>) -> MatchResult {
     let mut joined = Some(false);
     for result in results {
         let result = result?;
@@ -144,8 +148,10 @@ impl Split {
     ) -> Result<Self, OverBudget> {
         let names: Vec<String> = path.split(':').map(str::to_owned).collect();
         budget.spend(16 * names.len() as u64)?;
-        budget.keep(size_of::<Self>() + names.capacity() * size_of::<String>() + path.len())?;
-        Ok(Self { path: names, value: pattern, exists: value == "*" })
+        budget.charge_memory(
+            size_of::<Self>() + names.capacity() * size_of::<String>() + path.len(),
+        )?;
+        Ok(Self { path: names, value: pattern, matches_any_value: value == "*" })
     }
 
     /// Follows `path` into `map` and matches the value there. The path has at most [`SPLITS_MAX`]
@@ -153,11 +159,19 @@ impl Split {
     ///
     /// If `masked` is set, secrets in the data have been replaced by a mask, so a key or value that
     /// contains the mask gives an unknown result.
-    fn found_in(&self, map: &Map, path: &[String], masked: bool, budget: &mut Budget) -> Decision {
-        let Some((name, rest)) = path.split_first() else { return Ok(Some(self.exists)) };
+    fn matches_in_map(
+        &self,
+        map: &Map,
+        path: &[String],
+        masked: bool,
+        budget: &mut Budget,
+    ) -> MatchResult {
+        let Some((name, rest)) = path.split_first() else {
+            return Ok(Some(self.matches_any_value));
+        };
         budget.spend(LOOKUP_STEPS + name.len() as u64 / 8)?;
         if let Some(inner) = map.get(name) {
-            return self.found(inner, rest, masked, budget);
+            return self.matches_at_path(inner, rest, masked, budget);
         }
 
         // The key is absent. But if it is long enough to be a secret, a masked key may hide it.
@@ -175,21 +189,30 @@ impl Split {
 
     /// Follows `path` into `value` and matches the value there. In a list, a key is tried both as
     /// an index and as a key of each mapping in the list.
-    fn found(&self, value: &Value, path: &[String], masked: bool, budget: &mut Budget) -> Decision {
+    fn matches_at_path(
+        &self,
+        value: &Value,
+        path: &[String],
+        masked: bool,
+        budget: &mut Budget,
+    ) -> MatchResult {
         let Some((name, rest)) = path.split_first() else {
-            return self.fits(value, masked, budget);
+            return self.matches_value(value, masked, budget);
         };
 
         match value {
-            Value::Object(map) => self.found_in(map, path, masked, budget),
+            Value::Object(map) => self.matches_in_map(map, path, masked, budget),
             Value::Array(items) => {
                 budget.spend((name.len() + items.len()) as u64)?;
                 let numbered = name.parse::<usize>().ok().and_then(|index| items.get(index));
-                let by_number = numbered.map(|item| self.found(item, rest, masked, budget));
+                let by_number =
+                    numbered.map(|item| self.matches_at_path(item, rest, masked, budget));
                 let maps = items.iter().filter_map(Value::as_object);
-                any(by_number
-                    .into_iter()
-                    .chain(maps.map(|map| self.found_in(map, path, masked, budget))))
+                any_match(
+                    by_number
+                        .into_iter()
+                        .chain(maps.map(|map| self.matches_in_map(map, path, masked, budget))),
+                )
             }
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => Ok(Some(false)),
         }
@@ -197,21 +220,21 @@ impl Split {
 
     /// Matches `value` against the pattern. A scalar is compared as Python would print it, in lower
     /// case. A list matches if one of its elements does.
-    fn fits(&self, value: &Value, masked: bool, budget: &mut Budget) -> Decision {
+    fn matches_value(&self, value: &Value, masked: bool, budget: &mut Budget) -> MatchResult {
         budget.spend(VALUE_STEPS)?;
         let text: Cow<'_, str> = match value {
-            Value::Object(_) => return Ok(Some(self.exists)),
+            Value::Object(_) => return Ok(Some(self.matches_any_value)),
             Value::Array(items) => {
                 budget.spend(items.len() as u64)?;
                 // A nested list, like a mapping, matches only `*`.
                 let matches_item = |item: &Value| {
                     if item.is_array() {
-                        Ok(Some(self.exists))
+                        Ok(Some(self.matches_any_value))
                     } else {
-                        self.fits(item, masked, budget)
+                        self.matches_value(item, masked, budget)
                     }
                 };
-                return any(items.iter().map(matches_item));
+                return any_match(items.iter().map(matches_item));
             }
             Value::Null => "none".into(),
             Value::Bool(true) => "true".into(),
@@ -225,7 +248,7 @@ impl Split {
 
                 // A masked secret matches `*`. For any other pattern the result is unknown.
                 if masked && text.contains(MASK) {
-                    return Ok(self.exists.then_some(true));
+                    return Ok(self.matches_any_value.then_some(true));
                 }
                 text.to_lowercase().into()
             }

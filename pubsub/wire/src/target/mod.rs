@@ -79,7 +79,7 @@ impl TargetKind {
     }
 
     /// Parses one of Salt's `tgt_type` names. Returns `None` if it is unknown or unsupported.
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         let all = [
             Self::Glob,
             Self::Regex,
@@ -114,7 +114,7 @@ pub enum TargetError {
         "the target has {len} bytes, the limit is {TARGET_BYTES_MAX}: target a grain, \
          or split the job"
     )]
-    Long {
+    TooLong {
         /// The length of the expression, in bytes.
         len: usize,
     },
@@ -123,13 +123,13 @@ pub enum TargetError {
         "the target is too expensive: it needs {0}; \
          use fewer or simpler patterns, or name the minions by a list or a label"
     )]
-    Cost(#[from] OverBudget),
+    TooExpensive(#[from] OverBudget),
     /// One glob is longer than [`TARGET_GLOB_BYTES_MAX`].
     #[error(
         "the glob {glob:?}… at position {position} has {len} bytes, \
          the limit is {TARGET_GLOB_BYTES_MAX}: for many names use -L or L@"
     )]
-    LongGlob {
+    GlobTooLong {
         /// The first 20 characters of the glob.
         glob: String,
         /// The position of the glob in the expression.
@@ -142,7 +142,7 @@ pub enum TargetError {
         "the parenthesis at position {position} is nested deeper than {TARGET_DEPTH_MAX}: \
          take some out"
     )]
-    Deep {
+    TooDeep {
         /// The position of the first parenthesis that exceeds the limit.
         position: usize,
     },
@@ -186,7 +186,7 @@ pub enum TargetError {
     PillarIsPrivate,
     /// An item of a list is not a valid minion id.
     #[error("the list holds at position {position}: {cause}")]
-    Listed {
+    InvalidListItem {
         /// The position of the item in the expression.
         position: usize,
         /// The reason why the item is not a valid id.
@@ -291,7 +291,7 @@ impl Target {
     fn compile(&self, mut compiler: Compiler<'_>) -> Result<Matcher, TargetError> {
         let text = self.expression.as_str();
         if text.len() > TARGET_BYTES_MAX {
-            return Err(TargetError::Long { len: text.len() });
+            return Err(TargetError::TooLong { len: text.len() });
         }
 
         compiler.budget.spend(PARSE_STEPS * text.len() as u64)?;
@@ -339,7 +339,7 @@ impl Matcher {
         grains: &Map,
         budget: &mut Budget,
     ) -> Result<bool, OverBudget> {
-        Ok(self.decides(id, grains, None, budget)? == Some(true))
+        Ok(self.matches_with_pillar(id, grains, None, budget)? == Some(true))
     }
 
     /// Returns whether the target selects the minion, taking its `pillar` into account.
@@ -348,7 +348,7 @@ impl Matcher {
     /// masked secret in the pillar.
     ///
     /// Fails if matching exceeds `budget`.
-    pub fn decides(
+    pub fn matches_with_pillar(
         &self,
         id: &MinionId,
         grains: &Map,
@@ -411,7 +411,7 @@ impl Matcher {
 
     /// Returns the sorted ids if the target consists only of literal ids, or `None` otherwise. The
     /// caller can then look these up instead of matching every minion.
-    pub fn listed(&self) -> Option<impl Iterator<Item = &str>> {
+    pub fn literal_ids(&self) -> Option<impl Iterator<Item = &str>> {
         match &self.root {
             Node::List(names) | Node::Ids(names) => Some(names.iter().map(String::as_str)),
             Node::Glob(_)
@@ -465,10 +465,10 @@ struct Compiler<'a> {
 impl Compiler<'_> {
     /// Compiles a glob over ids. A glob without wildcards becomes a set of one id.
     fn glob(&mut self, text: &str, position: usize) -> Result<Node, TargetError> {
-        bounded(text, position)?;
+        check_glob_length(text, position)?;
         let glob = Glob::new_within(text, self.budget)?;
         let Some(id) = glob.as_text() else { return Ok(Node::Glob(glob)) };
-        self.budget.keep(SET_BYTES)?;
+        self.budget.charge_memory(SET_BYTES)?;
         Ok(Node::Ids([id.to_owned()].into()))
     }
 
@@ -478,15 +478,15 @@ impl Compiler<'_> {
 
     /// Compiles a list of ids that are separated by commas or whitespace.
     fn list(&mut self, text: &str, position: usize) -> Result<Node, TargetError> {
-        self.budget.keep(SET_BYTES)?;
+        self.budget.charge_memory(SET_BYTES)?;
         let mut names = BTreeSet::new();
         let mut at = position;
         for piece in text.split_inclusive(|c: char| c == ',' || c.is_whitespace()) {
             let name = piece.trim_end_matches(|c: char| c == ',' || c.is_whitespace());
             if !name.is_empty() {
                 let id = MinionId::new(name)
-                    .map_err(|cause| TargetError::Listed { position: at, cause })?;
-                self.budget.keep(SET_ENTRY_BYTES + name.len())?;
+                    .map_err(|cause| TargetError::InvalidListItem { position: at, cause })?;
+                self.budget.charge_memory(SET_ENTRY_BYTES + name.len())?;
                 names.insert(id.as_str().to_owned());
             }
             at += piece.chars().count();
@@ -496,9 +496,9 @@ impl Compiler<'_> {
     }
 
     fn grain(&mut self, text: &str, position: usize) -> Result<Node, TargetError> {
-        bounded(text, position)?;
+        check_glob_length(text, position)?;
         if !GrainPattern::is_well_formed(text) {
-            return Err(TargetError::Grain { word: shown(text), position });
+            return Err(TargetError::Grain { word: truncate_for_message(text), position });
         }
         Ok(Node::Grain(GrainPattern::glob(text, self.budget)?))
     }
@@ -515,9 +515,9 @@ impl Compiler<'_> {
 
     /// Checks that `text` is a well-formed `key:pattern`, and that this target may match on pillar.
     fn check_pillar(&self, text: &str, position: usize) -> Result<(), TargetError> {
-        bounded(text, position)?;
+        check_glob_length(text, position)?;
         if !GrainPattern::is_well_formed(text) {
-            return Err(TargetError::Pillar { word: shown(text), position });
+            return Err(TargetError::Pillar { word: truncate_for_message(text), position });
         }
         if self.allows_pillar { Ok(()) } else { Err(TargetError::PillarIsPrivate) }
     }
@@ -562,7 +562,7 @@ impl Node {
             }
             Self::Grain(pattern) => pattern.matches(id, grains, budget).map(Some),
             Self::Pillar(pattern) => {
-                pillar.map_or(Ok(None), |pillar| pattern.decides(pillar, budget))
+                pillar.map_or(Ok(None), |pillar| pattern.matches_pillar(pillar, budget))
             }
         }
     }
@@ -587,15 +587,19 @@ impl Node {
 }
 
 /// Fails if the glob `text`, found at `position`, is longer than [`TARGET_GLOB_BYTES_MAX`].
-fn bounded(text: &str, position: usize) -> Result<(), TargetError> {
+fn check_glob_length(text: &str, position: usize) -> Result<(), TargetError> {
     if text.len() <= TARGET_GLOB_BYTES_MAX {
         return Ok(());
     }
-    Err(TargetError::LongGlob { glob: text.chars().take(20).collect(), position, len: text.len() })
+    Err(TargetError::GlobTooLong {
+        glob: text.chars().take(20).collect(),
+        position,
+        len: text.len(),
+    })
 }
 
 /// Returns the first 80 characters of `text`, for use in an error message.
-fn shown(text: &str) -> String {
+fn truncate_for_message(text: &str) -> String {
     text.chars().take(80).collect()
 }
 

@@ -6,7 +6,7 @@
 
 use super::budget::{Budget, OverBudget};
 use super::regex_cost::{self, ParseError, Subject};
-use super::{TargetError, shown};
+use super::{TargetError, truncate_for_message};
 use regex_automata::nfa::thompson::{self, NFA, State, WhichCaptures};
 use regex_automata::util::primitives::StateID;
 use regex_syntax::ast::ErrorKind;
@@ -33,12 +33,15 @@ impl Regex {
         subject: Subject,
         budget: &mut Budget,
     ) -> Result<Self, TargetError> {
-        let invalid =
-            |cause: String| TargetError::Regex { expression: shown(pattern), position, cause };
+        let invalid = |cause: String| TargetError::Regex {
+            expression: truncate_for_message(pattern),
+            position,
+            cause,
+        };
 
         // Parse the pattern, and charge the estimated cost before compiling it.
         let parsed = regex_cost::parse(pattern, subject, budget).map_err(|error| match error {
-            ParseError::Syntax(error) => invalid(syntax_cause(error.kind())),
+            ParseError::Syntax(error) => invalid(describe_syntax_error(error.kind())),
             ParseError::Cost(over) => over.into(),
         })?;
 
@@ -63,7 +66,7 @@ impl Regex {
             })?;
 
         // The reported size leaves out the spare capacity of the vector of states.
-        budget.keep(2 * nfa.memory_usage())?;
+        budget.charge_memory(2 * nfa.memory_usage())?;
         Ok(Self(nfa))
     }
 
@@ -127,7 +130,7 @@ impl Regex {
 
 /// Describes a syntax error. For features that Python has and this engine lacks, it also suggests
 /// an alternative.
-fn syntax_cause(kind: &ErrorKind) -> String {
+fn describe_syntax_error(kind: &ErrorKind) -> String {
     if *kind == ErrorKind::UnsupportedLookAround {
         "look-ahead and look-behind are not supported; use -C with 'not' instead".into()
     } else if *kind == ErrorKind::UnsupportedBackreference {

@@ -46,7 +46,7 @@ pub(crate) enum ParseError {
 }
 
 /// A parsed regular expression whose compilation has already been charged to the budget.
-pub(crate) struct Parsed {
+pub(crate) struct ParsedRegex {
     pub ast: Ast,
     /// Whether the expression must be compiled with Unicode classes.
     pub unicode: bool,
@@ -74,31 +74,31 @@ pub(crate) fn parse(
     pattern: &str,
     subject: Subject,
     budget: &mut Budget,
-) -> Result<Parsed, ParseError> {
+) -> Result<ParsedRegex, ParseError> {
     let syntax_bytes = pattern.len().saturating_mul(SYNTAX_BYTES);
-    budget.check_room(syntax_bytes).map_err(ParseError::Cost)?;
+    budget.check_memory(syntax_bytes).map_err(ParseError::Cost)?;
     budget.spend(SETUP_STEPS + pattern.len() as u64 * SYNTAX_STEPS).map_err(ParseError::Cost)?;
 
     let mut parser = ast::parse::ParserBuilder::new().nest_limit(NESTING_MAX).build();
     let ast = parser.parse(pattern).map_err(|error| ParseError::Syntax(Box::new(error)))?;
 
-    let mut estimate = Survey {
+    let mut estimate = CostEstimate {
         unicode: subject != Subject::Id,
         ignores_case: subject == Subject::Value,
-        ..Survey::default()
+        ..CostEstimate::default()
     };
     estimate.visit(&ast, 1);
 
     let table_bytes = if estimate.unicode { estimate.tables * TABLE_BYTES } else { 0 };
-    budget.check_room(syntax_bytes + table_bytes).map_err(ParseError::Cost)?;
+    budget.check_memory(syntax_bytes + table_bytes).map_err(ParseError::Cost)?;
     budget.spend(estimate.steps()).map_err(ParseError::Cost)?;
-    Ok(Parsed { ast, unicode: estimate.unicode, nodes: estimate.nodes })
+    Ok(ParsedRegex { ast, unicode: estimate.unicode, nodes: estimate.nodes })
 }
 
 /// Counts of the expensive parts of a regular expression. A flag such as `(?i)` is assumed to apply
 /// to the whole expression, wherever it is set.
 #[derive(Default)]
-struct Survey {
+struct CostEstimate {
     unicode: bool,
     ignores_case: bool,
     /// The number of syntax nodes after repetitions are expanded.
@@ -117,7 +117,7 @@ struct Survey {
     sorting_steps: u64,
 }
 
-impl Survey {
+impl CostEstimate {
     /// Returns the estimated budget steps for compiling the expression.
     fn steps(&self) -> u64 {
         let mut steps = self.nodes.saturating_mul(NODE_STEPS).saturating_add(self.sorting_steps);

@@ -15,7 +15,7 @@ fn grains() -> Map {
 }
 
 /// Returns whether `matcher` selects a minion with this `id` and the test grains.
-fn is_meant(matcher: &Matcher, id: &str) -> bool {
+fn selects(matcher: &Matcher, id: &str) -> bool {
     matcher
         .matches(&MinionId::new(id).expect("an id"), &grains(), &mut Budget::full())
         .expect("it is cheap")
@@ -27,11 +27,11 @@ fn matched(kind: TargetKind, expression: &str) -> Vec<&'static str> {
         .matcher(&mut Budget::full())
         .unwrap_or_else(|error| panic!("{expression}: {error}"));
     let all = ["web-a", "web-b", "db-a", "db-b.example.org"];
-    all.into_iter().filter(|id| is_meant(&matcher, id)).collect()
+    all.into_iter().filter(|id| selects(&matcher, id)).collect()
 }
 
 /// Returns the error message for an invalid target. Panics if the target compiles.
-fn refused(kind: TargetKind, expression: &str) -> String {
+fn error_message(kind: TargetKind, expression: &str) -> String {
     match target(kind, expression).matcher(&mut Budget::full()) {
         Ok(matcher) => panic!("{expression:?} was taken as {matcher:?}"),
         Err(error) => error.to_string(),
@@ -62,7 +62,7 @@ fn each_kind_matches_as_in_salt() {
 }
 
 #[test]
-fn compound_words_bind_as_in_salt() {
+fn compound_operators_have_salts_precedence() {
     for (expression, expect) in [
         ("web-*", vec!["web-a", "web-b"]),
         ("web-a or db-a", vec!["web-a", "db-a"]),
@@ -89,7 +89,7 @@ fn compound_words_bind_as_in_salt() {
 }
 
 #[test]
-fn grains_are_asked_for_only_when_they_matter() {
+fn only_targets_with_a_grain_term_need_grains() {
     for (kind, expression, expect) in [
         (TargetKind::Glob, "*", false),
         (TargetKind::Grain, "os:*", true),
@@ -127,20 +127,20 @@ fn the_grain_id_is_the_real_id_whatever_the_minion_reports() {
 }
 
 #[test]
-fn a_list_gives_its_names() {
+fn a_list_target_exposes_its_sorted_ids() {
     let matcher = target(TargetKind::List, "b,a,b").matcher(&mut Budget::full()).expect("a list");
-    assert_eq!(matcher.listed().map(Iterator::collect::<Vec<_>>), Some(vec!["a", "b"]));
+    assert_eq!(matcher.literal_ids().map(Iterator::collect::<Vec<_>>), Some(vec!["a", "b"]));
     assert!(
         target(TargetKind::Glob, "a*")
             .matcher(&mut Budget::full())
             .expect("a glob")
-            .listed()
+            .literal_ids()
             .is_none()
     );
 }
 
 #[test]
-fn mistakes_are_named_with_their_place_and_remedy() {
+fn errors_give_the_position_and_a_remedy() {
     use TargetKind::{Compound, Glob, Grain, List, Regex};
 
     // Each case is an invalid target and the fragments that its error message must contain.
@@ -172,7 +172,7 @@ fn mistakes_are_named_with_their_place_and_remedy() {
         (Compound, "()", &["\")\"", "position 2"]),
         (Compound, "not", &["ends after \"not\""]),
     ] {
-        let message = refused(kind, expression);
+        let message = error_message(kind, expression);
         for part in parts {
             assert!(message.contains(part), "{expression:?}: {message:?} does not say {part:?}");
         }
@@ -180,7 +180,7 @@ fn mistakes_are_named_with_their_place_and_remedy() {
 }
 
 #[test]
-fn bounds_are_kept_to_the_byte() {
+fn limits_on_depth_and_length_are_enforced() {
     let nested = |depth: usize| format!("{}web*{}", "( ".repeat(depth), " )".repeat(depth));
     assert!(
         target(TargetKind::Compound, &nested(TARGET_DEPTH_MAX))
@@ -188,7 +188,7 @@ fn bounds_are_kept_to_the_byte() {
             .is_ok()
     );
 
-    let deep = refused(TargetKind::Compound, &nested(TARGET_DEPTH_MAX + 1));
+    let deep = error_message(TargetKind::Compound, &nested(TARGET_DEPTH_MAX + 1));
     assert!(deep.contains("position 65 is nested deeper than") && deep.contains("32"), "{deep}");
 
     // The length of the whole target is limited.
@@ -196,7 +196,7 @@ fn bounds_are_kept_to_the_byte() {
         |count: usize| (0..count).map(|n| format!("minion{n:05}")).collect::<Vec<_>>().join(",");
     assert!(target(TargetKind::List, &names(5_000)).matcher(&mut Budget::full()).is_ok());
 
-    let long = refused(TargetKind::List, &names(6_000));
+    let long = error_message(TargetKind::List, &names(6_000));
     assert!(long.contains("the target has ") && long.contains("65536"), "{long}");
 
     // A glob may have exactly the maximum length, but not one byte more.
@@ -205,7 +205,7 @@ fn bounds_are_kept_to_the_byte() {
             .matcher(&mut Budget::full())
             .is_ok()
     );
-    assert!(refused(TargetKind::Glob, &"a".repeat(TARGET_GLOB_BYTES_MAX + 1)).contains("-L"));
+    assert!(error_message(TargetKind::Glob, &"a".repeat(TARGET_GLOB_BYTES_MAX + 1)).contains("-L"));
 
     // A long chain of `not` does not count as nesting.
     assert!(
@@ -216,7 +216,7 @@ fn bounds_are_kept_to_the_byte() {
 }
 
 #[test]
-fn the_names_on_the_wire_stay() {
+fn the_json_form_of_a_target_is_stable() {
     let written = serde_json::to_value(target(TargetKind::Compound, "a or b")).expect("serialises");
     assert_eq!(written, json!({"kind": "compound", "expression": "a or b"}));
     let read: Target =
@@ -260,7 +260,7 @@ proptest! {
     #[test]
     fn no_string_makes_the_parser_panic(kind in kinds(), text in any::<String>()) {
         if let Ok(matcher) = target(kind, &text).matcher(&mut Budget::full()) {
-            is_meant(&matcher, "web-a");
+            selects(&matcher, "web-a");
         }
     }
 
@@ -269,7 +269,7 @@ proptest! {
         text in "(not |and |or |\\( ?| ?\\)|G@os:[a-z*]{1,3} |E@w[.(|)]{0,3} |L@a,b |web\\* |\\[ |ä ){0,40}"
     ) {
         if let Ok(matcher) = target(TargetKind::Compound, &text).matcher(&mut Budget::full()) {
-            is_meant(&matcher, "web-a");
+            selects(&matcher, "web-a");
         }
     }
 
@@ -278,6 +278,6 @@ proptest! {
         let matcher = target(TargetKind::Compound, &text)
             .matcher(&mut Budget::full())
             .map_err(|error| TestCaseError::fail(error.to_string()))?;
-        prop_assert_eq!(is_meant(&matcher, "web-a"), expect, "{}", text);
+        prop_assert_eq!(selects(&matcher, "web-a"), expect, "{}", text);
     }
 }

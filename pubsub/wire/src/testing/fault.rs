@@ -100,7 +100,7 @@ pub const POINTS: [Point; 31] = {
 pub const fn index_of(name: &str) -> Option<usize> {
     let mut at = 0;
     while at < POINTS.len() {
-        if same(POINTS[at].name.as_bytes(), name.as_bytes()) {
+        if bytes_equal(POINTS[at].name.as_bytes(), name.as_bytes()) {
             return Some(at);
         }
         at += 1;
@@ -109,7 +109,7 @@ pub const fn index_of(name: &str) -> Option<usize> {
 }
 
 /// Compares two byte slices in a `const` context, where `==` is not available.
-const fn same(a: &[u8], b: &[u8]) -> bool {
+const fn bytes_equal(a: &[u8], b: &[u8]) -> bool {
     if a.len() != b.len() {
         return false;
     }

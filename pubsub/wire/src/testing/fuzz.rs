@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_says_what_becomes_of_an_input() {
+    fn a_script_determines_the_mutation() {
         let corpus = vec![b"abcdef".to_vec(), b"123".to_vec()];
         assert_eq!(mutate(&corpus, &[]), b"abcdef");
         assert_eq!(mutate(&corpus, &[0, 1]), b"123");
@@ -513,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn every_change_is_made_and_none_fails() {
+    fn random_scripts_give_many_different_inputs_without_panicking() {
         let corpus = vec![b"{\"a\": [1, 2, 3]}".to_vec(), vec![0; 40], Vec::new()];
         let mut seen = std::collections::BTreeSet::new();
         let mut state = 7_u32;
@@ -530,7 +530,7 @@ mod tests {
     }
 
     #[test]
-    fn a_harmful_input_fails_the_run_and_is_found() {
+    fn a_panic_fails_the_run_and_records_the_input() {
         let dir = std::env::temp_dir().join(format!("saltern-fuzz-{}", std::process::id()));
         std::fs::create_dir_all(&dir).expect("a directory");
         std::fs::write(dir.join("one"), b"good").expect("a file");

@@ -10,18 +10,18 @@ use parking_lot::Mutex;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::OnceLock;
 
-static MEMO: OnceLock<Mutex<Memo>> = OnceLock::new();
+static MEMO: OnceLock<Mutex<SignatureCache>> = OnceLock::new();
 
 /// A bounded set of digests of successful signature checks, which evicts the oldest first.
 #[derive(Debug)]
-struct Memo {
+struct SignatureCache {
     known: BTreeSet<[u8; 32]>,
     order: VecDeque<[u8; 32]>,
     count_max: usize,
 }
 
-impl Memo {
-    fn note(&mut self, digest: [u8; 32]) {
+impl SignatureCache {
+    fn insert(&mut self, digest: [u8; 32]) {
         if !self.known.insert(digest) {
             return;
         }
@@ -37,9 +37,9 @@ impl Memo {
 
 /// Enables the signature cache for the rest of the process's life, with space for the newest
 /// `count_max` valid signatures. A second call has no effect.
-pub fn turn_on(count_max: usize) {
+pub fn enable(count_max: usize) {
     MEMO.get_or_init(|| {
-        Mutex::new(Memo { known: BTreeSet::new(), order: VecDeque::new(), count_max })
+        Mutex::new(SignatureCache { known: BTreeSet::new(), order: VecDeque::new(), count_max })
     });
 }
 
@@ -57,9 +57,9 @@ pub(crate) fn is_known(digest: &[u8; 32]) -> bool {
 }
 
 /// Records that the signature check with this `digest` succeeded, if the cache is enabled.
-pub(crate) fn note(digest: [u8; 32]) {
+pub(crate) fn record_valid(digest: [u8; 32]) {
     if let Some(memo) = MEMO.get() {
-        memo.lock().note(digest);
+        memo.lock().insert(digest);
     }
 }
 
@@ -69,18 +69,19 @@ mod tests {
     use crate::crypto::Identity;
 
     #[test]
-    fn what_is_remembered_is_bounded_and_the_oldest_goes() {
-        let mut memo = Memo { known: BTreeSet::new(), order: VecDeque::new(), count_max: 2 };
+    fn a_full_cache_evicts_its_oldest_entry() {
+        let mut memo =
+            SignatureCache { known: BTreeSet::new(), order: VecDeque::new(), count_max: 2 };
         for number in [1, 2, 2, 3] {
-            memo.note([number; 32]);
+            memo.insert([number; 32]);
         }
         assert_eq!(memo.known.iter().map(|digest| digest[0]).collect::<Vec<_>>(), [2, 3]);
         assert_eq!(memo.order.len(), 2);
     }
 
     #[test]
-    fn a_remembered_signature_vouches_for_nothing_else() {
-        turn_on(100);
+    fn a_cached_signature_does_not_validate_other_inputs() {
+        enable(100);
         let one = Identity::from_seed([1; 32]);
         let other = Identity::from_seed([2; 32]);
         let signature = one.sign("a", b"message");

@@ -17,13 +17,13 @@ use std::collections::BTreeMap;
 /// One line of the output of a swarm of simulated minions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Line {
+pub enum SwarmLine {
     /// Statistics of all minions.
-    Figures(Box<Figures>),
+    Figures(Box<SwarmStats>),
     /// A change in one minion's connection.
-    Event(Event),
+    Event(SwarmEvent),
     /// The result of a command.
-    Done(Done),
+    Done(SwarmCommandResult),
     /// The reason why a command line was rejected.
     Error(String),
 }
@@ -32,7 +32,7 @@ pub enum Line {
 /// the swarm started.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Figures {
+pub struct SwarmStats {
     /// The wall-clock time of these statistics, in microseconds.
     pub at_us: u64,
     /// The total number of minions.
@@ -83,7 +83,7 @@ pub struct Figures {
     pub processor_us: u64,
 }
 
-impl Figures {
+impl SwarmStats {
     /// Merges the statistics of another worker process into these. Counts are added, and the later
     /// of two times is kept.
     pub fn add(&mut self, other: &Self) {
@@ -118,7 +118,7 @@ impl Figures {
 
 /// A report that one simulated minion became ready for jobs or stopped being ready.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Event {
+pub struct SwarmEvent {
     /// The minion's id.
     pub minion: String,
     /// The name of the master that now serves the minion, or `None` if the minion is not ready.
@@ -129,7 +129,7 @@ pub struct Event {
 
 /// The result of a command to a swarm of simulated minions.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Done {
+pub struct SwarmCommandResult {
     /// The command.
     pub order: String,
     /// The number of minions that the command applied to.
@@ -138,13 +138,13 @@ pub struct Done {
     pub at_us: u64,
     /// Statistics of the runs of a marked call or a job, if the command requested them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mark: Option<Mark>,
+    pub mark: Option<RunStats>,
     /// The swarm's current statistics, if the command requested them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub figures: Option<Box<Figures>>,
+    pub figures: Option<Box<SwarmStats>>,
 }
 
-impl Done {
+impl SwarmCommandResult {
     /// Merges another worker process's result for the same command into this one.
     pub fn add(&mut self, other: Self) {
         self.minions += other.minions;
@@ -160,7 +160,7 @@ impl Done {
 /// Statistics of how often and when the minions of a swarm ran one job, or the calls that a test
 /// marked with one name.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mark {
+pub struct RunStats {
     /// The number of runs.
     pub count: u64,
     /// The wall-clock time of the first run in microseconds, or 0 if there was none.
@@ -173,9 +173,9 @@ pub struct Mark {
     pub most: u64,
 }
 
-impl Mark {
+impl RunStats {
     /// Records one run at the wall-clock time `at_us`, in microseconds.
-    pub fn note(&mut self, at_us: u64) {
+    pub fn record(&mut self, at_us: u64) {
         self.add(&Self { count: 1, first_us: at_us, last_us: at_us, most: 0 });
     }
 
@@ -197,28 +197,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn workers_are_added_up() {
+    fn the_results_of_several_workers_are_merged() {
         let done = |minions, marks: &[u64]| {
-            let mut mark = Mark::default();
-            marks.iter().for_each(|at| mark.note(*at));
-            Done { order: "mark a".into(), minions, at_us: 0, mark: Some(mark), figures: None }
+            let mut mark = RunStats::default();
+            marks.iter().for_each(|at| mark.record(*at));
+            SwarmCommandResult {
+                order: "mark a".into(),
+                minions,
+                at_us: 0,
+                mark: Some(mark),
+                figures: None,
+            }
         };
-        let mut sum = Done { order: "mark a".into(), ..Done::default() };
+        let mut sum =
+            SwarmCommandResult { order: "mark a".into(), ..SwarmCommandResult::default() };
         for part in [done(0, &[]), done(2, &[7, 5]), done(1, &[9])] {
             sum.add(part);
         }
 
         assert_eq!(
             (sum.minions, sum.mark),
-            (3, Some(Mark { count: 3, first_us: 5, last_us: 9, most: 0 }))
+            (3, Some(RunStats { count: 3, first_us: 5, last_us: 9, most: 0 }))
         );
     }
 
     #[test]
-    fn lines_are_json_objects_with_one_name() {
-        let line = Line::Event(Event { minion: "web-1".into(), master: None, at_us: 3 });
+    fn a_line_is_a_json_object_with_one_key() {
+        let line = SwarmLine::Event(SwarmEvent { minion: "web-1".into(), master: None, at_us: 3 });
         let text = serde_json::to_string(&line).expect("JSON");
         assert_eq!(text, r#"{"event":{"minion":"web-1","master":null,"at_us":3}}"#);
-        assert_eq!(serde_json::from_str::<Line>(&text).expect("a line"), line);
+        assert_eq!(serde_json::from_str::<SwarmLine>(&text).expect("a line"), line);
     }
 }

@@ -22,7 +22,7 @@ pub struct TooDeep(usize);
 ///
 /// Fails if any of `values` nests deeper than [`VALUE_DEPTH_MAX`].
 pub fn check_depth<'a>(values: impl IntoIterator<Item = &'a Value>) -> Result<(), TooDeep> {
-    let all_fit = values.into_iter().all(|value| fits(value, VALUE_DEPTH_MAX));
+    let all_fit = values.into_iter().all(|value| is_within_depth(value, VALUE_DEPTH_MAX));
     if all_fit { Ok(()) } else { Err(TooDeep(VALUE_DEPTH_MAX)) }
 }
 
@@ -30,18 +30,18 @@ pub fn check_depth<'a>(values: impl IntoIterator<Item = &'a Value>) -> Result<()
 ///
 /// Fails if it nests deeper than [`RETURN_DEPTH_MAX`].
 pub fn check_return_depth(value: &Value) -> Result<(), TooDeep> {
-    if fits(value, RETURN_DEPTH_MAX) { Ok(()) } else { Err(TooDeep(RETURN_DEPTH_MAX)) }
+    if is_within_depth(value, RETURN_DEPTH_MAX) { Ok(()) } else { Err(TooDeep(RETURN_DEPTH_MAX)) }
 }
 
 /// Returns whether `value` has at most `levels_left` levels of lists and mappings.
-fn fits(value: &Value, levels_left: usize) -> bool {
+fn is_within_depth(value: &Value, levels_left: usize) -> bool {
     match value {
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => true,
         Value::Array(items) => {
-            levels_left > 0 && items.iter().all(|item| fits(item, levels_left - 1))
+            levels_left > 0 && items.iter().all(|item| is_within_depth(item, levels_left - 1))
         }
         Value::Object(fields) => {
-            levels_left > 0 && fields.values().all(|field| fits(field, levels_left - 1))
+            levels_left > 0 && fields.values().all(|field| is_within_depth(field, levels_left - 1))
         }
     }
 }
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_taken_nests_as_deep_as_the_limit_and_no_deeper() {
+    fn values_may_nest_up_to_the_limit_and_no_deeper() {
         let deep =
             |depth: usize| (0..depth).fold(Value::from(1), |inner, _| Value::Array(vec![inner]));
         assert_eq!(check_depth([&deep(VALUE_DEPTH_MAX), &Value::Null]), Ok(()));

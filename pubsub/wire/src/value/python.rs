@@ -35,7 +35,7 @@ pub fn quoted(text: &str) -> String {
             '\t' => out.push_str(r"\t"),
             _ if character == quote || character == '\\' => out.extend(['\\', character]),
             _ if is_hidden(character) || matches!(character, '\u{a0}' | '\u{ad}') => {
-                out.push_str(&by_number(character))
+                out.push_str(&numeric_escape(character))
             }
             _ => out.push(character),
         }
@@ -46,7 +46,7 @@ pub fn quoted(text: &str) -> String {
 }
 
 /// Returns Python's numeric escape for `character`, such as `\x1b` or `\u202e`.
-fn by_number(character: char) -> String {
+fn numeric_escape(character: char) -> String {
     match u32::from(character) {
         number @ 0..=0xff => format!("\\x{number:02x}"),
         number @ 0x100..=0xffff => format!("\\u{number:04x}"),
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quotes_are_pythons() {
+    fn strings_are_quoted_as_in_python() {
         for (text, expect) in
             [("a", "'a'"), ("it's", "\"it's\""), ("'\"", "'\\'\"'"), ("\\\u{1b}", "'\\\\\\x1b'")]
         {

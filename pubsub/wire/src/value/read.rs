@@ -38,7 +38,8 @@ pub fn from_word(word: &str) -> Result<Value, TooComplex> {
         [b'[', .., b']'] | [b'{', .., b'}'] => {
             // Masters parse any operator's arguments, and aliases can expand exponentially.
             let budget = serde_saphyr::budget! { max_depth: VALUE_DEPTH_MAX, max_aliases: 0 };
-            match yaml(word, serde_saphyr::options! { strict_booleans: true, budget: budget }) {
+            match parse_yaml(word, serde_saphyr::options! { strict_booleans: true, budget: budget })
+            {
                 Ok(value) => value,
                 Err(error)
                     if matches!(error.without_snippet(), serde_saphyr::Error::Budget { .. }) =>
@@ -58,19 +59,19 @@ pub fn from_word(word: &str) -> Result<Value, TooComplex> {
 ///
 /// Fails if `text` is not valid YAML or exceeds the parser's default limits.
 pub fn from_yaml(text: &str) -> Result<Value, Box<serde_saphyr::Error>> {
-    yaml(text, serde_saphyr::options! { strict_booleans: true })
+    parse_yaml(text, serde_saphyr::options! { strict_booleans: true })
 }
 
 /// Parses YAML, keeping a number as a string if it would print differently than it was written.
 ///
 /// The parser reports either a scalar's type or its source text, but not both, so the text is
 /// parsed twice.
-fn yaml(text: &str, mut options: Options) -> Result<Value, Box<serde_saphyr::Error>> {
+fn parse_yaml(text: &str, mut options: Options) -> Result<Value, Box<serde_saphyr::Error>> {
     // The parser would read a short commit id such as 8e12345 as an infinite number.
     options.non_finite_float_policy = NonFiniteFloatPolicy::AsString;
     let first: Value = serde_saphyr::from_str_with_options(text, options.clone())?;
     Ok(serde_saphyr::with_deserializer_from_str_with_options(text, options, |parser| {
-        Reread(&first).deserialize(parser)
+        SecondPass(&first).deserialize(parser)
     })?)
 }
 
@@ -83,9 +84,9 @@ fn number_or_text(word: &str) -> Value {
 
 /// A deserializer for the second pass over a YAML document. It holds the value from the first pass,
 /// and fetches the source text wherever that value has a number.
-struct Reread<'a>(&'a Value);
+struct SecondPass<'a>(&'a Value);
 
-impl<'de> DeserializeSeed<'de> for Reread<'_> {
+impl<'de> DeserializeSeed<'de> for SecondPass<'_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<Value, D::Error> {
@@ -98,7 +99,7 @@ impl<'de> DeserializeSeed<'de> for Reread<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Reread<'_> {
+impl<'de> Visitor<'de> for SecondPass<'_> {
     type Value = Value;
 
     fn expecting(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -107,7 +108,7 @@ impl<'de> Visitor<'de> for Reread<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
         let mut list = Vec::new();
-        while let Some(item) = items.next_element_seed(Reread(&self.0[list.len()]))? {
+        while let Some(item) = items.next_element_seed(SecondPass(&self.0[list.len()]))? {
             list.push(item);
         }
         Ok(list.into())
@@ -116,7 +117,7 @@ impl<'de> Visitor<'de> for Reread<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
         let mut map = Map::new();
         while let Some(key) = entries.next_key::<String>()? {
-            let value = entries.next_value_seed(Reread(&self.0[&key]))?;
+            let value = entries.next_value_seed(SecondPass(&self.0[&key]))?;
             map.insert(key, value);
         }
         Ok(map.into())
@@ -157,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn other_words_read_as_in_salt() {
+    fn other_arguments_are_parsed_as_in_salt() {
         for (word, expect) in [
             ("5", json!(5)),
             ("False", json!(false)),
@@ -178,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_nests_too_deep_or_multiplies_is_refused() {
+    fn an_argument_with_deep_nesting_or_aliases_is_rejected() {
         let deep = |depth: usize| from_word(&format!("{}{}", "[".repeat(depth), "]".repeat(depth)));
         assert!(deep(VALUE_DEPTH_MAX).is_ok_and(|value| value.is_array()));
         assert_eq!(deep(VALUE_DEPTH_MAX + 1), Err(TooComplex));

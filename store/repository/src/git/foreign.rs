@@ -28,7 +28,7 @@ const EXPANSION_FACTOR: u64 = 100;
 
 /// The time that git gets to index any pack. It gets one more second for every [`BYTES_PER_SECOND`]
 /// bytes that the pack expands to.
-const INDEX_WITHIN_MIN: Duration = Duration::from_secs(300);
+const INDEX_TIMEOUT_MIN: Duration = Duration::from_secs(300);
 /// The slowest indexing speed that the timeout allows for.
 const BYTES_PER_SECOND: u64 = 4 << 20;
 
@@ -44,7 +44,7 @@ const OFFSET_DELTA: u8 = 6;
 const ID_DELTA: u8 = 7;
 
 /// A git pack from a client whose cost in memory and time has been checked against the limits.
-pub struct ForeignPack {
+pub struct UntrustedPack {
     pub(super) file: File,
     file_bytes: u64,
     /// The total uncompressed size of the objects that are not deltas.
@@ -54,7 +54,7 @@ pub struct ForeignPack {
     delta_bytes: u64,
 }
 
-impl ForeignPack {
+impl UntrustedPack {
     /// Reads the whole pack in `file` and computes how far it expands.
     ///
     /// Fails with [`RepositoryError::Refused`] if the pack is malformed, or would cost git too much
@@ -66,7 +66,7 @@ impl ForeignPack {
             Self { file_bytes: file.metadata()?.len(), file, plain_bytes: 0, delta_bytes: 0 };
 
         let [signature, _version, count] =
-            [take(&mut input)?, take(&mut input)?, take(&mut input)?];
+            [read_bytes(&mut input)?, read_bytes(&mut input)?, read_bytes(&mut input)?];
         let count = u32::from_be_bytes(count);
         if signature != *b"PACK" {
             return Err(malformed());
@@ -96,8 +96,8 @@ impl ForeignPack {
     }
 
     /// Returns the time limit for git to index this pack.
-    pub(super) fn index_within(&self) -> Duration {
-        INDEX_WITHIN_MIN
+    pub(super) fn index_timeout(&self) -> Duration {
+        INDEX_TIMEOUT_MIN
             + Duration::from_secs((self.plain_bytes + self.delta_bytes) / BYTES_PER_SECOND)
     }
 
@@ -109,9 +109,9 @@ impl ForeignPack {
         inflater: &mut Inflater,
     ) -> Result<(), RepositoryError> {
         // The first byte has a continuation bit, three bits of type and the low four bits of size.
-        let [first] = take::<1>(input)?;
+        let [first] = read_bytes::<1>(input)?;
         let kind = (first >> 4) & 7;
-        let high_bits = if first & 0x80 == 0 { 0 } else { take_number(input)? };
+        let high_bits = if first & 0x80 == 0 { 0 } else { read_varint(input)? };
         let size = high_bits.saturating_mul(16) | u64::from(first & 0x0f);
 
         match kind {
@@ -128,12 +128,12 @@ impl ForeignPack {
             }
             OFFSET_DELTA => {
                 // Skip the offset of the base, which is in this pack and is already counted.
-                take_number(input)?;
+                read_varint(input)?;
                 self.add_delta(input, inflater, size).map(drop)
             }
             ID_DELTA => {
                 // Skip the id of the base. Git may copy the base from the repository, so count it.
-                take::<20>(input)?;
+                read_bytes::<20>(input)?;
                 self.delta_bytes += self.add_delta(input, inflater, size)?;
                 self.check_expansion()
             }
@@ -152,8 +152,8 @@ impl ForeignPack {
         check_delta(size)?;
         let header = inflater.skip(input, size)?;
         let mut header = header.as_slice();
-        let base = check_delta(take_number(&mut header)?)?;
-        let result = check_delta(take_number(&mut header)?)?;
+        let base = check_delta(read_varint(&mut header)?)?;
+        let result = check_delta(read_varint(&mut header)?)?;
 
         self.delta_bytes += size + result;
         self.check_expansion()?;
@@ -227,7 +227,7 @@ fn check_delta(size: u64) -> Result<u64, RepositoryError> {
     )))
 }
 
-fn take<const N: usize>(input: &mut impl Read) -> Result<[u8; N], RepositoryError> {
+fn read_bytes<const N: usize>(input: &mut impl Read) -> Result<[u8; N], RepositoryError> {
     let mut bytes = [0; N];
     input.read_exact(&mut bytes).map_err(|_| malformed())?;
     Ok(bytes)
@@ -235,10 +235,10 @@ fn take<const N: usize>(input: &mut impl Read) -> Result<[u8; N], RepositoryErro
 
 /// Reads a variable-length integer with seven bits per byte, lowest bits first. A set top bit means
 /// that another byte follows.
-fn take_number(input: &mut impl Read) -> Result<u64, RepositoryError> {
+fn read_varint(input: &mut impl Read) -> Result<u64, RepositoryError> {
     let mut number = 0;
     for shift in (0..63).step_by(7) {
-        let [byte] = take::<1>(input)?;
+        let [byte] = read_bytes::<1>(input)?;
         number |= u64::from(byte & 0x7f) << shift;
         if byte & 0x80 == 0 {
             return Ok(number);

@@ -16,12 +16,12 @@ mod pack;
 mod program;
 mod reader;
 
-pub use foreign::ForeignPack;
+pub use foreign::UntrustedPack;
 
-use crate::engine::{Info, Repository, RepositoryError};
+use crate::engine::{ObjectInfo, Repository, RepositoryError};
 use crate::stream::check_readable;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
-use program::{Git, Limits, run, text};
+use program::{Git, Limits, feed_text, run};
 use reader::Reader;
 use saltern_wire::files::{Object, ObjectId};
 use std::any::Any;
@@ -32,9 +32,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-const PACKS: &str = "objects/pack";
-const HELD: &str = "refs/held";
-const INCOMING: &str = "incoming";
+const PACKS_DIR: &str = "objects/pack";
+const HELD_REFS_DIR: &str = "refs/held";
+const INCOMING_DIR: &str = "incoming";
 
 /// The maximum number of idle `git cat-file` processes that are kept for later reads.
 const IDLE_READERS_MAX: usize = 2;
@@ -46,7 +46,7 @@ const STRICT: &str =
 
 /// The time limit for git to check the objects of a pushed directory. It allows for the largest
 /// tree at 6 MB/s.
-const OBJECTS_WITHIN: Duration = Duration::from_secs(1800);
+const RECEIVE_OBJECTS_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// A bare git repository on disk, accessed through the `git` program. Masters use this
 /// implementation in production.
@@ -79,7 +79,7 @@ impl GitRepository {
     }
 
     /// Downcasts `repository`, or returns `None` if it is not a git repository.
-    pub fn of(repository: &dyn Repository) -> Option<&Self> {
+    pub fn downcast(repository: &dyn Repository) -> Option<&Self> {
         (repository as &dyn Any).downcast_ref()
     }
 
@@ -98,8 +98,8 @@ impl GitRepository {
         }
 
         // The directory may have been deleted under readers that still have its packs open.
-        self.end_readers();
-        for dir in [PACKS, HELD].map(|dir| self.path.join(dir)) {
+        self.discard_readers();
+        for dir in [PACKS_DIR, HELD_REFS_DIR].map(|dir| self.path.join(dir)) {
             let missing_levels = dir.ancestors().take_while(|dir| !dir.exists()).count();
             fs::create_dir_all(&dir)?;
             dir.ancestors().take(missing_levels + 1).try_for_each(sync)?;
@@ -118,8 +118,8 @@ impl GitRepository {
     ///
     /// Fails with `Refused` if an object is malformed or refers to an object that is absent, or if
     /// git cannot index the pack within its limits.
-    pub fn receive(&self, mut pack: ForeignPack) -> Result<(), RepositoryError> {
-        let limits = Limits::foreign(pack.index_within());
+    pub fn receive(&self, mut pack: UntrustedPack) -> Result<(), RepositoryError> {
+        let limits = Limits::for_untrusted(pack.index_timeout());
         self.index_pack(&[STRICT], limits, |input| Ok(io::copy(&mut pack.file, input).map(drop)?))
     }
 
@@ -136,7 +136,7 @@ impl GitRepository {
         if count == 0 {
             return Ok(());
         }
-        self.index_pack(&[STRICT], Limits::foreign(OBJECTS_WITHIN), |input| {
+        self.index_pack(&[STRICT], Limits::for_untrusted(RECEIVE_OBJECTS_TIMEOUT), |input| {
             pack::write(count, stream, input)
         })
     }
@@ -152,7 +152,7 @@ impl GitRepository {
     ) -> Result<(), RepositoryError> {
         let git =
             self.git(&["pack-objects", "--quiet", "--stdout", "--window=0", "--no-reuse-delta"]);
-        run(git, text(&lines(ids)), out, RepositoryError::Corrupt)
+        run(git, feed_text(&lines(ids)), out, RepositoryError::Corrupt)
     }
 
     /// Returns whether the commit `old` is in the history of the commit `new`.
@@ -161,7 +161,7 @@ impl GitRepository {
     pub fn is_ancestor(&self, old: ObjectId, new: ObjectId) -> Result<bool, RepositoryError> {
         let git = self.git(&["rev-list", "--max-count=1", "--stdin"]);
         let mut only_in_old = Vec::new();
-        run(git, text(&format!("{old}\n^{new}\n")), &mut only_in_old, |_| {
+        run(git, feed_text(&format!("{old}\n^{new}\n")), &mut only_in_old, |_| {
             RepositoryError::Missing(new)
         })?;
         Ok(only_in_old.is_empty())
@@ -186,7 +186,7 @@ impl GitRepository {
         let revisions = own + &excluded(others.iter().filter(|id| held.contains(id)));
         let git = self.git(&["rev-list", "--objects", "--disk-usage", "--stdin"]);
         let mut printed = Vec::new();
-        run(git, text(&revisions), &mut printed, RepositoryError::Corrupt)?;
+        run(git, feed_text(&revisions), &mut printed, RepositoryError::Corrupt)?;
 
         let printed = String::from_utf8_lossy(&printed);
         printed
@@ -200,7 +200,7 @@ impl GitRepository {
     }
 
     fn exists(&self) -> bool {
-        ["HEAD", PACKS, HELD].iter().all(|part| self.path.join(part).exists())
+        ["HEAD", PACKS_DIR, HELD_REFS_DIR].iter().all(|part| self.path.join(part).exists())
     }
 
     /// Prevents packs from being deleted until the guard is dropped.
@@ -209,7 +209,7 @@ impl GitRepository {
     }
 
     /// Stops the idle reader processes, and keeps busy ones from returning to the pool.
-    fn end_readers(&self) {
+    fn discard_readers(&self) {
         let mut readers = self.readers.lock();
         readers.generation += 1;
         readers.idle.clear();
@@ -246,8 +246,8 @@ impl GitRepository {
     ) -> Result<(), RepositoryError> {
         let _packs = self.keep_packs();
         self.create()?;
-        fs::create_dir_all(self.path.join(INCOMING))?;
-        let dir = tempfile::tempdir_in(self.path.join(INCOMING))?;
+        fs::create_dir_all(self.path.join(INCOMING_DIR))?;
+        let dir = tempfile::tempdir_in(self.path.join(INCOMING_DIR))?;
         let pack = dir.path().join("new.pack");
 
         // Git prints `pack <name>` after it has accepted the pack.
@@ -267,7 +267,7 @@ impl GitRepository {
         for extension in ["pack", "idx"] {
             fs::rename(
                 pack.with_extension(extension),
-                self.path.join(PACKS).join(format!("pack-{name}.{extension}")),
+                self.path.join(PACKS_DIR).join(format!("pack-{name}.{extension}")),
             )?;
         }
 
@@ -278,7 +278,7 @@ impl GitRepository {
     fn write_synced(&self, dir: &Path, name: &str, content: &str) -> io::Result<()> {
         // Put the temporary file among the packs, where garbage collection removes it after a
         // crash.
-        let mut file = tempfile::NamedTempFile::with_prefix_in("tmp_", self.path.join(PACKS))?;
+        let mut file = tempfile::NamedTempFile::with_prefix_in("tmp_", self.path.join(PACKS_DIR))?;
         file.write_all(content.as_bytes())?;
         file.as_file().sync_all()?;
         file.persist(dir.join(name))?;
@@ -293,14 +293,14 @@ impl GitRepository {
 
     /// Checks that all objects that `revisions` (input for `git rev-list`) reach are stored. If
     /// not, `to_error` turns git's message into the error.
-    fn walk(
+    fn check_connectivity(
         &self,
         revisions: &str,
         to_error: impl FnOnce(String) -> RepositoryError,
     ) -> Result<(), RepositoryError> {
         run(
             self.git(&["rev-list", "--objects", "--quiet", "--stdin"]),
-            text(revisions),
+            feed_text(revisions),
             &mut io::sink(),
             to_error,
         )
@@ -308,11 +308,11 @@ impl GitRepository {
 }
 
 impl Repository for GitRepository {
-    fn blocks(&self) -> bool {
+    fn is_blocking(&self) -> bool {
         true
     }
 
-    fn infos(&self, ids: &[ObjectId]) -> Result<Vec<Option<Info>>, RepositoryError> {
+    fn infos(&self, ids: &[ObjectId]) -> Result<Vec<Option<ObjectInfo>>, RepositoryError> {
         if self.exists() {
             self.with_reader(|reader| reader.infos(ids))
         } else {
@@ -378,7 +378,7 @@ impl Repository for GitRepository {
             "--delta-base-offset",
         ];
 
-        run(self.git(&arguments), text(&revisions), out, RepositoryError::Corrupt)
+        run(self.git(&arguments), feed_text(&revisions), out, RepositoryError::Corrupt)
     }
 
     fn unpack(&self, pack: &mut dyn Read) -> Result<(), RepositoryError> {
@@ -392,51 +392,56 @@ impl Repository for GitRepository {
             return Ok(());
         }
 
-        self.walk(&format!("{commit}^{{commit}}\n{}", excluded(held.iter())), |_| {
-            RepositoryError::Missing(commit)
-        })?;
-        sync(&self.path.join(PACKS))?;
-        Ok(self.write_synced(&self.path.join(HELD), &commit.to_string(), &format!("{commit}\n"))?)
+        self.check_connectivity(
+            &format!("{commit}^{{commit}}\n{}", excluded(held.iter())),
+            |_| RepositoryError::Missing(commit),
+        )?;
+        sync(&self.path.join(PACKS_DIR))?;
+        Ok(self.write_synced(
+            &self.path.join(HELD_REFS_DIR),
+            &commit.to_string(),
+            &format!("{commit}\n"),
+        )?)
     }
 
     fn release(&self, commit: ObjectId) -> Result<(), RepositoryError> {
-        unless_absent(fs::remove_file(self.path.join(HELD).join(commit.to_string())))?;
+        unless_absent(fs::remove_file(self.path.join(HELD_REFS_DIR).join(commit.to_string())))?;
         Ok(())
     }
 
     fn held(&self) -> Result<BTreeSet<ObjectId>, RepositoryError> {
         let mut synced = self.synced.lock();
         let held: BTreeSet<_> =
-            self.names(HELD)?.iter().filter_map(|name| name.parse().ok()).collect();
+            self.names(HELD_REFS_DIR)?.iter().filter_map(|name| name.parse().ok()).collect();
         if !held.is_subset(&synced) {
             // Another thread, or a process that was killed, may have created a ref without syncing
             // it.
-            sync(&self.path.join(HELD))?;
+            sync(&self.path.join(HELD_REFS_DIR))?;
         }
 
         synced.clone_from(&held);
         Ok(held)
     }
 
-    fn collect(&self) -> Result<(), RepositoryError> {
+    fn collect_garbage(&self) -> Result<(), RepositoryError> {
         let _guard = self.packs.write();
         if !self.exists() {
             return Ok(());
         }
 
-        let dir = self.path.join(PACKS);
+        let dir = self.path.join(PACKS_DIR);
         let held = self.held()?;
-        unless_absent(fs::remove_dir_all(self.path.join(INCOMING)))?;
+        unless_absent(fs::remove_dir_all(self.path.join(INCOMING_DIR)))?;
 
         // Make released refs durable first, so that none reappears after a power loss without its
         // objects.
-        sync(&self.path.join(HELD))?;
+        sync(&self.path.join(HELD_REFS_DIR))?;
 
         // Write everything that is held into one new pack.
         let mut git = self.git(&["pack-objects", "--quiet", "--revs", "--delta-base-offset"]);
         git.command.arg(dir.join("pack"));
         let mut name = Vec::new();
-        run(git, text(&lines(&held)), &mut name, RepositoryError::Corrupt)?;
+        run(git, feed_text(&lines(&held)), &mut name, RepositoryError::Corrupt)?;
         sync(&dir)?;
         let new_pack_prefix =
             format!("pack-{}.", String::from_utf8_lossy(&name).trim().parse::<ObjectId>()?);
@@ -444,9 +449,9 @@ impl Repository for GitRepository {
         // Delete all other files. An index sorts before its pack, so no index is ever left without
         // its pack.
         let mut old =
-            self.names(PACKS)?.into_iter().filter(|name| !name.starts_with(&new_pack_prefix));
+            self.names(PACKS_DIR)?.into_iter().filter(|name| !name.starts_with(&new_pack_prefix));
         let removed = old.try_for_each(|name| fs::remove_file(dir.join(name)));
-        self.end_readers();
+        self.discard_readers();
         Ok(removed?)
     }
 
@@ -456,12 +461,16 @@ impl Repository for GitRepository {
 
         // `git fsck` is not used, because it also rejects the content of files such as
         // `.gitmodules`.
-        for stem in self.names(PACKS)?.iter().filter_map(|name| name.strip_suffix(".idx")) {
+        for stem in self.names(PACKS_DIR)?.iter().filter_map(|name| name.strip_suffix(".idx")) {
             let mut git = self.git(&["index-pack", "--verify"]);
-            git.command.arg(self.path.join(PACKS).join(format!("{stem}.pack")));
-            run(git, text(""), &mut io::sink(), RepositoryError::Corrupt)?;
+            git.command.arg(self.path.join(PACKS_DIR).join(format!("{stem}.pack")));
+            run(git, feed_text(""), &mut io::sink(), RepositoryError::Corrupt)?;
         }
-        if held.is_empty() { Ok(()) } else { self.walk(&lines(&held), RepositoryError::Corrupt) }
+        if held.is_empty() {
+            Ok(())
+        } else {
+            self.check_connectivity(&lines(&held), RepositoryError::Corrupt)
+        }
     }
 
     fn reset(&self) -> Result<(), RepositoryError> {
@@ -473,15 +482,15 @@ impl Repository for GitRepository {
         }
 
         unless_absent(fs::remove_dir_all(&self.path))?;
-        self.end_readers();
+        self.discard_readers();
         Ok(())
     }
 
     fn size_bytes(&self) -> Result<u64, RepositoryError> {
         let size = |name: &String| {
-            fs::metadata(self.path.join(PACKS).join(name)).map_or(0, |file| file.len())
+            fs::metadata(self.path.join(PACKS_DIR).join(name)).map_or(0, |file| file.len())
         };
-        Ok(self.names(PACKS)?.iter().map(size).sum())
+        Ok(self.names(PACKS_DIR)?.iter().map(size).sum())
     }
 }
 

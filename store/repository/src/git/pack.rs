@@ -1,7 +1,7 @@
 //! Converts a stream of objects into a pack without deltas (see gitformat-pack(5)). With a pack,
 //! one git process and one sync can store any number of objects.
 
-use crate::engine::{Info, RepositoryError};
+use crate::engine::{ObjectInfo, RepositoryError};
 use crate::stream::{BUFFER_BYTES, malformed, read_header};
 use flate2::Compression;
 use flate2::write::ZlibEncoder;
@@ -43,7 +43,7 @@ pub(super) fn write(
 
 /// Encodes the header of a pack entry. The first byte has three bits of type and four bits of size.
 /// While a byte's top bit is set, another byte follows with seven more bits of size.
-fn entry_header(info: Info) -> Vec<u8> {
+fn entry_header(info: ObjectInfo) -> Vec<u8> {
     let kind: u8 = match info.kind {
         ObjectKind::Commit => 1,
         ObjectKind::Tree => 2,

@@ -39,7 +39,7 @@ const SETTINGS: [&str; 14] = [
 const ALLOCATION_MAX: &str = "1100m";
 
 /// The number of bytes of git's error output that are kept for the error message.
-const COMPLAINT_BYTES_MAX: u64 = 2048;
+const STDERR_BYTES_MAX: u64 = 2048;
 
 /// Lower-case phrases in git's error output which show that the machine is at fault, and not the
 /// data.
@@ -73,31 +73,34 @@ pub(super) struct Limits {
     /// The memory limit (`RLIMIT_DATA`), in MiB.
     pub(super) memory_mib: u64,
     /// The CPU time limit. `None` for a long-lived process that serves many requests.
-    pub(super) processor: Option<Duration>,
+    pub(super) cpu_time: Option<Duration>,
     /// The longest time that the master waits for git to read input or to print output.
-    pub(super) silence: Duration,
+    pub(super) io_timeout: Duration,
 }
 
 impl Limits {
     /// The limits for work on a whole repository, such as garbage collection. Git's memory use
     /// grows with the number of objects.
-    pub(super) const REPOSITORY: Self = Self::within(2048, Duration::from_secs(2 * 3600));
+    pub(super) const REPOSITORY: Self = Self::with_timeout(2048, Duration::from_secs(2 * 3600));
 
     /// The limits for a long-lived process that reads single objects.
-    pub(super) const READER: Self =
-        Self { memory_mib: Self::OBJECTS_MIB, processor: None, silence: Duration::from_secs(120) };
+    pub(super) const READER: Self = Self {
+        memory_mib: Self::OBJECTS_MIB,
+        cpu_time: None,
+        io_timeout: Duration::from_secs(120),
+    };
 
     /// The memory limit for handling single objects, in MiB. It is enough for the largest accepted
     /// delta with its base, its result and git's cache of bases.
     const OBJECTS_MIB: u64 = 512;
 
     /// Returns the limits for checking a client's objects within `timeout`.
-    pub(super) const fn foreign(timeout: Duration) -> Self {
-        Self::within(Self::OBJECTS_MIB, timeout)
+    pub(super) const fn for_untrusted(timeout: Duration) -> Self {
+        Self::with_timeout(Self::OBJECTS_MIB, timeout)
     }
 
-    const fn within(memory_mib: u64, time: Duration) -> Self {
-        Self { memory_mib, processor: Some(time), silence: time }
+    const fn with_timeout(memory_mib: u64, time: Duration) -> Self {
+        Self { memory_mib, cpu_time: Some(time), io_timeout: time }
     }
 }
 
@@ -126,7 +129,7 @@ fn command(repository: &Path, arguments: &[&str], limits: Limits) -> Command {
     let mut command = Command::new("/bin/sh");
     command.args(["-c", LIMIT_AND_RUN, "git"]);
     command.arg(ulimit(Resource::Data, Some(limits.memory_mib << 20), 1024));
-    command.arg(ulimit(Resource::Cpu, limits.processor.map(|time| time.as_secs()), 1));
+    command.arg(ulimit(Resource::Cpu, limits.cpu_time.map(|time| time.as_secs()), 1));
 
     command
         .env_clear()
@@ -149,7 +152,7 @@ fn command(repository: &Path, arguments: &[&str], limits: Limits) -> Command {
 /// timeouts.
 pub(super) struct Channel {
     socket: UnixStream,
-    silence: Duration,
+    timeout: Duration,
 }
 
 impl Channel {
@@ -158,7 +161,7 @@ impl Channel {
         let (socket, theirs) = UnixStream::pair()?;
         socket.set_read_timeout(Some(timeout))?;
         socket.set_write_timeout(Some(timeout))?;
-        Ok((Self { socket, silence: timeout }, theirs.into()))
+        Ok((Self { socket, timeout }, theirs.into()))
     }
 
     /// Runs `transfer` on the socket, and turns a timeout into a descriptive error.
@@ -173,7 +176,7 @@ impl Channel {
             match transfer(&self.socket) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    let seconds = self.silence.as_secs();
+                    let seconds = self.timeout.as_secs();
                     let message = format!(
                         "git did not answer within {seconds} s; check this master's disk and load"
                     );
@@ -205,7 +208,7 @@ impl Write for Channel {
 pub(super) struct Process {
     child: Child,
     /// The thread that collects git's error output.
-    complaint: Option<JoinHandle<String>>,
+    stderr_thread: Option<JoinHandle<String>>,
 }
 
 impl Process {
@@ -213,8 +216,8 @@ impl Process {
     pub(super) fn start(
         Git { mut command, limits }: Git,
     ) -> Result<(Self, Channel, Channel), RepositoryError> {
-        let (input, stdin) = Channel::pair(limits.silence)?;
-        let (output, stdout) = Channel::pair(limits.silence)?;
+        let (input, stdin) = Channel::pair(limits.io_timeout)?;
+        let (output, stdout) = Channel::pair(limits.io_timeout)?;
         let mut child = command
             .stdin(stdin)
             .stdout(stdout)
@@ -223,8 +226,8 @@ impl Process {
             .map_err(cannot_start)?;
 
         let Some(errors) = child.stderr.take() else { unreachable!("it is piped") };
-        let mut process = Self { child, complaint: None };
-        process.complaint =
+        let mut process = Self { child, stderr_thread: None };
+        process.stderr_thread =
             Some(std::thread::Builder::new().name("git-stderr".into()).spawn(|| drain(errors))?);
         Ok((process, input, output))
     }
@@ -247,7 +250,7 @@ impl Process {
         }
 
         let stderr =
-            self.complaint.take().and_then(|thread| thread.join().ok()).unwrap_or_default();
+            self.stderr_thread.take().and_then(|thread| thread.join().ok()).unwrap_or_default();
         if status.code() == Some(EXIT_NOT_FOUND) {
             return Err(cannot_start(stderr));
         }
@@ -285,7 +288,7 @@ fn cannot_start(reason: impl std::fmt::Display) -> RepositoryError {
 fn drain(mut errors: impl Read) -> String {
     let mut kept = Vec::new();
     // Read errors are ignored, because the exit status reports a failure even without a message.
-    let _ = errors.by_ref().take(COMPLAINT_BYTES_MAX).read_to_end(&mut kept);
+    let _ = errors.by_ref().take(STDERR_BYTES_MAX).read_to_end(&mut kept);
     let _ = io::copy(&mut errors, &mut io::sink());
     String::from_utf8_lossy(&kept).trim().replace('\n', "; ").replace(char::is_control, " ")
 }
@@ -315,7 +318,7 @@ pub(super) fn run(
 }
 
 /// Returns a `feed` function for [`run`] that writes `text` to git's input.
-pub(super) fn text(text: &str) -> impl FnOnce(&mut dyn Write) -> Result<(), RepositoryError> {
+pub(super) fn feed_text(text: &str) -> impl FnOnce(&mut dyn Write) -> Result<(), RepositoryError> {
     |input| Ok(input.write_all(text.as_bytes())?)
 }
 
@@ -331,20 +334,21 @@ mod tests {
             limits,
         );
         let mut printed = Vec::new();
-        run(git, text(""), &mut printed, RepositoryError::Refused)?;
+        run(git, feed_text(""), &mut printed, RepositoryError::Refused)?;
         Ok(String::from_utf8_lossy(&printed).into_owned())
     }
 
     #[test]
     fn git_and_its_children_have_limits_of_memory_and_processor_time() {
-        let printed = run_script("ulimit -d; ulimit -t", Limits::foreign(Duration::from_secs(77)));
+        let printed =
+            run_script("ulimit -d; ulimit -t", Limits::for_untrusted(Duration::from_secs(77)));
 
         assert_eq!(printed, Ok("524288\n77\n".into()));
     }
 
     #[test]
-    fn a_silent_git_is_given_up() {
-        let limits = Limits { silence: Duration::from_millis(50), ..Limits::READER };
+    fn git_times_out_if_it_prints_nothing() {
+        let limits = Limits { io_timeout: Duration::from_millis(50), ..Limits::READER };
 
         let error = run_script("exec sleep 5", limits).expect_err("no answer");
 

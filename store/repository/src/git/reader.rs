@@ -2,7 +2,7 @@
 //! reading a hundred objects.
 
 use super::program::{Channel, Git, Limits, Process};
-use crate::engine::{Info, RepositoryError};
+use crate::engine::{ObjectInfo, RepositoryError};
 use crate::stream::{BUFFER_BYTES, copy_hashed, parse_info};
 use saltern_wire::files::ObjectId;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -10,7 +10,7 @@ use std::path::Path;
 
 /// The maximum number of requests that are sent before their responses are read. That many fit into
 /// the smallest pipe buffer, so neither side can block the other.
-const QUESTIONS_MAX: usize = 80;
+const PIPELINED_REQUESTS_MAX: usize = 80;
 
 /// A running `git cat-file --batch-command` process. It must be dropped after an error, because
 /// requests and responses may then be out of step.
@@ -32,10 +32,13 @@ impl Reader {
         self.process.is_running()
     }
 
-    pub(super) fn infos(&mut self, ids: &[ObjectId]) -> Result<Vec<Option<Info>>, RepositoryError> {
+    pub(super) fn infos(
+        &mut self,
+        ids: &[ObjectId],
+    ) -> Result<Vec<Option<ObjectInfo>>, RepositoryError> {
         let mut infos = Vec::with_capacity(ids.len());
-        for ids in ids.chunks(QUESTIONS_MAX) {
-            self.ask(ids.iter().map(|id| format!("info {id}\n")).collect())?;
+        for ids in ids.chunks(PIPELINED_REQUESTS_MAX) {
+            self.send(ids.iter().map(|id| format!("info {id}\n")).collect())?;
             for _ in ids {
                 infos.push(self.header()?);
             }
@@ -45,8 +48,8 @@ impl Reader {
 
     /// Requests the object `id`, and returns its kind and size. The caller must then call
     /// [`Reader::content`].
-    pub(super) fn open(&mut self, id: ObjectId) -> Result<Info, RepositoryError> {
-        self.ask(format!("contents {id}\n"))?;
+    pub(super) fn open(&mut self, id: ObjectId) -> Result<ObjectInfo, RepositoryError> {
+        self.send(format!("contents {id}\n"))?;
         self.header()?.ok_or(RepositoryError::Missing(id))
     }
 
@@ -55,10 +58,10 @@ impl Reader {
     pub(super) fn content(
         &mut self,
         id: ObjectId,
-        info: Info,
+        info: ObjectInfo,
         out: &mut dyn Write,
     ) -> Result<(), RepositoryError> {
-        let found = copy_hashed(info, &mut self.output, out)?.ok_or_else(|| self.why_ended())?;
+        let found = copy_hashed(info, &mut self.output, out)?.ok_or_else(|| self.exit_error())?;
         if found != id {
             return Err(RepositoryError::Corrupt(format!(
                 "the content of {id} does not match its id"
@@ -66,33 +69,33 @@ impl Reader {
         }
 
         // Git ends each object with a line break.
-        self.output.read_exact(&mut [b'\n']).map_err(|error| self.why_failed(error))
+        self.output.read_exact(&mut [b'\n']).map_err(|error| self.io_failure(error))
     }
 
-    fn ask(&mut self, requests: String) -> Result<(), RepositoryError> {
+    fn send(&mut self, requests: String) -> Result<(), RepositoryError> {
         self.input
             .write_all((requests + "flush\n").as_bytes())
-            .map_err(|error| self.why_failed(error))
+            .map_err(|error| self.io_failure(error))
     }
 
     /// Reads the header line of the next response. Returns `None` if git does not have the object.
-    fn header(&mut self) -> Result<Option<Info>, RepositoryError> {
+    fn header(&mut self) -> Result<Option<ObjectInfo>, RepositoryError> {
         let mut line = String::new();
         if self.output.read_line(&mut line)? == 0 {
-            return Err(self.why_ended());
+            return Err(self.exit_error());
         }
         Ok(parse_info(line.trim_end()))
     }
 
     /// Converts an I/O error from talking to git into a repository error. After a timeout git is
     /// still running, so this does not wait for its exit status.
-    fn why_failed(&mut self, error: io::Error) -> RepositoryError {
-        if error.kind() == io::ErrorKind::TimedOut { error.into() } else { self.why_ended() }
+    fn io_failure(&mut self, error: io::Error) -> RepositoryError {
+        if error.kind() == io::ErrorKind::TimedOut { error.into() } else { self.exit_error() }
     }
 
     /// Waits for the git process, which has closed its connection, and returns the reason for its
     /// exit.
-    fn why_ended(&mut self) -> RepositoryError {
+    fn exit_error(&mut self) -> RepositoryError {
         let failure = self.process.finish(RepositoryError::Corrupt).err();
         failure.unwrap_or_else(|| RepositoryError::Io("git cat-file ended early: try again".into()))
     }

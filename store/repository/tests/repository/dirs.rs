@@ -1,15 +1,15 @@
 //! Tests of host directories that change while they are read. File names, links and modes are
 //! tested in `jepsen/tests/real/files/sources/`.
 
-use crate::{content, git, refused};
+use crate::{assert_refused, file_contents, temp_git_repository};
 use saltern_repository::dir::Directory;
 use std::fs;
 use std::os::unix::fs::symlink;
 use tempfile::TempDir;
 
 #[test]
-fn a_file_that_changes_after_its_scan_is_refused_and_then_read_anew() {
-    let (repository, _disk) = git();
+fn a_file_that_changed_after_its_scan_is_refused_until_the_next_scan() {
+    let (repository, _disk) = temp_git_repository();
     let root = TempDir::new().expect("a directory");
     let dir = Directory { path: root.path().into(), ..Directory::default() };
     fs::write(root.path().join("motd"), "one").expect("written");
@@ -17,12 +17,12 @@ fn a_file_that_changes_after_its_scan_is_refused_and_then_read_anew() {
     let old = dir.hash(&scan, None).expect("hashed");
 
     fs::write(root.path().join("motd"), "three").expect("written");
-    refused(dir.hash(&scan, None), "motd changed while it was read");
-    refused(dir.store(&old, &old.ids(), &*repository), "motd changed while it was read");
+    assert_refused(dir.hash(&scan, None), "motd changed while it was read");
+    assert_refused(dir.store(&old, &old.ids(), &*repository), "motd changed while it was read");
 
     let new = dir.hash(&dir.scan().expect("scanned"), Some(&old)).expect("hashed");
     assert_eq!(
-        content(&repository, dir.store(&new, &new.ids(), &*repository).expect("stored")),
+        file_contents(&repository, dir.store(&new, &new.ids(), &*repository).expect("stored")),
         ["motd=three"]
     );
 }
@@ -38,7 +38,10 @@ fn a_file_that_becomes_a_link_to_the_outside_is_not_read() {
 
     fs::remove_file(&file).and(symlink(key, &file)).expect("swapped");
     let mut sent = Vec::new();
-    refused(dir.write_objects(&hashed, &hashed.ids(), &mut sent), "which is outside the tree");
+    assert_refused(
+        dir.write_objects(&hashed, &hashed.ids(), &mut sent),
+        "which is outside the tree",
+    );
     assert!(!String::from_utf8_lossy(&sent).contains("secret"));
 }
 
@@ -46,7 +49,7 @@ fn a_file_that_becomes_a_link_to_the_outside_is_not_read() {
 fn a_link_to_a_directory_above_is_refused() {
     let root = TempDir::new().expect("a directory");
     symlink(".", root.path().join("again")).expect("linked");
-    refused(
+    assert_refused(
         Directory { path: root.path().into(), ..Directory::default() }.scan(),
         "again is a link that leads in a circle",
     );

@@ -1,44 +1,44 @@
 //! Tests of behaviour that only the git engine or only the in-memory engine has.
 
-use crate::{Shared, content, git, layer_of};
+use crate::{SharedRepository, file_contents, layer_of, temp_git_repository};
 use saltern_repository::{GitRepository, MemoryRepository, RepositoryError};
 use std::fs;
 use std::sync::Arc;
 
 #[test]
-fn memory_forgets_what_was_not_held() {
+fn a_simulated_power_loss_drops_commits_that_are_not_held() {
     let memory = Arc::new(MemoryRepository::default());
-    let shared: Shared = memory.clone();
+    let shared: SharedRepository = memory.clone();
     let [held, written] = ["held", "written"].map(|text| layer_of(&shared, &[("a", text)]));
     shared.hold(held).expect("held");
     memory.lose_power();
     assert_eq!(
-        (content(&shared, held), shared.missing(&[written])),
+        (file_contents(&shared, held), shared.missing(&[written])),
         (vec!["a=held".into()], Ok(vec![written]))
     );
 }
 
 #[test]
 fn an_unused_repository_leaves_nothing_on_disk() {
-    let (repository, dir) = git();
+    let (repository, dir) = temp_git_repository();
     repository
         .held()
         .and(repository.size_bytes())
-        .and(repository.collect())
+        .and(repository.collect_garbage())
         .and(repository.verify())
         .expect("done");
     assert_eq!(fs::read_dir(&dir).expect("listed").count(), 0);
 }
 
 #[test]
-fn git_itself_finds_nothing_wrong_with_our_objects() {
-    let (repository, _dir) = git();
+fn git_fsck_accepts_the_stored_objects() {
+    let (repository, _dir) = temp_git_repository();
 
     // Git sorts the directory `a` between `a.b` and `a0`.
     repository
         .hold(layer_of(&repository, &[("a/x", ""), ("a.b", "1"), ("a0", "2"), ("ä", "3")]))
         .expect("held");
-    let fsck = GitRepository::of(&*repository)
+    let fsck = GitRepository::downcast(&*repository)
         .expect("git")
         .command(&["fsck", "--strict"])
         .output()
@@ -49,7 +49,7 @@ fn git_itself_finds_nothing_wrong_with_our_objects() {
 #[test]
 fn a_flipped_bit_or_a_lost_file_is_corruption() {
     for (extension, is_lost) in [("pack", false), ("idx", false), ("pack", true), ("idx", true)] {
-        let (repository, dir) = git();
+        let (repository, dir) = temp_git_repository();
         repository.hold(layer_of(&repository, &[("a", "1")])).expect("held");
 
         // Flip one bit in the pack or its index, or delete that file.
@@ -72,7 +72,7 @@ fn a_flipped_bit_or_a_lost_file_is_corruption() {
 
 #[test]
 fn a_directory_that_was_deleted_is_made_again() {
-    let (repository, dir) = git();
+    let (repository, dir) = temp_git_repository();
     let commit = layer_of(&repository, &[("a", "1")]);
     repository.hold(commit).and(repository.read(commit)).expect("held");
     fs::remove_dir_all(&dir).expect("deleted");

@@ -1,8 +1,8 @@
 //! Tests of where the symlinks in a host directory may lead.
 
-use crate::{content, git, refused};
+use crate::{assert_refused, file_contents, temp_git_repository};
 use saltern_repository::RepositoryError;
-use saltern_repository::boundary::Links;
+use saltern_repository::boundary::LinkPolicy;
 use saltern_repository::dir::Directory;
 use std::fs;
 use std::os::unix::fs::{lchown, symlink};
@@ -40,16 +40,16 @@ impl Host {
     /// Returns the directory `name` as a tree whose symlinks may also lead to `targets`.
     fn dir(&self, name: &str, targets: &[&str]) -> Directory {
         let targets = targets.iter().map(|target| self.path(target)).collect();
-        let links = Links { roots: vec![self.path(name)], targets, option: "--link-target" };
+        let links = LinkPolicy { roots: vec![self.path(name)], targets, option: "--link-target" };
         Directory { path: self.path(name), links, ..Directory::default() }
     }
 }
 
 /// Stores `dir` in a new repository, and returns every stored file as `path=content`.
 fn published(dir: &Directory) -> Result<Vec<String>, RepositoryError> {
-    let (repository, _disk) = git();
+    let (repository, _disk) = temp_git_repository();
     let hashed = dir.hash(&dir.scan()?, None)?;
-    Ok(content(&repository, dir.store(&hashed, &hashed.ids(), &*repository)?))
+    Ok(file_contents(&repository, dir.store(&hashed, &hashed.ids(), &*repository)?))
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn a_link_leads_outside_only_to_a_named_target() {
         let host = Host::new();
         host.link("tree/link", target);
 
-        refused(published(&host.dir("tree", &[])), OUTSIDE);
+        assert_refused(published(&host.dir("tree", &[])), OUTSIDE);
         assert_eq!(
             published(&host.dir("tree", &["keys"])),
             Ok(vec![file.into(), "motd=hello".into()])
@@ -67,23 +67,23 @@ fn a_link_leads_outside_only_to_a_named_target() {
 }
 
 #[test]
-fn a_link_in_a_named_target_is_judged_too() {
+fn a_link_inside_an_allowed_target_is_checked_too() {
     let host = Host::new();
     host.write("shared/logo", "public");
     host.link("shared/key", "../keys/key");
     host.link("tree/shared", "../shared");
 
-    refused(published(&host.dir("tree", &["shared"])), OUTSIDE);
+    assert_refused(published(&host.dir("tree", &["shared"])), OUTSIDE);
 }
 
 #[test]
-fn a_link_does_not_publish_what_is_left_out() {
+fn a_link_cannot_publish_git_metadata_or_ignored_files() {
     for hidden in [".git/config", "private/token"] {
         let host = Host::new();
         host.write(&format!("tree/{hidden}"), "secret");
         host.link("tree/link", hidden);
 
-        refused(
+        assert_refused(
             published(&Directory { ignored: vec!["private".into()], ..host.dir("tree", &[]) }),
             OUTSIDE,
         );
@@ -102,7 +102,7 @@ fn a_named_link_that_came_with_a_checkout_stays_in_it() {
 
     assert_eq!(published(&host.dir("checkout/honest", &[])), Ok(vec!["motd=hello".into()]));
     for named in ["checkout/hostile", "checkout/curious", "current"] {
-        refused(published(&host.dir(named, &[])), OUTSIDE);
+        assert_refused(published(&host.dir(named, &[])), OUTSIDE);
     }
 }
 
@@ -118,8 +118,8 @@ fn a_named_link_of_another_user_stays_below_its_directory() {
     // Only root can change the owner of a link.
     if links.iter().all(|(name, _)| lchown(host.path(name), Some(65534), None).is_ok()) {
         assert_eq!(published(&host.dir("deploy/current", &[])), Ok(vec!["motd=hello".into()]));
-        refused(published(&host.dir("deploy/beside", &[])), OUTSIDE);
-        refused(published(&host.dir("deploy/above", &[])), OUTSIDE);
+        assert_refused(published(&host.dir("deploy/beside", &[])), OUTSIDE);
+        assert_refused(published(&host.dir("deploy/above", &[])), OUTSIDE);
     }
 }
 

@@ -13,33 +13,33 @@ use saltern_wire::files::{Object, ObjectId};
 use std::sync::Arc;
 use tempfile::TempDir;
 
-type Shared = Arc<dyn Repository>;
+type SharedRepository = Arc<dyn Repository>;
 
 /// Opens a git repository in a new temporary directory.
-fn git() -> (Shared, TempDir) {
+fn temp_git_repository() -> (SharedRepository, TempDir) {
     let dir = TempDir::new().expect("a directory");
     (Arc::new(GitRepository::open(dir.path().join("files.git"))), dir)
 }
 
 /// Stores `files` (pairs of path and content) as a layer commit, and returns its id.
-fn layer_of(repository: &Shared, files: &[(&str, &str)]) -> ObjectId {
+fn layer_of(repository: &SharedRepository, files: &[(&str, &str)]) -> ObjectId {
     let files: Vec<_> = files.iter().map(|(path, text)| (*path, text.as_bytes())).collect();
     layer::from_files(&**repository, &files).expect("stored")
 }
 
-fn store(repository: &Shared, object: &Object) -> ObjectId {
+fn store(repository: &SharedRepository, object: &Object) -> ObjectId {
     let stream =
         [object.kind.header(object.content.len() as u64).as_bytes(), &object.content].concat();
     repository.write(1, &mut &stream[..]).expect("stored");
     object.id().expect("no collision")
 }
 
-fn view(repository: &Shared, revision: ObjectId) -> View {
+fn view(repository: &SharedRepository, revision: ObjectId) -> View {
     View::open(Arc::clone(repository), revision).expect("a revision")
 }
 
 /// Returns every file of `revision` as `path=content`.
-fn content(repository: &Shared, revision: ObjectId) -> Vec<String> {
+fn file_contents(repository: &SharedRepository, revision: ObjectId) -> Vec<String> {
     let view = view(repository, revision);
     let line = |path: String| {
         Some(format!("{path}={}", String::from_utf8_lossy(&view.read(&path).expect("read")?)))
@@ -49,7 +49,7 @@ fn content(repository: &Shared, revision: ObjectId) -> Vec<String> {
 
 /// Asserts that `result` is a `Refused` error whose message contains `expected`.
 #[track_caller]
-fn refused<T>(result: Result<T, RepositoryError>, expected: &str) {
+fn assert_refused<T>(result: Result<T, RepositoryError>, expected: &str) {
     let error = result.err();
     assert!(
         matches!(&error, Some(RepositoryError::Refused(message)) if message.contains(expected)),

@@ -1,6 +1,6 @@
 //! The tests that both repository engines must pass. Each test gets two empty repositories.
 
-use crate::{Shared, content, layer_of, refused, store, view};
+use crate::{SharedRepository, assert_refused, file_contents, layer_of, store, view};
 use saltern_repository::{RepositoryError, layer, overlay};
 use saltern_wire::files::{
     Commit, Entry, EntryKind, Modes, Object, ObjectId, ObjectKind, Root, Tree,
@@ -12,13 +12,13 @@ macro_rules! over_both {
         mod git {$(
             #[test]
             fn $test() {
-                super::$test(&crate::git().0, &crate::git().0);
+                super::$test(&crate::temp_git_repository().0, &crate::temp_git_repository().0);
             }
         )*}
         mod memory {$(
             #[test]
             fn $test() {
-                let new = || -> crate::Shared {
+                let new = || -> crate::SharedRepository {
                     std::sync::Arc::new(saltern_repository::MemoryRepository::default())
                 };
                 super::$test(&new(), &new());
@@ -38,13 +38,13 @@ over_both!(
     every_name_in_a_link_is_a_step,
 );
 
-fn pack(from: &Shared, want: ObjectId, have: &[ObjectId]) -> Vec<u8> {
+fn pack(from: &SharedRepository, want: ObjectId, have: &[ObjectId]) -> Vec<u8> {
     let mut pack = Vec::new();
     from.pack(&[want], have, &mut pack).expect("packed");
     pack
 }
 
-fn a_pack_contains_only_the_missing_objects(source: &Shared, target: &Shared) {
+fn a_pack_contains_only_the_missing_objects(source: &SharedRepository, target: &SharedRepository) {
     // Two commits share a large file that compresses badly, under different paths.
     let noise = (0..2_000u32)
         .map(|n| ObjectId::of(ObjectKind::Blob, &n.to_be_bytes()).expect("an id").to_string());
@@ -65,17 +65,17 @@ fn a_pack_contains_only_the_missing_objects(source: &Shared, target: &Shared) {
     for (pack, commit) in [(full_pack, old), (incremental_pack, new)] {
         target.unpack(&mut &pack[..]).expect("unpacked");
         target.hold(commit).expect("held");
-        assert_eq!(content(target, commit), content(source, commit));
+        assert_eq!(file_contents(target, commit), file_contents(source, commit));
     }
 
     assert_eq!((target.held(), target.verify()), (Ok([old, new].into()), Ok(())));
 }
 
-fn an_incomplete_commit_cannot_be_held(source: &Shared, target: &Shared) {
+fn an_incomplete_commit_cannot_be_held(source: &SharedRepository, target: &SharedRepository) {
     let commit = layer_of(source, &[("motd", "one")]);
     let full_pack = pack(source, commit, &[]);
-    refused(target.unpack(&mut &full_pack[..full_pack.len() - 1]), "");
-    refused(target.write(1, &mut &b"blob 5\0abc"[..]), "stream of objects is malformed");
+    assert_refused(target.unpack(&mut &full_pack[..full_pack.len() - 1]), "");
+    assert_refused(target.write(1, &mut &b"blob 5\0abc"[..]), "stream of objects is malformed");
 
     // Give the target the commit and its trees, but not the file's blob.
     let root = view(source, commit).root();
@@ -90,7 +90,10 @@ fn an_incomplete_commit_cannot_be_held(source: &Shared, target: &Shared) {
     assert_eq!((target.held(), target.verify()), (Ok([].into()), Ok(())));
 }
 
-fn garbage_collection_keeps_exactly_the_held_commits(repository: &Shared, _: &Shared) {
+fn garbage_collection_keeps_exactly_the_held_commits(
+    repository: &SharedRepository,
+    _: &SharedRepository,
+) {
     let [a, b, released, loose] =
         ["a", "b", "released", "loose"].map(|name| layer_of(repository, &[(name, name)]));
     let revision = overlay(&**repository, &[a, b]).expect("made");
@@ -101,14 +104,14 @@ fn garbage_collection_keeps_exactly_the_held_commits(repository: &Shared, _: &Sh
         .expect("done");
     let before = repository.size_bytes().expect("a size");
 
-    repository.collect().and(repository.collect()).expect("collected");
+    repository.collect_garbage().and(repository.collect_garbage()).expect("collected");
     assert_eq!(repository.missing(&[a, b, released, loose]), Ok(vec![released, loose]));
-    assert_eq!(content(repository, revision), ["a=a", "b=b"]);
+    assert_eq!(file_contents(repository, revision), ["a=a", "b=b"]);
     assert!(repository.size_bytes().expect("a size") < before);
 
     repository
         .release(revision)
-        .and(repository.collect())
+        .and(repository.collect_garbage())
         .and(repository.verify())
         .expect("emptied");
     repository
@@ -121,7 +124,7 @@ fn garbage_collection_keeps_exactly_the_held_commits(repository: &Shared, _: &Sh
     );
 }
 
-fn the_first_layer_wins_with_its_mode(repository: &Shared, _: &Shared) {
+fn the_first_layer_wins_with_its_mode(repository: &SharedRepository, _: &SharedRepository) {
     let private =
         |paths: &[&str]| Modes(paths.iter().map(|path| ((*path).to_owned(), 0o600)).collect());
     let first = layer_of(repository, &[("web/a", "1"), ("file", "1"), ("folder/a", "1")]);
@@ -134,22 +137,22 @@ fn the_first_layer_wins_with_its_mode(repository: &Shared, _: &Shared) {
 
     let revision = overlay(&**repository, &[first, second.expect("made")]).expect("made");
     assert_eq!(
-        content(repository, revision),
+        file_contents(repository, revision),
         ["file=1", "folder/a=1", "own/deep/a=2", "web/a=1", "web/b=2"]
     );
     assert_eq!(view(repository, revision).modes(), Ok(private(&["own/deep/a", "web/b"])));
 }
 
-fn a_large_file_is_copied_and_not_read(repository: &Shared, _: &Shared) {
+fn a_large_file_is_copied_and_not_read(repository: &SharedRepository, _: &SharedRepository) {
     let file = Object { kind: ObjectKind::Blob, content: vec![7; OBJECT_BYTES_MAX as usize + 1] };
     let id = store(repository, &file);
     let mut copy = Vec::new();
-    refused(repository.read(id), "are parsed: split it");
+    assert_refused(repository.read(id), "are parsed: split it");
     repository.copy(id, &mut copy).expect("copied");
     assert!(copy == file.content);
 }
 
-fn crafted_trees_are_refused(repository: &Shared, _: &Shared) {
+fn crafted_trees_are_refused(repository: &SharedRepository, _: &SharedRepository) {
     let dir = |names: &[String], entry| {
         let tree = Tree { entries: names.iter().map(|name| (name.clone(), entry)).collect() };
         Entry { kind: EntryKind::Directory, id: store(repository, &tree.to_object()) }
@@ -168,20 +171,20 @@ fn crafted_trees_are_refused(repository: &Shared, _: &Shared) {
 
     // A few small objects describe a huge tree: each level lists the level below under every name.
     let nested = |names: &[String], depth| (0..depth).fold(file, |inner, _| dir(names, inner));
-    refused(check(nested(&hundred, 6)), "more than 100000 files");
-    refused(check(nested(&hundred, 2)), "more than 10 GiB");
+    assert_refused(check(nested(&hundred, 6)), "more than 100000 files");
+    assert_refused(check(nested(&hundred, 2)), "more than 10 GiB");
     let long: Vec<_> = (0..200).map(|n| format!("{n:0255}")).collect();
-    refused(check(nested(&long, 2)), "the paths of the tree have more than 8 MiB");
-    refused(check(nested(&["x".repeat(255)], 5)), "a path may have 64 names and 1024 bytes");
+    assert_refused(check(nested(&long, 2)), "the paths of the tree have more than 8 MiB");
+    assert_refused(check(nested(&["x".repeat(255)], 5)), "a path may have 64 names and 1024 bytes");
 
     // These names are not allowed in a tree.
     for (name, expected) in
         [("..", "leads out"), ("a/b", "leads out"), (".GIT", "reserved"), ("a\nb", "line break")]
     {
-        refused(check(nested(&[name.into()], 1)), expected);
+        assert_refused(check(nested(&[name.into()], 1)), expected);
     }
 
-    refused(
+    assert_refused(
         check(dir(&["link".into()], Entry { kind: EntryKind::Link, ..file })),
         "link: a file is malformed",
     );
@@ -190,13 +193,16 @@ fn crafted_trees_are_refused(repository: &Shared, _: &Shared) {
     let modes =
         store(repository, &Object { kind: ObjectKind::Blob, content: b"0 a\n".repeat(100_001) });
     let root = Root { files: nested(&hundred, 1).id, modes: Some(modes) };
-    refused(
+    assert_refused(
         layer::from_root(&**repository, root),
         "the list of modes is longer than a tree can be",
     );
 }
 
-fn directories_read_through_links_are_charged_to_the_budget(repository: &Shared, _: &Shared) {
+fn directories_read_through_links_are_charged_to_the_budget(
+    repository: &SharedRepository,
+    _: &SharedRepository,
+) {
     let blob = |text: String| {
         store(repository, &Object { kind: ObjectKind::Blob, content: text.into_bytes() })
     };
@@ -227,13 +233,13 @@ fn directories_read_through_links_are_charged_to_the_budget(repository: &Shared,
     let imported = layer::from_commit(
         repository,
         commit,
-        layer::Import { root: "served", ..Default::default() },
+        layer::ImportOptions { root: "served", ..Default::default() },
     );
 
-    refused(imported, "the directories and links of the tree have more than 16 MiB");
+    assert_refused(imported, "the directories and links of the tree have more than 16 MiB");
 }
 
-fn every_name_in_a_link_is_a_step(repository: &Shared, _: &Shared) {
+fn every_name_in_a_link_is_a_step(repository: &SharedRepository, _: &SharedRepository) {
     let target = Object {
         kind: ObjectKind::Blob,
         content: format!(".{}absent", "/".repeat(1_000)).into_bytes(),
@@ -249,8 +255,8 @@ fn every_name_in_a_link_is_a_step(repository: &Shared, _: &Shared) {
     let imported = layer::from_commit(
         repository,
         store(repository, &commit.to_object()),
-        layer::Import::default(),
+        layer::ImportOptions::default(),
     );
 
-    refused(imported, "steps: replace some links by files");
+    assert_refused(imported, "steps: replace some links by files");
 }

@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 /// A switch that blocks a simulated disk's syncs while it is on.
 #[derive(Default)]
-pub(super) struct Hung(Mutex<bool>, Condvar);
+pub(super) struct HangSwitch(Mutex<bool>, Condvar);
 
-impl Hung {
+impl HangSwitch {
     /// Blocks for as long as the disk is hanging.
     pub(super) fn wait(&self) {
         let mut hangs = self.0.lock();
@@ -27,9 +27,9 @@ impl Hung {
 
 /// A guard that keeps a simulated disk's syncs blocked until it is dropped.
 #[must_use]
-pub struct Hanging(Arc<Hung>);
+pub struct HangGuard(Arc<HangSwitch>);
 
-impl Drop for Hanging {
+impl Drop for HangGuard {
     fn drop(&mut self) {
         self.0.set(false);
     }
@@ -37,9 +37,9 @@ impl Drop for Hanging {
 
 impl MemoryEngine {
     /// Blocks every sync of an instance on this disk until the returned guard is dropped.
-    pub fn hang(&self) -> Hanging {
-        self.hung.set(true);
-        Hanging(Arc::clone(&self.hung))
+    pub fn hang(&self) -> HangGuard {
+        self.hang_switch.set(true);
+        HangGuard(Arc::clone(&self.hang_switch))
     }
 
     /// Simulates a power cut. Data that was not durable is lost, all instances are closed, and
@@ -55,7 +55,7 @@ impl MemoryEngine {
     pub fn crash_torn(&self, keep: &mut dyn FnMut(usize) -> usize) {
         let mut disk = self.disk.lock();
         disk.boot += 1;
-        disk.refusing = None;
+        disk.write_error = None;
 
         // Roll each instance back to its durable rows, then replay the surviving batches.
         for instance in disk.instances.values_mut() {
@@ -99,7 +99,7 @@ impl MemoryEngine {
     }
 
     /// Makes all unsynced renames durable, as a real file system does after some time.
-    pub fn settle_names(&self) {
+    pub fn persist_renames(&self) {
         self.disk.lock().unsynced_names.clear();
     }
 
@@ -113,13 +113,13 @@ impl MemoryEngine {
         let entries = instance.durable.keys().rev().filter(|(table, _)| *table == Table::Log);
         let found = entries.map(|(_, key)| key.clone()).nth(back);
         let is_found = found.is_some();
-        instance.rotten = found.or(instance.rotten.take());
+        instance.corrupt_key = found.or(instance.corrupt_key.take());
         is_found
     }
 
     /// Makes every write and sync fail with an error of this kind, until the next crash.
     pub fn fail_writes(&self, kind: io::ErrorKind) {
-        self.disk.lock().refusing = Some(kind);
+        self.disk.lock().write_error = Some(kind);
     }
 
     /// Returns an independent disk that holds a copy of this disk's durable data.
@@ -148,14 +148,14 @@ impl MemoryEngine {
             ..Disk::default()
         };
 
-        Self { disk: Arc::new(Mutex::new(copy)), hung: Arc::default() }
+        Self { disk: Arc::new(Mutex::new(copy)), hang_switch: Arc::default() }
     }
 
     /// Reverts everything at and below `path` to the durable content of the disk `older`. This
     /// simulates restoring an old copy, or a disk that has lost its newest writes.
     ///
     /// No instance or file below `path` may be open.
-    pub fn put_back(&self, path: &Path, older: &Self) {
+    pub fn restore_from(&self, path: &Path, older: &Self) {
         let Disk { instances, files, dirs, .. } = std::mem::take(&mut *older.copy().disk.lock());
         let mut disk = self.disk.lock();
         disk.instances.retain(|stored_path, _| !stored_path.starts_with(path));
@@ -193,14 +193,14 @@ mod tests {
     }
 
     /// Returns the indexes from 1 to 9 for which the log has an entry.
-    fn held(kv: &dyn Kv) -> Vec<u8> {
+    fn stored_indexes(kv: &dyn Kv) -> Vec<u8> {
         (1..=9)
             .filter(|row| kv.get(Table::Log, &log_key(u64::from(*row))).expect("read").is_some())
             .collect()
     }
 
     #[test]
-    fn of_what_was_not_synced_a_beginning_may_stay() {
+    fn a_torn_crash_keeps_a_prefix_of_the_unsynced_writes() {
         for kept in 0..=3 {
             let engine = MemoryEngine::new();
             let (dir, kv) = open(&engine, 2);
@@ -213,7 +213,7 @@ mod tests {
             engine.crash_torn(&mut |_| kept);
             let reopened = engine.open_log(&dir).expect("opens");
             assert_eq!(
-                held(reopened.as_ref()),
+                stored_indexes(reopened.as_ref()),
                 (1..=2 + u8::try_from(kept).expect("few")).collect::<Vec<_>>()
             );
 
@@ -235,11 +235,11 @@ mod tests {
             saltern_wire::testing::planted::Planted::DefaultWalRecovery,
         ));
         let reopened = engine.open_log(&dir).expect("the default recovery says nothing");
-        assert_eq!(held(reopened.as_ref()), [1, 2], "and drops what was behind it");
+        assert_eq!(stored_indexes(reopened.as_ref()), [1, 2], "and drops what was behind it");
     }
 
     #[test]
-    fn a_disk_that_refuses_takes_writes_again_after_a_crash() {
+    fn a_crash_clears_an_injected_write_error() {
         let engine = MemoryEngine::new();
         let (dir, kv) = open(&engine, 1);
         engine.fail_writes(io::ErrorKind::StorageFull);
@@ -250,6 +250,6 @@ mod tests {
         let _ = dir.clone();
         let reopened = engine.open_log(&dir).expect("opens");
         put(reopened.as_ref(), 3).expect("written");
-        assert_eq!(held(reopened.as_ref()), [3]);
+        assert_eq!(stored_indexes(reopened.as_ref()), [3]);
     }
 }

@@ -19,9 +19,11 @@
 
 mod faults;
 
-pub use self::faults::Hanging;
-use self::faults::Hung;
-use super::{Batch, Direction, Engine, FixedFile, Kind, Kv, Op, Span, Table, Visit};
+pub use self::faults::HangGuard;
+use self::faults::HangSwitch;
+use super::{
+    Batch, Direction, Engine, FixedFile, InstanceKind, KeyRange, Kv, Op, RowVisitor, Table,
+};
 use crate::error::StoreError;
 use parking_lot::Mutex;
 use saltern_wire::cast;
@@ -36,13 +38,13 @@ use std::sync::Arc;
 /// locked while their callback runs.
 const VISIT_ROWS: usize = 64;
 /// The name of the single file that makes up a checkpoint.
-const DUMP: &str = "tables";
+const CHECKPOINT_FILE: &str = "tables";
 
 /// A storage engine that simulates one machine's disk in memory. Clones share the same disk.
 #[derive(Clone, Default)]
 pub struct MemoryEngine {
     disk: Arc<Mutex<Disk>>,
-    hung: Arc<Hung>,
+    hang_switch: Arc<HangSwitch>,
 }
 
 type Rows = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
@@ -59,7 +61,7 @@ struct Disk {
     /// that was there before, if any. A crash restores these files.
     unsynced_names: Vec<(PathBuf, Option<File>)>,
     /// The injected error with which writes fail, if any.
-    refusing: Option<io::ErrorKind>,
+    write_error: Option<io::ErrorKind>,
 }
 
 /// A simulated database, with the rows that readers see and the rows that survive a crash.
@@ -72,7 +74,7 @@ struct Instance {
     /// The batches that are not yet durable, oldest first.
     unsynced: Vec<Batch>,
     /// The key of the log entry that has an injected bit flip, if any.
-    rotten: Option<Vec<u8>>,
+    corrupt_key: Option<Vec<u8>>,
     open: bool,
 }
 
@@ -87,10 +89,10 @@ struct File {
 /// A handle to an open instance on a simulated disk.
 struct MemoryKv {
     disk: Arc<Mutex<Disk>>,
-    hung: Arc<Hung>,
+    hang_switch: Arc<HangSwitch>,
     path: PathBuf,
     boot: u64,
-    kind: Kind,
+    kind: InstanceKind,
 }
 
 impl MemoryEngine {
@@ -100,14 +102,14 @@ impl MemoryEngine {
     }
 
     /// Opens the instance in `dir`, creating it if necessary.
-    fn open(&self, dir: &Path, kind: Kind) -> Result<Arc<dyn Kv>, StoreError> {
+    fn open(&self, dir: &Path, kind: InstanceKind) -> Result<Arc<dyn Kv>, StoreError> {
         let mut disk = self.disk.lock();
         let boot = disk.boot;
 
         // A new instance starts from the checkpoint in its directory, or else is empty.
         if !disk.instances.contains_key(dir) {
-            let visible = match disk.files.get(&dir.join(DUMP)) {
-                Some(dump) => undump(dir, &dump.bytes)?,
+            let visible = match disk.files.get(&dir.join(CHECKPOINT_FILE)) {
+                Some(dump) => decode_checkpoint(dir, &dump.bytes)?,
                 None => Rows::new(),
             };
             disk.instances.insert(
@@ -117,14 +119,14 @@ impl MemoryEngine {
         }
 
         let Some(instance) = disk.instances.get_mut(dir) else {
-            return Err(absent("opening", dir));
+            return Err(not_found_error("opening", dir));
         };
         if instance.open {
             return Err(StoreError::Locked { path: dir.into() });
         }
 
         // A flipped bit in the log is reported as corruption.
-        if let Some(corrupt_key) = instance.rotten.clone() {
+        if let Some(corrupt_key) = instance.corrupt_key.clone() {
             if !planted::is(Planted::DefaultWalRecovery) {
                 return Err(StoreError::corrupt(
                     format!("the log in {}", dir.display()),
@@ -134,7 +136,7 @@ impl MemoryEngine {
 
             // The planted bug imitates RocksDB's default recovery, which silently drops the damaged
             // entry and all later ones.
-            instance.rotten = None;
+            instance.corrupt_key = None;
             instance.apply(Op::DeleteRange(Table::Log, corrupt_key, vec![u8::MAX]));
             instance.persist();
         }
@@ -142,7 +144,7 @@ impl MemoryEngine {
         instance.open = true;
         Ok(Arc::new(MemoryKv {
             disk: self.disk.clone(),
-            hung: self.hung.clone(),
+            hang_switch: self.hang_switch.clone(),
             path: dir.into(),
             boot,
             kind,
@@ -150,17 +152,17 @@ impl MemoryEngine {
     }
 }
 
-fn absent(doing: &'static str, path: &Path) -> StoreError {
+fn not_found_error(doing: &'static str, path: &Path) -> StoreError {
     StoreError::file(doing, path, &io::Error::from(io::ErrorKind::NotFound))
 }
 
-fn crashed(doing: &'static str, path: &Path) -> StoreError {
+fn crashed_error(doing: &'static str, path: &Path) -> StoreError {
     let cause = "the machine has crashed since this was opened".into();
     StoreError::Engine { doing, path: path.into(), cause }
 }
 
 /// Returns the error that the operating system would report for a full or faulty disk.
-fn refused(doing: &'static str, path: &Path, kind: io::ErrorKind) -> StoreError {
+fn write_failed_error(doing: &'static str, path: &Path, kind: io::ErrorKind) -> StoreError {
     let cause = if kind == io::ErrorKind::StorageFull {
         "No space left on device"
     } else {
@@ -171,7 +173,7 @@ fn refused(doing: &'static str, path: &Path, kind: io::ErrorKind) -> StoreError 
 
 /// Encodes rows as a checkpoint file. Each row is its table name, key and value, and each of these
 /// fields is prefixed with its length.
-fn dump(rows: &Rows) -> Vec<u8> {
+fn encode_checkpoint(rows: &Rows) -> Vec<u8> {
     let mut out = Vec::new();
     for ((table, key), value) in rows {
         for field in [table.name().as_bytes(), key, value] {
@@ -184,7 +186,7 @@ fn dump(rows: &Rows) -> Vec<u8> {
 
 /// Decodes a checkpoint file. Fails with [`StoreError::Corrupt`] if the file is truncated or names
 /// an unknown table.
-fn undump(dir: &Path, mut bytes: &[u8]) -> Result<Rows, StoreError> {
+fn decode_checkpoint(dir: &Path, mut bytes: &[u8]) -> Result<Rows, StoreError> {
     let truncated = || {
         StoreError::corrupt(
             format!("the checkpoint in {}", dir.display()),
@@ -268,7 +270,7 @@ impl Instance {
     fn page(
         &self,
         table: Table,
-        span: &Span,
+        span: &KeyRange,
         direction: Direction,
         after: Option<&[u8]>,
     ) -> Vec<super::Row> {
@@ -316,30 +318,33 @@ impl Instance {
 impl MemoryKv {
     /// Runs `work`, which writes to the instance. Fails if a write error has been injected, if the
     /// machine has crashed since the instance was opened, or if the instance was removed.
-    fn change<T>(
+    fn write_instance<T>(
         &self,
         doing: &'static str,
         work: impl FnOnce(&mut Instance) -> T,
     ) -> Result<T, StoreError> {
-        let write_error = self.disk.lock().refusing;
+        let write_error = self.disk.lock().write_error;
         match write_error {
-            Some(kind) => Err(refused(doing, &self.path, kind)),
-            None => self.with(doing, work),
+            Some(kind) => Err(write_failed_error(doing, &self.path, kind)),
+            None => self.with_instance(doing, work),
         }
     }
 
     /// Runs `work` on the instance. Fails if the machine has crashed since the instance was opened,
     /// or if the instance was removed.
-    fn with<T>(
+    fn with_instance<T>(
         &self,
         doing: &'static str,
         work: impl FnOnce(&mut Instance) -> T,
     ) -> Result<T, StoreError> {
         let mut disk = self.disk.lock();
         if disk.boot != self.boot {
-            return Err(crashed(doing, &self.path));
+            return Err(crashed_error(doing, &self.path));
         }
-        disk.instances.get_mut(&self.path).map(work).ok_or_else(|| absent(doing, &self.path))
+        disk.instances
+            .get_mut(&self.path)
+            .map(work)
+            .ok_or_else(|| not_found_error(doing, &self.path))
     }
 }
 
@@ -353,27 +358,27 @@ struct MemoryFile {
 impl MemoryFile {
     /// Runs `work` on the file. Fails if the machine has crashed since the file was opened, or if
     /// the file was removed.
-    fn with<T>(
+    fn with_file<T>(
         &self,
         doing: &'static str,
         work: impl FnOnce(&mut File) -> T,
     ) -> Result<T, StoreError> {
         let mut disk = self.disk.lock();
         if disk.boot != self.boot {
-            return Err(crashed(doing, &self.path));
+            return Err(crashed_error(doing, &self.path));
         }
-        disk.files.get_mut(&self.path).map(work).ok_or_else(|| absent(doing, &self.path))
+        disk.files.get_mut(&self.path).map(work).ok_or_else(|| not_found_error(doing, &self.path))
     }
 }
 
 impl FixedFile for MemoryFile {
     fn read(&self) -> Result<Vec<u8>, StoreError> {
-        self.with("reading a file", |file| file.bytes.clone())
+        self.with_file("reading a file", |file| file.bytes.clone())
     }
 
     fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), StoreError> {
         let start = cast::saturating::<usize>(offset);
-        let fits = self.with("overwriting a file", |file| {
+        let fits = self.with_file("overwriting a file", |file| {
             let target = file.bytes.get_mut(start..start.saturating_add(bytes.len()))?;
             target.copy_from_slice(bytes);
             Some(())
@@ -384,7 +389,7 @@ impl FixedFile for MemoryFile {
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        self.with("syncing", |file| file.durable = Some(file.bytes.clone()))
+        self.with_file("syncing", |file| file.durable = Some(file.bytes.clone()))
     }
 }
 
@@ -400,18 +405,18 @@ impl Drop for MemoryKv {
 }
 
 /// A read-only copy of an instance's rows, taken when the instance was opened read-only.
-struct Frozen {
+struct ReadOnlyKv {
     instance: Instance,
     path: PathBuf,
 }
 
-impl Frozen {
-    fn refuse<T>(&self, doing: &'static str) -> Result<T, StoreError> {
+impl ReadOnlyKv {
+    fn reject_write<T>(&self, doing: &'static str) -> Result<T, StoreError> {
         Err(StoreError::file(doing, &self.path, &io::Error::other("it is open for reading only")))
     }
 }
 
-impl Kv for Frozen {
+impl Kv for ReadOnlyKv {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         Ok(self.instance.visible.get(&(table, key.to_vec())).cloned())
     }
@@ -419,27 +424,27 @@ impl Kv for Frozen {
     fn visit(
         &self,
         table: Table,
-        span: &Span,
+        span: &KeyRange,
         direction: Direction,
-        visit: Visit<'_>,
+        visit: RowVisitor<'_>,
     ) -> Result<(), StoreError> {
         visit_pages(|after| Ok(self.instance.page(table, span, direction, after)), visit)
     }
 
     fn write(&self, _batch: Batch) -> Result<(), StoreError> {
-        self.refuse("writing")
+        self.reject_write("writing")
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        self.refuse("syncing")
+        self.reject_write("syncing")
     }
 
     fn flush(&self) -> Result<(), StoreError> {
-        self.refuse("flushing")
+        self.reject_write("flushing")
     }
 
-    fn compact(&self, _table: Table, _span: &Span) -> Result<(), StoreError> {
-        self.refuse("compacting")
+    fn compact(&self, _table: Table, _span: &KeyRange) -> Result<(), StoreError> {
+        self.reject_write("compacting")
     }
 
     fn disk_bytes(&self) -> Result<u64, StoreError> {
@@ -447,7 +452,7 @@ impl Kv for Frozen {
     }
 
     fn checkpoint(&self, _into: &Path) -> Result<(), StoreError> {
-        self.refuse("making a checkpoint")
+        self.reject_write("making a checkpoint")
     }
 }
 
@@ -455,7 +460,7 @@ impl Kv for Frozen {
 /// (`None` at first) and returns the next rows.
 fn visit_pages(
     mut page: impl FnMut(Option<&[u8]>) -> Result<Vec<super::Row>, StoreError>,
-    visit: Visit<'_>,
+    visit: RowVisitor<'_>,
 ) -> Result<(), StoreError> {
     let mut after: Option<Vec<u8>> = None;
     loop {
@@ -475,92 +480,94 @@ fn visit_pages(
 
 impl Kv for MemoryKv {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.with("reading", |instance| instance.visible.get(&(table, key.to_vec())).cloned())
+        self.with_instance("reading", |instance| {
+            instance.visible.get(&(table, key.to_vec())).cloned()
+        })
     }
 
     fn visit(
         &self,
         table: Table,
-        span: &Span,
+        span: &KeyRange,
         direction: Direction,
-        visit: Visit<'_>,
+        visit: RowVisitor<'_>,
     ) -> Result<(), StoreError> {
         let page = |after: Option<&[u8]>| {
-            self.with("reading", |instance| instance.page(table, span, direction, after))
+            self.with_instance("reading", |instance| instance.page(table, span, direction, after))
         };
         visit_pages(page, visit)
     }
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        self.change("writing", |instance| {
+        self.write_instance("writing", |instance| {
             instance.unsynced.push(batch.clone());
             batch.ops.into_iter().for_each(|op| instance.apply(op));
         })
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        self.hung.wait();
-        self.change("syncing", |instance| {
-            if self.kind == Kind::Log {
+        self.hang_switch.wait();
+        self.write_instance("syncing", |instance| {
+            if self.kind == InstanceKind::Log {
                 instance.persist();
             }
         })
     }
 
     fn flush(&self) -> Result<(), StoreError> {
-        self.change("flushing", Instance::persist)
+        self.write_instance("flushing", Instance::persist)
     }
 
-    fn compact(&self, _table: Table, _span: &Span) -> Result<(), StoreError> {
+    fn compact(&self, _table: Table, _span: &KeyRange) -> Result<(), StoreError> {
         // Deleted rows take no space in memory, so there is nothing to compact.
-        self.with("compacting", |_| ())
+        self.with_instance("compacting", |_| ())
     }
 
     fn disk_bytes(&self) -> Result<u64, StoreError> {
-        self.with("asking for its size", |instance| instance.bytes())
+        self.with_instance("asking for its size", |instance| instance.bytes())
     }
 
     fn checkpoint(&self, into: &Path) -> Result<(), StoreError> {
-        let bytes = self.with("making a checkpoint", |instance| {
+        let bytes = self.with_instance("making a checkpoint", |instance| {
             instance.persist();
-            dump(&instance.visible)
+            encode_checkpoint(&instance.visible)
         })?;
         self.disk
             .lock()
             .files
-            .insert(into.join(DUMP), File { durable: Some(bytes.clone()), bytes });
+            .insert(into.join(CHECKPOINT_FILE), File { durable: Some(bytes.clone()), bytes });
         Ok(())
     }
 }
 
 impl Engine for MemoryEngine {
     fn open_log(&self, dir: &Path) -> Result<Arc<dyn Kv>, StoreError> {
-        self.open(dir, Kind::Log)
+        self.open(dir, InstanceKind::Log)
     }
 
     fn open_state(&self, dir: &Path) -> Result<Arc<dyn Kv>, StoreError> {
-        self.open(dir, Kind::State)
+        self.open(dir, InstanceKind::State)
     }
 
     fn has_instance(&self, dir: &Path) -> Result<bool, StoreError> {
         Ok(self.disk.lock().instances.contains_key(dir))
     }
 
-    fn hold(&self, dir: &Path) -> Result<Box<dyn Send>, StoreError> {
+    fn lock_instance(&self, dir: &Path) -> Result<Box<dyn Send>, StoreError> {
         match self.disk.lock().instances.get(dir) {
             Some(instance) if instance.open => Err(StoreError::Locked { path: dir.into() }),
             Some(_) | None => Ok(Box::new(())),
         }
     }
 
-    fn open_read_only(&self, dir: &Path, _kind: Kind) -> Result<Arc<dyn Kv>, StoreError> {
+    fn open_read_only(&self, dir: &Path, _kind: InstanceKind) -> Result<Arc<dyn Kv>, StoreError> {
         let disk = self.disk.lock();
-        let visible = match (disk.instances.get(dir), disk.files.get(&dir.join(DUMP))) {
+        let visible = match (disk.instances.get(dir), disk.files.get(&dir.join(CHECKPOINT_FILE))) {
             (Some(instance), _) => instance.visible.clone(),
-            (None, Some(dump)) => undump(dir, &dump.bytes)?,
-            (None, None) => return Err(absent("opening", dir)),
+            (None, Some(dump)) => decode_checkpoint(dir, &dump.bytes)?,
+            (None, None) => return Err(not_found_error("opening", dir)),
         };
-        Ok(Arc::new(Frozen {
+        Ok(Arc::new(ReadOnlyKv {
             instance: Instance { visible, ..Instance::default() },
             path: dir.into(),
         }))
@@ -586,7 +593,7 @@ impl Engine for MemoryEngine {
 
     fn read_file(&self, path: &Path, offset: u64, len: usize) -> Result<Vec<u8>, StoreError> {
         let disk = self.disk.lock();
-        let file = disk.files.get(path).ok_or_else(|| absent("reading a file", path))?;
+        let file = disk.files.get(path).ok_or_else(|| not_found_error("reading a file", path))?;
         let start = cast::saturating::<usize>(offset).min(file.bytes.len());
         let end = start.saturating_add(len).min(file.bytes.len());
         Ok(file.bytes[start..end].to_vec())
@@ -599,7 +606,7 @@ impl Engine for MemoryEngine {
 
     fn sync_file(&self, path: &Path) -> Result<(), StoreError> {
         let mut disk = self.disk.lock();
-        let file = disk.files.get_mut(path).ok_or_else(|| absent("syncing", path))?;
+        let file = disk.files.get_mut(path).ok_or_else(|| not_found_error("syncing", path))?;
         file.durable = Some(file.bytes.clone());
         Ok(())
     }
@@ -607,8 +614,8 @@ impl Engine for MemoryEngine {
     fn replace_file(&self, path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
         let file = File { bytes: bytes.to_vec(), durable: Some(bytes.to_vec()) };
         let mut disk = self.disk.lock();
-        if let Some(kind) = disk.refusing {
-            return Err(refused("writing a file", path, kind));
+        if let Some(kind) = disk.write_error {
+            return Err(write_failed_error("writing a file", path, kind));
         }
 
         let before = disk.files.insert(path.into(), file);
@@ -645,7 +652,7 @@ impl Engine for MemoryEngine {
             .files
             .get(from)
             .map(|file| file.bytes.clone())
-            .ok_or_else(|| absent("copying", from))?;
+            .ok_or_else(|| not_found_error("copying", from))?;
         disk.files.insert(to.into(), File { durable: None, bytes });
         Ok(())
     }

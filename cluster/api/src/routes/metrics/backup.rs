@@ -1,6 +1,6 @@
 //! Metrics of scheduled backups: the age of the newest one, and whether they succeed.
 
-use super::{count, counter, gauge, seconds};
+use super::{gauge, register_counter, register_gauge, seconds_gauge};
 use crate::routes::Api;
 use prometheus_client::registry::{Registry, Unit};
 use std::time::Duration;
@@ -19,25 +19,25 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
             "backup_age",
             help,
             Unit::Seconds,
-            seconds(Duration::from_secs(age)),
+            seconds_gauge(Duration::from_secs(age)),
         );
     }
 
     let (created, failed) = schedule.outcomes();
-    counter(
+    register_counter(
         registry,
         "backups_created",
         "Scheduled backups created since this master started",
         created,
     );
-    counter(
+    register_counter(
         registry,
         "backups_failed",
         "Scheduled backups that failed since this master started",
         failed,
     );
     let last_succeeded = u64::from(status.failure.is_none());
-    count(
+    register_gauge(
         registry,
         "backup_last_success",
         "0 if the last scheduled backup failed, otherwise 1",
@@ -46,5 +46,10 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
     let help = "Size of the newest scheduled backup";
     registry.register_with_unit("backup_newest", help, Unit::Bytes, gauge(status.bytes));
-    count(registry, "backups_kept", "Scheduled backups in the backup directory", status.kept);
+    register_gauge(
+        registry,
+        "backups_kept",
+        "Scheduled backups in the backup directory",
+        status.kept,
+    );
 }

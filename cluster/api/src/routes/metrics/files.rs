@@ -10,20 +10,20 @@ use saltern_wire::files::TreeKind;
 
 /// The metric label for the tree: files or pillar.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Tree {
+struct TreeLabel {
     tree: &'static str,
 }
 
 /// Registers, for each tree, the usable and missing revisions, the bytes fetched from other
 /// masters, and the resets of corrupt repositories.
 pub(super) fn register(registry: &mut Registry, api: &Api) {
-    let [usable, missing]: [Family<Tree, Gauge>; 2] = Default::default();
-    let [fetched, resets]: [Family<Tree, Counter>; 2] = Default::default();
+    let [usable, missing]: [Family<TreeLabel, Gauge>; 2] = Default::default();
+    let [fetched, resets]: [Family<TreeLabel, Counter>; 2] = Default::default();
     for tree in TreeKind::ALL {
-        let label = Tree { tree: tree.as_str() };
-        let stats = api.files.figures(tree);
+        let label = TreeLabel { tree: tree.as_str() };
+        let stats = api.files.stats(tree);
         usable.get_or_create(&label).set(stats.usable.cast_signed());
-        missing.get_or_create(&label).set(stats.lacking.cast_signed());
+        missing.get_or_create(&label).set(stats.missing.cast_signed());
         fetched.get_or_create(&label).inc_by(stats.fetched_bytes);
         resets.get_or_create(&label).inc_by(stats.resets);
     }

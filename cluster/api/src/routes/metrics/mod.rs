@@ -34,20 +34,20 @@ const REQUEST_SECONDS: [f64; 9] = [0.001, 0.005, 0.02, 0.05, 0.1, 0.5, 1.0, 5.0,
 
 /// The metric label for the class of an HTTP status code, such as `2xx`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Class {
+struct StatusClassLabel {
     class: &'static str,
 }
 
 /// The metric label for another master's name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Peer {
+struct PeerLabel {
     peer: String,
 }
 
 /// The request metrics of the API. Rendering adds all other metrics of the master, which are read
 /// from their owners at each scrape.
 pub struct Metrics {
-    requests: Family<Class, Counter>,
+    requests: Family<StatusClassLabel, Counter>,
     request_seconds: Histogram,
 }
 
@@ -65,7 +65,7 @@ impl Metrics {
 
     /// Records the status and duration of a finished API request. For a stream, `duration` is the
     /// time until the response headers were sent.
-    pub fn handle_answered(&self, status: StatusCode, duration: Duration) {
+    pub fn record_response(&self, status: StatusCode, duration: Duration) {
         let class = match status.as_u16() {
             200..=299 => "2xx",
             400..=499 => "4xx",
@@ -73,7 +73,7 @@ impl Metrics {
             _ => "other",
         };
 
-        self.requests.get_or_create(&Class { class }).inc();
+        self.requests.get_or_create(&StatusClassLabel { class }).inc();
         self.request_seconds.observe(duration.as_secs_f64());
     }
 
@@ -96,15 +96,15 @@ impl Metrics {
         );
 
         // All other metrics are read from their owners now.
-        raft(&mut registry, api);
-        fleet(&mut registry, api);
-        room(&mut registry, api);
+        register_raft(&mut registry, api);
+        register_fleet(&mut registry, api);
+        register_disk_space(&mut registry, api);
         regions::register(&mut registry, api);
         pressure::register(&mut registry, api);
         backup::register(&mut registry, api);
         files::register(&mut registry, api);
 
-        counter(
+        register_counter(
             &mut registry,
             "pillar_renderings",
             "Pillar renderings caused by cache misses",
@@ -113,7 +113,7 @@ impl Metrics {
 
         moves::register(&mut registry, api);
         traffic::register(&mut registry, api);
-        process(&mut registry);
+        register_process(&mut registry);
 
         let mut text = String::new();
         encode(&mut text, &registry)?;
@@ -123,20 +123,20 @@ impl Metrics {
 
 /// Registers the metrics of Raft: quorum contact, this master's log, the membership, and the links
 /// to the other masters.
-fn raft(registry: &mut Registry, api: &Api) {
+fn register_raft(registry: &mut Registry, api: &Api) {
     let status = api.consensus.status();
     let quorum = &status.quorum;
 
     // Contact with a majority.
     let contact = u64::from(quorum.contact);
-    count(
+    register_gauge(
         registry,
         "quorum_contact",
         "1 if this master has had contact with a quorum within its lease",
         contact,
     );
 
-    count(
+    register_gauge(
         registry,
         "quorum_fresh",
         "1 if this master has contact with a quorum and has caught up since gaining it",
@@ -149,28 +149,33 @@ fn raft(registry: &mut Registry, api: &Api) {
         "quorum_stale",
         help,
         Unit::Seconds,
-        seconds(Duration::from_millis(stale)),
+        seconds_gauge(Duration::from_millis(stale)),
     );
 
     // This master's role and log.
     let leads = quorum.leader == Some(api.consensus.id());
-    count(registry, "raft_leader", "1 if this master is the Raft leader", u64::from(leads));
-    count(registry, "raft_term", "Current Raft term", quorum.term);
-    count(
+    register_gauge(
+        registry,
+        "raft_leader",
+        "1 if this master is the Raft leader",
+        u64::from(leads),
+    );
+    register_gauge(registry, "raft_term", "Current Raft term", quorum.term);
+    register_gauge(
         registry,
         "raft_last_log_index",
         "Index of the last entry in this master's Raft log",
         status.last_log,
     );
 
-    count(
+    register_gauge(
         registry,
         "raft_applied_index",
         "Index of the last log entry that this master has applied",
         status.applied,
     );
 
-    count(
+    register_gauge(
         registry,
         "feature_level",
         "Feature level that all voters are known to support",
@@ -178,8 +183,8 @@ fn raft(registry: &mut Registry, api: &Api) {
     );
 
     // The checks that compare the replicated state between masters.
-    let checked = api.consensus.tables().checks().last().map_or(0, |check| check.index);
-    count(
+    let checked = api.consensus.tables().hash_samples().last().map_or(0, |check| check.index);
+    register_gauge(
         registry,
         "state_checked_index",
         "Log index of the latest state comparison between masters",
@@ -188,13 +193,13 @@ fn raft(registry: &mut Registry, api: &Api) {
 
     let help = "Latest log index at which the masters' states differ without a majority for \
                 any of them, or 0 if there is none";
-    count(registry, "state_divergence_index", help, api.consensus.split());
+    register_gauge(registry, "state_divergence_index", help, api.consensus.hash_split_index());
 
     // The membership.
     let voters = status.members.iter().filter(|member| member.voter).count();
-    count(registry, "raft_voters", "Number of voting masters", voters as u64);
+    register_gauge(registry, "raft_voters", "Number of voting masters", voters as u64);
 
-    count(
+    register_gauge(
         registry,
         "raft_learners",
         "Number of non-voting masters (Raft learners)",
@@ -203,7 +208,7 @@ fn raft(registry: &mut Registry, api: &Api) {
 
     let help = "Number of additional voters that can fail before writes stop, as seen by \
                 this master";
-    count(
+    register_gauge(
         registry,
         "failure_tolerance",
         help,
@@ -212,11 +217,11 @@ fn raft(registry: &mut Registry, api: &Api) {
 
     // One series for each other master.
     let master_list = api.master_list();
-    let reachable: Family<Peer, Gauge> = Family::default();
-    let round_trip: Family<Peer, Gauge<f64, AtomicU64>> = Family::default();
+    let reachable: Family<PeerLabel, Gauge> = Family::default();
+    let round_trip: Family<PeerLabel, Gauge<f64, AtomicU64>> = Family::default();
     for member in status.members.iter().filter(|member| member.id != api.consensus.id()) {
         let label =
-            Peer { peer: saltern_wire::master::master_name(master_list.as_ref(), member.id) };
+            PeerLabel { peer: saltern_wire::master::master_name(master_list.as_ref(), member.id) };
         reachable.get_or_create(&label).set(i64::from(member.reachable));
         if let Some(micros) = member.round_trip_us {
             round_trip.get_or_create(&label).set(Duration::from_micros(micros).as_secs_f64());
@@ -237,35 +242,50 @@ fn raft(registry: &mut Registry, api: &Api) {
 }
 
 /// Registers the metrics of minions, keys, jobs and presence.
-fn fleet(registry: &mut Registry, api: &Api) {
+fn register_fleet(registry: &mut Registry, api: &Api) {
     let counts = api.consensus.tables().counts();
-    count(registry, "minions_accepted", "Minions with an accepted key", counts.accepted);
+    register_gauge(registry, "minions_accepted", "Minions with an accepted key", counts.accepted);
 
-    count(
+    register_gauge(
         registry,
         "minions_cloned",
         "Minions whose key was used by two agents",
         api.consensus.tables().count_cloned(),
     );
 
-    count(registry, "keys_pending", "Minion keys pending an operator's decision", counts.pending);
-    count(registry, "jobs_open", "Jobs still waiting for a return from a minion", counts.open_jobs);
+    register_gauge(
+        registry,
+        "keys_pending",
+        "Minion keys pending an operator's decision",
+        counts.pending,
+    );
+    register_gauge(
+        registry,
+        "jobs_open",
+        "Jobs still waiting for a return from a minion",
+        counts.open_jobs,
+    );
 
     let connected = api.presence.all().len() as u64;
-    count(registry, "minions_connected", "Minions connected to a responsive master", connected);
+    register_gauge(
+        registry,
+        "minions_connected",
+        "Minions connected to a responsive master",
+        connected,
+    );
 
     let own_sessions = api.presence.sessions_of(api.consensus.id()).unwrap_or(0);
-    count(registry, "sessions", "Accepted minions connected to this master", own_sessions);
+    register_gauge(registry, "sessions", "Accepted minions connected to this master", own_sessions);
 
     let coverage = api.presence.coverage();
-    count(
+    register_gauge(
         registry,
         "presence_masters_reporting",
         "Masters currently reporting their minion sessions",
-        u64::from(coverage.heard),
+        u64::from(coverage.responsive),
     );
 
-    count(
+    register_gauge(
         registry,
         "presence_masters",
         "Masters expected to report their minion sessions",
@@ -274,9 +294,9 @@ fn fleet(registry: &mut Registry, api: &Api) {
 }
 
 /// Registers the metrics of free space on the disk of the data directory.
-fn room(registry: &mut Registry, api: &Api) {
+fn register_disk_space(registry: &mut Registry, api: &Api) {
     let space = api.consensus.space();
-    let disk = api.consensus.space().room();
+    let disk = api.consensus.space().disk_space();
     let bytes = Unit::Bytes;
     registry.register_with_unit(
         "disk_free",
@@ -294,9 +314,9 @@ fn room(registry: &mut Registry, api: &Api) {
 
     let help = "Disk pressure level: 0 normal, 1 returns rejected, 2 jobs rejected, 3 only \
                 key revocations accepted, 4 all writes rejected";
-    count(registry, "disk_level", help, disk.level() as u64);
+    register_gauge(registry, "disk_level", help, disk.level() as u64);
 
-    counter(
+    register_counter(
         registry,
         "disk_rejections",
         "Proposals rejected because of low disk space",
@@ -306,9 +326,9 @@ fn room(registry: &mut Registry, api: &Api) {
 
 /// Registers the build version and this process's memory and file descriptors. The last two are
 /// left out if `/proc` is unavailable.
-fn process(registry: &mut Registry) {
-    let version: Family<Version, Gauge> = Family::default();
-    version.get_or_create(&Version { version: env!("CARGO_PKG_VERSION") }).set(1);
+fn register_process(registry: &mut Registry) {
+    let version: Family<VersionLabel, Gauge> = Family::default();
+    version.get_or_create(&VersionLabel { version: env!("CARGO_PKG_VERSION") }).set(1);
     registry.register("build_info", "Always 1, with the build version as a label", version);
 
     if let Ok(memory) = Process::myself().and_then(|process| process.statm()) {
@@ -322,7 +342,7 @@ fn process(registry: &mut Registry) {
     }
 
     if let Ok(descriptors) = std::fs::read_dir("/proc/self/fd") {
-        count(
+        register_gauge(
             registry,
             "process_open_descriptors",
             "Number of open file descriptors",
@@ -333,17 +353,17 @@ fn process(registry: &mut Registry) {
 
 /// The metric label for the version of this build.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Version {
+struct VersionLabel {
     version: &'static str,
 }
 
 /// Registers a gauge with the given value.
-fn count(registry: &mut Registry, name: &str, help: &str, value: u64) {
+fn register_gauge(registry: &mut Registry, name: &str, help: &str, value: u64) {
     registry.register(name, help, gauge(value));
 }
 
 /// Registers a counter with the given value.
-fn counter(registry: &mut Registry, name: &str, help: &str, value: u64) {
+fn register_counter(registry: &mut Registry, name: &str, help: &str, value: u64) {
     let counter: Counter = Counter::default();
     counter.inc_by(value);
     registry.register(name, help, counter);
@@ -357,7 +377,7 @@ fn gauge(value: u64) -> Gauge {
 }
 
 /// Returns a gauge set to `value` in seconds.
-fn seconds(value: Duration) -> Gauge<f64, AtomicU64> {
+fn seconds_gauge(value: Duration) -> Gauge<f64, AtomicU64> {
     let gauge = Gauge::<f64, AtomicU64>::default();
     gauge.set(value.as_secs_f64());
     gauge

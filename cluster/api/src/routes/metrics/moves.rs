@@ -1,6 +1,6 @@
 //! Metrics of minions that move between masters, and of standby sessions.
 
-use super::count;
+use super::register_gauge;
 use crate::routes::Api;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -9,22 +9,27 @@ use prometheus_client::registry::{Registry, Unit};
 
 /// The metric label for the reason why a minion moved here from another master.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Came {
+struct MoveReasonLabel {
     reason: &'static str,
 }
 
 /// Registers the metrics of standby sessions and of minions that moved to this master.
 pub(super) fn register(registry: &mut Registry, api: &Api) {
     let help = "Standby sessions of minions whose primary session is on another master";
-    count(registry, "sessions_standby", help, api.sessions.roster().counts().standby);
+    register_gauge(registry, "sessions_standby", help, api.sessions.roster().counts().standby);
     let help = "Minions that cannot reach this master's fan-out and receive all jobs over \
                 their sessions";
-    count(registry, "sessions_without_fanout", help, api.sessions.roster().without_fanout().len());
+    register_gauge(
+        registry,
+        "sessions_without_fanout",
+        help,
+        api.sessions.roster().without_fanout().len(),
+    );
 
     let moves = api.sessions.moves();
-    let arrivals: Family<Came, Counter> = Family::default();
+    let arrivals: Family<MoveReasonLabel, Counter> = Family::default();
     for (reason, count) in moves.counts() {
-        arrivals.get_or_create(&Came { reason: reason.name() }).inc_by(count);
+        arrivals.get_or_create(&MoveReasonLabel { reason: reason.name() }).inc_by(count);
     }
 
     registry.register(
@@ -34,5 +39,10 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     );
 
     let help = "Time from a minion's request to move to this master until its admission";
-    registry.register_with_unit("minion_move", help, Unit::Seconds, moves.seats().clone());
+    registry.register_with_unit(
+        "minion_move",
+        help,
+        Unit::Seconds,
+        moves.admission_times().clone(),
+    );
 }

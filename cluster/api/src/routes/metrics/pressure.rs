@@ -1,7 +1,7 @@
 //! Metrics of a master's load and backpressure: queues, rejections, expired work and the ZMTP
 //! proxy.
 
-use super::{count, counter, gauge, seconds};
+use super::{gauge, register_counter, register_gauge, seconds_gauge};
 use crate::routes::Api;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -19,25 +19,25 @@ struct RejectionLabels {
 
 /// The metric label for the queue in which work expired.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Waited {
+struct QueueLabel {
     queue: &'static str,
 }
 
 /// The metric label for a proposal lane: control or bulk.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Lane {
+struct LaneLabel {
     lane: &'static str,
 }
 
 /// The metric label for one of a master's two databases: the Raft log or the tables.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Database {
+struct DatabaseLabel {
     database: &'static str,
 }
 
 /// The metric label for an event in the ZMTP proxy or in the queue of minions that want to connect.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Event {
+struct EventLabel {
     event: &'static str,
 }
 
@@ -59,9 +59,11 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     );
 
     // Work that expired while it was queued.
-    let expired: Family<Waited, Counter> = Family::default();
+    let expired: Family<QueueLabel, Counter> = Family::default();
     for queue in Queue::ALL {
-        expired.get_or_create(&Waited { queue: queue.name() }).inc_by(rejections.expired(queue));
+        expired
+            .get_or_create(&QueueLabel { queue: queue.name() })
+            .inc_by(rejections.expired(queue));
     }
 
     registry.register(
@@ -72,9 +74,14 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
     // Frames on the fan-out socket, which publishes to all minions at once.
     let (published, failed) = rejections.frames();
-    counter(registry, "fanout_frames", "Frames published on the fan-out socket", published);
+    register_counter(
+        registry,
+        "fanout_frames",
+        "Frames published on the fan-out socket",
+        published,
+    );
 
-    counter(
+    register_counter(
         registry,
         "fanout_frames_failed",
         "Frames that could not be published on the fan-out socket",
@@ -83,7 +90,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
     // Minion sessions, and the queue for opening one.
     let counts = api.sessions.roster().counts();
-    count(
+    register_gauge(
         registry,
         "sessions_attached",
         "Minion sessions on this master, whether or not the key is accepted",
@@ -91,14 +98,14 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     );
 
     let unaccepted = counts.attached.saturating_sub(counts.accepted).saturating_sub(counts.standby);
-    count(
+    register_gauge(
         registry,
         "sessions_unaccepted",
         "Sessions of minions whose key is not accepted",
         unaccepted,
     );
 
-    queue(registry, api);
+    register_attach_queue(registry, api);
 
     // Data from minions that is not in the log yet, and the credit that limits it.
     let inbox_bytes = gauge(cast::saturating::<u64>(api.sessions.inbox().held_bytes()));
@@ -109,17 +116,17 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         inbox_bytes,
     );
 
-    let (granted_bytes, waiting) = api.sessions.credit().figures();
+    let (granted_bytes, waiting) = api.sessions.credit().usage();
     let help = "Send credit granted to minions for outbox data not yet written to the log";
     registry.register_with_unit("credit_granted", help, Unit::Bytes, gauge(granted_bytes));
     let help = "Minions waiting for credit to send their outbox data";
-    count(registry, "credit_waiting", help, cast::saturating::<u64>(waiting));
+    register_gauge(registry, "credit_waiting", help, cast::saturating::<u64>(waiting));
 
     // Proposals in flight, and the databases that they are written to.
-    let (control, bulk) = api.consensus.lanes();
-    let proposals: Family<Lane, Gauge> = Family::default();
+    let (control, bulk) = api.consensus.lane_usage();
+    let proposals: Family<LaneLabel, Gauge> = Family::default();
     for (lane, in_flight) in [("control", control), ("bulk", bulk)] {
-        proposals.get_or_create(&Lane { lane }).set(cast::saturating::<i64>(in_flight));
+        proposals.get_or_create(&LaneLabel { lane }).set(cast::saturating::<i64>(in_flight));
     }
 
     registry.register(
@@ -127,12 +134,12 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         "Proposals in flight on this master as the leader, by lane",
         proposals,
     );
-    databases(registry, api);
+    register_databases(registry, api);
 
     if let Some(proxy) = &api.proxy {
-        let events: Family<Event, Counter> = Family::default();
+        let events: Family<EventLabel, Counter> = Family::default();
         for (event, value) in proxy.counters.snapshot() {
-            events.get_or_create(&Event { event }).inc_by(value);
+            events.get_or_create(&EventLabel { event }).inc_by(value);
         }
 
         registry.register(
@@ -144,24 +151,24 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 }
 
 /// Registers the metrics of the admission queue, which paces minions that want to open a session.
-fn queue(registry: &mut Registry, api: &Api) {
+fn register_attach_queue(registry: &mut Registry, api: &Api) {
     let queue = api.sessions.queue();
     let help = "New minion sessions allowed per second, based on the handshake cost and the \
                 attach_per_second setting";
-    count(registry, "attach_rate", help, queue.rate as u64);
+    register_gauge(registry, "attach_rate", help, queue.rate as u64);
 
     let help = "Average time spent on cryptography per handshake";
-    registry.register_with_unit("handshake_cost", help, Unit::Seconds, seconds(queue.cost));
+    registry.register_with_unit("handshake_cost", help, Unit::Seconds, seconds_gauge(queue.cost));
 
     let help = "Period over which this master's minions would reconnect if it failed, \
                 limited by the reconnect_window_ms_max setting";
-    let window = seconds(api.sessions.reconnect_window());
+    let window = seconds_gauge(api.sessions.reconnect_window());
     registry.register_with_unit("reconnect_window", help, Unit::Seconds, window);
 
     let help = "Connection slots granted to minions and not yet used";
-    count(registry, "attach_slots_waiting", help, cast::saturating::<u64>(queue.waiting));
+    register_gauge(registry, "attach_slots_waiting", help, cast::saturating::<u64>(queue.waiting));
 
-    let slots: Family<Event, Counter> = Family::default();
+    let slots: Family<EventLabel, Counter> = Family::default();
     let counts = queue.counts;
     for (event, value) in [
         ("entered", counts.entered),
@@ -170,7 +177,7 @@ fn queue(registry: &mut Registry, api: &Api) {
         ("expired", counts.expired),
         ("rejected", counts.refused),
     ] {
-        slots.get_or_create(&Event { event }).inc_by(value);
+        slots.get_or_create(&EventLabel { event }).inc_by(value);
     }
 
     let help = "Admission queue events: entered (admitted immediately), slot granted, taken \
@@ -180,17 +187,17 @@ fn queue(registry: &mut Registry, api: &Api) {
 
 /// Registers the metrics that show whether the databases of the log and the tables keep up with
 /// writes.
-fn databases(registry: &mut Registry, api: &Api) {
-    let [stopped, slowed, unflushed, compaction_pending]: [Family<Database, Gauge>; 4] =
+fn register_databases(registry: &mut Registry, api: &Api) {
+    let [stopped, slowed, unflushed, compaction_pending]: [Family<DatabaseLabel, Gauge>; 4] =
         Default::default();
     for (database, pressure) in api.consensus.group().pressures() {
-        let set = |family: &Family<Database, Gauge>, value: u64| {
-            family.get_or_create(&Database { database }).set(cast::saturating::<i64>(value));
+        let set = |family: &Family<DatabaseLabel, Gauge>, value: u64| {
+            family.get_or_create(&DatabaseLabel { database }).set(cast::saturating::<i64>(value));
         };
         set(&stopped, u64::from(pressure.stopped));
         set(&slowed, pressure.slowed_to_bytes_per_s);
         set(&unflushed, pressure.unflushed_bytes);
-        set(&compaction_pending, pressure.owed_bytes);
+        set(&compaction_pending, pressure.pending_compaction_bytes);
     }
 
     let help = "1 if database writes are stalled, during which returns are rejected";

@@ -1,6 +1,6 @@
 //! Metrics of the latency between masters, and of the Raft timing that must suit it.
 
-use super::{Peer, count, seconds};
+use super::{PeerLabel, register_gauge, seconds_gauge};
 use crate::routes::Api;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -15,11 +15,11 @@ use std::time::Duration;
 pub(super) fn register(registry: &mut Registry, api: &Api) {
     let Some(master_list) = api.master_list() else { return };
 
-    let p50: Family<Peer, Gauge<f64, AtomicU64>> = Family::default();
-    let p99: Family<Peer, Gauge<f64, AtomicU64>> = Family::default();
+    let p50: Family<PeerLabel, Gauge<f64, AtomicU64>> = Family::default();
+    let p99: Family<PeerLabel, Gauge<f64, AtomicU64>> = Family::default();
     for master in master_list.masters.iter().filter(|master| master.id != api.consensus.id()) {
         let Some(latency) = api.consensus.latencies().to(master.id) else { continue };
-        let label = Peer { peer: master_name(Some(&master_list), master.id) };
+        let label = PeerLabel { peer: master_name(Some(&master_list), master.id) };
         p50.get_or_create(&label).set(Duration::from_micros(latency.p50_us).as_secs_f64());
         p99.get_or_create(&label).set(Duration::from_micros(latency.p99_us).as_secs_f64());
     }
@@ -30,7 +30,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     registry.register_with_unit("peer_round_trip_p99", help, Unit::Seconds, p99);
 
     let timing = duty::status(&api.consensus, &master_list);
-    let heartbeat = seconds(Duration::from_millis(api.consensus.timing().heartbeat_ms));
+    let heartbeat = seconds_gauge(Duration::from_millis(api.consensus.timing().heartbeat_ms));
     registry.register_with_unit(
         "raft_heartbeat_interval",
         "Raft heartbeat interval on this master",
@@ -40,7 +40,17 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
     let help = "1 if the round-trip time between voters exceeds the limit of the cluster's \
                 timing profile";
-    count(registry, "profile_latency_exceeded", help, u64::from(timing.latency_warning.is_some()));
+    register_gauge(
+        registry,
+        "profile_latency_exceeded",
+        help,
+        u64::from(timing.latency_warning.is_some()),
+    );
     let help = "Masters whose Raft timing differs from the cluster's profile";
-    count(registry, "profile_mismatched_masters", help, timing.mismatched_masters.len() as u64);
+    register_gauge(
+        registry,
+        "profile_mismatched_masters",
+        help,
+        timing.mismatched_masters.len() as u64,
+    );
 }

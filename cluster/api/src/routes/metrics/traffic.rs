@@ -1,6 +1,6 @@
 //! Metrics of Raft's traffic and storage: heartbeats, snapshot transfers, and sizes on disk.
 
-use super::{count, counter, gauge, seconds};
+use super::{gauge, register_counter, register_gauge, seconds_gauge};
 use crate::routes::Api;
 use prometheus_client::registry::{Registry, Unit};
 
@@ -15,22 +15,22 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         "heartbeat_max",
         help,
         Unit::Seconds,
-        seconds(metered.heartbeat_longest),
+        seconds_gauge(metered.heartbeat_longest),
     );
 
     let limit = std::time::Duration::from_millis(group.config().heartbeat_ms) * 3 / 4;
     let help = "Timeout for a heartbeat response: three quarters of the heartbeat interval";
-    registry.register_with_unit("heartbeat_limit", help, Unit::Seconds, seconds(limit));
+    registry.register_with_unit("heartbeat_limit", help, Unit::Seconds, seconds_gauge(limit));
     let help = "Heartbeats to a reachable master that timed out";
-    counter(registry, "heartbeats_unanswered", help, metered.heartbeats_unanswered);
+    register_counter(registry, "heartbeats_unanswered", help, metered.heartbeats_unanswered);
 
     // Snapshot transfers.
     let help = "Snapshot bytes sent to other masters";
-    counter(registry, "snapshot_sent_bytes", help, metered.snapshot_sent_bytes);
+    register_counter(registry, "snapshot_sent_bytes", help, metered.snapshot_sent_bytes);
     let help = "Snapshot bytes received from other masters";
-    counter(registry, "snapshot_received_bytes", help, metered.snapshot_received_bytes);
+    register_counter(registry, "snapshot_received_bytes", help, metered.snapshot_received_bytes);
     let help = "Bytes of incoming snapshots that were already present and not transferred again";
-    counter(registry, "snapshot_reused_bytes", help, metered.snapshot_kept_bytes);
+    register_counter(registry, "snapshot_reused_bytes", help, metered.snapshot_kept_bytes);
 
     // Sizes on disk.
     let bytes = || Unit::Bytes;
@@ -61,5 +61,10 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     }
 
     let index = machine.snapshots().current().map_or(0, |snapshot| snapshot.manifest.applied);
-    count(registry, "snapshot_index", "Index of the last log entry in the newest snapshot", index);
+    register_gauge(
+        registry,
+        "snapshot_index",
+        "Index of the last log entry in the newest snapshot",
+        index,
+    );
 }

@@ -12,31 +12,33 @@
 //! A signer uses its nonces for only one partial signature. It removes them from memory before it
 //! signs.
 
-use super::Unsigned;
+use super::CaSigningError;
 use crate::handle::Consensus;
 use crate::mesh::message::{Channel, Request, Response};
-use crate::pki::signer::{Began, CaError, Finish, Signable, ca_of};
+use crate::pki::signer::{
+    BeginSignatureReply, CaError, FinishSignatureRequest, Signable, ca_public_key,
+};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use saltern_wire::MasterId;
 use saltern_wire::crypto::threshold::{
-    Ceremony, Custody, Holders, PartialSignature, ThresholdError, commit,
+    Custody, Holders, PartialSignature, SigningRound, ThresholdError, commit,
 };
 use saltern_wire::crypto::{PublicKey, Signature};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The total time allowed for obtaining a CA signature, including retries and leader elections.
-const SIGN_WITHIN: Duration = Duration::from_secs(5);
+const SIGN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for one signing request to another master.
-const ASK_WITHIN: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The timeout for a signer to catch up with every write that the cluster has acknowledged.
-const CONFIRM_WITHIN: Duration = Duration::from_millis(1500);
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The pause between two attempts to obtain a CA signature.
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The delay before contacting a signer, for each attempt that it has caused to fail. It exceeds
 /// the longest round trip between masters, so that other holders respond first. The signer is still
@@ -55,11 +57,14 @@ pub fn custody(consensus: &Consensus) -> Result<Custody, CaError> {
 /// one-time nonces, and returns the commitment to them.
 ///
 /// Fails if the cluster is not bootstrapped or this master has no usable share of the CA key.
-pub fn begin_here(consensus: &Consensus, requester: MasterId) -> Result<Began, CaError> {
+pub fn begin_signature(
+    consensus: &Consensus,
+    requester: MasterId,
+) -> Result<BeginSignatureReply, CaError> {
     let share = consensus.signer().share(custody(consensus)?.holders.number)?;
     let (nonces, commitment) = commit(&share, &**consensus.entropy())?;
-    let number = consensus.signer().keep_nonces(requester, nonces);
-    Ok(Began { number, commitment })
+    let number = consensus.signer().store_nonces(requester, nonces);
+    Ok(BeginSignatureReply { number, commitment })
 }
 
 /// Performs this master's second signing round for the master `requester`, and returns the partial
@@ -68,23 +73,23 @@ pub fn begin_here(consensus: &Consensus, requester: MasterId) -> Result<Began, C
 ///
 /// Fails with `Rejected` if `requester` did not begin this signature here. Also fails if there is
 /// no quorum, if the tables do not justify the signature, or if this master has no usable share.
-pub async fn finish_here(
+pub async fn finish_signature(
     consensus: &Consensus,
     requester: MasterId,
-    finish: &Finish,
+    finish: &FinishSignatureRequest,
 ) -> Result<PartialSignature, CaError> {
     let Some(nonces) = consensus.signer().take_nonces(requester, finish.number) else {
         return Err(CaError::Rejected("no such signature was begun here".into()));
     };
 
-    consensus.confirm(CONFIRM_WITHIN).await?;
+    consensus.confirm(CONFIRM_TIMEOUT).await?;
     let message = finish.wanted.message(consensus.tables())?;
     let custody = custody(consensus)?;
-    let key = ca_of(consensus.tables())?;
+    let key = ca_public_key(consensus.tables())?;
     let share = consensus.signer().share(custody.holders.number)?;
-    let Finish { commitments, .. } = finish;
+    let FinishSignatureRequest { commitments, .. } = finish;
     let ceremony =
-        Ceremony { key: &key, holders: &custody.holders, commitments, message: &message };
+        SigningRound { key: &key, holders: &custody.holders, commitments, message: &message };
     Ok(ceremony.sign(&share, consensus.id(), nonces)?)
 }
 
@@ -93,18 +98,17 @@ pub async fn finish_here(
 ///
 /// Fails if no attempt succeeds in that time. Fails at once if this master's tables do not justify
 /// such a signature.
-pub async fn sign(consensus: &Consensus, subject: &Signable) -> Result<Signature, Unsigned> {
-    let deadline = consensus.clock().monotonic() + SIGN_WITHIN;
-    let mut coordinator =
-        Coordinator { rounds: consensus, wanted: subject, failures: BTreeMap::new() };
+pub async fn sign(consensus: &Consensus, subject: &Signable) -> Result<Signature, CaSigningError> {
+    let deadline = consensus.clock().monotonic() + SIGN_TIMEOUT;
+    let mut coordinator = Coordinator { rounds: consensus, subject, failures: BTreeMap::new() };
     loop {
         // Catch up with the log first, since the message is derived from the tables.
-        let reason = match consensus.confirm(CONFIRM_WITHIN).await {
+        let reason = match consensus.confirm(CONFIRM_TIMEOUT).await {
             Err(error) => error.to_string(),
             Ok(_) => {
                 let message = subject.message(consensus.tables())?;
                 let custody = custody(consensus)?;
-                let key = ca_of(consensus.tables())?;
+                let key = ca_public_key(consensus.tables())?;
                 match coordinator.attempt(&key, &custody.holders, &message).await {
                     Ok(signature) => return Ok(signature),
                     Err(reason) => reason,
@@ -113,27 +117,31 @@ pub async fn sign(consensus: &Consensus, subject: &Signable) -> Result<Signature
         };
 
         if consensus.clock().monotonic() >= deadline {
-            return Err(Unsigned(reason));
+            return Err(CaSigningError(reason));
         }
 
-        tokio::time::sleep(AGAIN_AFTER).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
 /// The two requests of the threshold signing protocol, sent to a master that holds a share of the
 /// CA key. Tests implement this trait without a network.
 #[async_trait::async_trait]
-trait Rounds: Sync {
+trait SigningRounds: Sync {
     /// Requests a commitment to fresh nonces from `holder` (round one).
-    async fn begin(&self, holder: MasterId) -> Result<Began, String>;
+    async fn begin(&self, holder: MasterId) -> Result<BeginSignatureReply, String>;
     /// Requests a partial signature from `signer` (round two).
-    async fn finish(&self, signer: MasterId, finish: Finish) -> Result<PartialSignature, String>;
+    async fn finish(
+        &self,
+        signer: MasterId,
+        finish: FinishSignatureRequest,
+    ) -> Result<PartialSignature, String>;
 }
 
 /// The coordinator of one CA signature. It tracks failed signers across attempts.
 struct Coordinator<'a> {
-    rounds: &'a dyn Rounds,
-    wanted: &'a Signable,
+    rounds: &'a dyn SigningRounds,
+    subject: &'a Signable,
     /// The number of attempts that each signer has caused to fail.
     failures: BTreeMap<MasterId, u32>,
 }
@@ -156,9 +164,9 @@ impl Coordinator<'_> {
         // Request a partial signature from every signer, passing along the commitments of all of
         // them.
         let requests = signers.iter().map(|(signer, reply)| {
-            let finish = Finish {
+            let finish = FinishSignatureRequest {
                 number: reply.number,
-                wanted: self.wanted.clone(),
+                wanted: self.subject.clone(),
                 commitments: commitments.clone(),
             };
             self.rounds.finish(*signer, finish)
@@ -183,7 +191,7 @@ impl Coordinator<'_> {
 
         // Combine the partial signatures. This also identifies a signer whose part is wrong.
         let signed =
-            Ceremony { key, holders, commitments: &commitments, message }.aggregate(&parts);
+            SigningRound { key, holders, commitments: &commitments, message }.aggregate(&parts);
         if let Err(error @ ThresholdError::WrongPart(signer)) = &signed {
             tracing::warn!(%error, "asking other signers");
             *self.failures.entry(*signer).or_default() += 1;
@@ -196,7 +204,10 @@ impl Coordinator<'_> {
     /// responses, as many as the signing threshold.
     ///
     /// Fails with the holders' errors if too few respond.
-    async fn choose_signers(&self, holders: &Holders) -> Result<BTreeMap<MasterId, Began>, String> {
+    async fn choose_signers(
+        &self,
+        holders: &Holders,
+    ) -> Result<BTreeMap<MasterId, BeginSignatureReply>, String> {
         let threshold = usize::from(holders.threshold);
         let mut responses: FuturesUnordered<_> =
             holders.shares.iter().map(|(holder, _)| self.begin(*holder)).collect();
@@ -223,7 +234,7 @@ impl Coordinator<'_> {
     }
 
     /// Requests a nonce commitment from `holder`, after a delay that grows with its past failures.
-    async fn begin(&self, holder: MasterId) -> (MasterId, Result<Began, String>) {
+    async fn begin(&self, holder: MasterId) -> (MasterId, Result<BeginSignatureReply, String>) {
         if let Some(failures) = self.failures.get(&holder) {
             tokio::time::sleep(DELAY_PER_FAILURE * *failures).await;
         }
@@ -232,33 +243,43 @@ impl Coordinator<'_> {
 }
 
 #[async_trait::async_trait]
-impl Rounds for Consensus {
-    async fn begin(&self, holder: MasterId) -> Result<Began, String> {
+impl SigningRounds for Consensus {
+    async fn begin(&self, holder: MasterId) -> Result<BeginSignatureReply, String> {
         if holder == self.id() {
-            return begin_here(self, holder).map_err(|error| error.to_string());
+            return begin_signature(self, holder).map_err(|error| error.to_string());
         }
-        match self.mesh().ask(holder, Channel::Work, &Request::BeginSignature, ASK_WITHIN).await {
+        match self
+            .mesh()
+            .call(holder, Channel::Work, &Request::BeginSignature, REQUEST_TIMEOUT)
+            .await
+        {
             Ok(Response::SignatureBegun(began)) => Ok(began),
-            other => Err(told(other)),
+            other => Err(describe_bad_response(other)),
         }
     }
 
-    async fn finish(&self, signer: MasterId, finish: Finish) -> Result<PartialSignature, String> {
+    async fn finish(
+        &self,
+        signer: MasterId,
+        finish: FinishSignatureRequest,
+    ) -> Result<PartialSignature, String> {
         if signer == self.id() {
-            return finish_here(self, signer, &finish).await.map_err(|error| error.to_string());
+            return finish_signature(self, signer, &finish)
+                .await
+                .map_err(|error| error.to_string());
         }
 
         let request = Request::FinishSignature(Box::new(finish));
-        match self.mesh().ask(signer, Channel::Work, &request, ASK_WITHIN).await {
+        match self.mesh().call(signer, Channel::Work, &request, REQUEST_TIMEOUT).await {
             Ok(Response::SignaturePart(part)) => Ok(part),
-            other => Err(told(other)),
+            other => Err(describe_bad_response(other)),
         }
     }
 }
 
 /// Returns an error message for a peer's `response` that was not the expected one, or for the
 /// failure to get a response.
-pub(super) fn told(response: Result<Response, crate::mesh::MeshError>) -> String {
+pub(super) fn describe_bad_response(response: Result<Response, crate::mesh::MeshError>) -> String {
     match response {
         Ok(Response::Failed(cause)) => cause,
         Ok(_) => "it answered with something else; do all masters run one version?".into(),

@@ -22,7 +22,7 @@ enum Fault {
 }
 
 /// Three simulated holders of CA key shares, of which any two can sign. Master 3 is faulty.
-struct Three {
+struct ThreeHolders {
     key: PublicKey,
     holders: Holders,
     shares: BTreeMap<MasterId, Share>,
@@ -30,9 +30,9 @@ struct Three {
     fault: Fault,
 }
 
-impl Three {
+impl ThreeHolders {
     fn with(fault: Fault) -> Self {
-        let full_key = Share::whole(&Zeroizing::new([5; 32]));
+        let full_key = Share::from_seed(&Zeroizing::new([5; 32]));
         let ids = [1, 2, 3].map(MasterId);
         let sharing =
             Sharing { number: 2, dealers: vec![ids[0]], holders: ids.to_vec(), threshold: 2 };
@@ -44,8 +44,8 @@ impl Three {
 }
 
 #[async_trait::async_trait]
-impl Rounds for Three {
-    async fn begin(&self, holder: MasterId) -> Result<Began, String> {
+impl SigningRounds for ThreeHolders {
+    async fn begin(&self, holder: MasterId) -> Result<BeginSignatureReply, String> {
         let (nonces, mut commitment) =
             commit(&self.shares[&holder], &SystemEntropy).expect("a share");
         self.nonces.lock().insert(holder, nonces);
@@ -58,10 +58,14 @@ impl Rounds for Three {
             commitment = serde_json::from_value(json!({"hiding": zero, "binding": zero}))
                 .expect("its shape");
         }
-        Ok(Began { number: 1, commitment })
+        Ok(BeginSignatureReply { number: 1, commitment })
     }
 
-    async fn finish(&self, signer: MasterId, finish: Finish) -> Result<PartialSignature, String> {
+    async fn finish(
+        &self,
+        signer: MasterId,
+        finish: FinishSignatureRequest,
+    ) -> Result<PartialSignature, String> {
         if signer == FAULTY && self.fault == Fault::Refuses {
             return Err("no".into());
         }
@@ -70,7 +74,7 @@ impl Rounds for Three {
         let message = if signer == FAULTY { b"another".as_slice() } else { MESSAGE };
         let nonces = self.nonces.lock().remove(&signer).expect("begun");
 
-        let ceremony = Ceremony {
+        let ceremony = SigningRound {
             key: &self.key,
             holders: &self.holders,
             commitments: &finish.commitments,
@@ -81,16 +85,16 @@ impl Rounds for Three {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_faulty_signer_that_answers_first_spoils_one_attempt_at_most() {
+async fn a_faulty_signer_that_responds_first_fails_at_most_one_attempt() {
     for (fault, first_error) in [
         (Fault::Refuses, Some("master 3: no".to_owned())),
         (Fault::WrongPart, Some(ThresholdError::WrongPart(FAULTY).to_string())),
         (Fault::MalformedCommitment, None),
     ] {
-        let signers = Three::with(fault);
+        let signers = ThreeHolders::with(fault);
         let subject = Signable::MasterList(1, 2);
         let mut coordinator =
-            Coordinator { rounds: &signers, wanted: &subject, failures: BTreeMap::new() };
+            Coordinator { rounds: &signers, subject: &subject, failures: BTreeMap::new() };
         assert_eq!(
             coordinator.attempt(&signers.key, &signers.holders, MESSAGE).await.err(),
             first_error,

@@ -8,7 +8,9 @@
 //!
 //! Departures are remembered only for accepted minions. [`PresenceTable::forget`] drops the others.
 
-use saltern_consensus::mesh::presence::{AttachRoom, Departure, Heard, PresenceUpdate, Seat};
+use saltern_consensus::mesh::presence::{
+    AttachCapacity, AttachedMinion, Departure, PresenceAck, PresenceUpdate,
+};
 use saltern_wire::agent::AgentReport;
 use saltern_wire::api::Presence as Presentness;
 use saltern_wire::cast;
@@ -32,7 +34,7 @@ const ROUND_TRIP_NOISE_US: u64 = 2_000;
 
 /// The connection status of one minion, with the details of its session.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Whereabouts {
+pub struct MinionPresence {
     /// Whether the minion is connected, disconnected or of unknown status.
     pub presence: Presentness,
     /// The master that the minion is attached to, or was last attached to.
@@ -57,32 +59,32 @@ pub struct Whereabouts {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Coverage {
     /// The number of masters whose sessions are currently known, including this one.
-    pub heard: u32,
+    pub responsive: u32,
     /// The total number of masters.
     pub all: u32,
 }
 
 impl From<Coverage> for saltern_wire::api::Coverage {
     fn from(coverage: Coverage) -> Self {
-        Self { masters_heard: coverage.heard, masters_all: coverage.all }
+        Self { masters_heard: coverage.responsive, masters_all: coverage.all }
     }
 }
 
 /// A set of net presence changes in the cluster: minions that connected, disconnected or moved to
 /// another master.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Change(BTreeMap<MinionId, Step>);
+pub struct PresenceChange(BTreeMap<MinionId, PresenceTransition>);
 
 /// One minion's transition from one master to another. The two sides always differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Step {
+pub struct PresenceTransition {
     /// The master that the minion was attached to before, or `None` if it was disconnected.
     pub from: Option<MasterId>,
     /// The master that the minion is attached to now, or `None` if it is disconnected.
     pub to: Option<MasterId>,
 }
 
-impl Change {
+impl PresenceChange {
     /// Returns whether no minion's presence changed.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -94,19 +96,19 @@ impl Change {
     pub fn note(&mut self, minion: MinionId, from: Option<MasterId>, to: Option<MasterId>) {
         let from = self.0.remove(&minion).map_or(from, |before| before.from);
         if from != to {
-            self.0.insert(minion, Step { from, to });
+            self.0.insert(minion, PresenceTransition { from, to });
         }
     }
 
     /// Merges the changes in `later`, which happened after these, into this set.
-    pub fn amend(&mut self, later: Self) {
+    pub fn merge(&mut self, later: Self) {
         for (minion, step) in later.0 {
             self.note(minion, step.from, step.to);
         }
     }
 
     /// Returns the minions that became connected, each with its master.
-    pub fn new(&self) -> impl Iterator<Item = (&MinionId, MasterId)> {
+    pub fn arrived(&self) -> impl Iterator<Item = (&MinionId, MasterId)> {
         self.steps().filter_map(|(minion, step)| step.from.is_none().then_some((minion, step.to?)))
     }
 
@@ -120,7 +122,7 @@ impl Change {
         self.steps().filter_map(|(minion, step)| Some((minion, step.from?, step.to?)))
     }
 
-    pub(super) fn steps(&self) -> impl Iterator<Item = (&MinionId, &Step)> {
+    pub(super) fn steps(&self) -> impl Iterator<Item = (&MinionId, &PresenceTransition)> {
         self.0.iter()
     }
 }
@@ -129,25 +131,25 @@ impl Change {
 #[derive(Debug, Default)]
 struct Peer {
     /// The rate and burst at which the peer can accept more minions.
-    room: AttachRoom,
+    attach_capacity: AttachCapacity,
     /// The reason why the peer's kernel rejects the configured `tcp_congestion`, if it does.
     congestion_refusal: Option<String>,
     /// The monotonic time of the peer's last update. Before the first update, it is the time at
     /// which the peer was added to the table.
-    heard: Duration,
+    last_update_at: Duration,
     /// Whether any update was ever received from the peer.
-    known: bool,
+    has_reported: bool,
     /// The boot id and the sequence number of the last update that was accepted from the peer.
-    last: Option<(u64, u64)>,
+    last_accepted: Option<(u64, u64)>,
     /// The sessions of the minions that are attached to the peer.
-    seats: BTreeMap<MinionId, Seat>,
+    seats: BTreeMap<MinionId, AttachedMinion>,
     /// The changes that this master has yet to send to the peer.
-    owed: Owed,
+    outgoing: OutgoingUpdates,
 }
 
 /// The state of the stream of presence updates that this master sends to one peer.
 #[derive(Debug, Default)]
-struct Owed {
+struct OutgoingUpdates {
     /// The sequence number of the last update that was built for the peer.
     sequence: u64,
     /// Whether the peer accepted the previous update. If not, the next update is a full list.
@@ -158,22 +160,22 @@ struct Owed {
 
 /// One master's view of which minion is attached to which master.
 #[derive(Debug)]
-pub struct Table {
+pub struct PresenceTable {
     own: MasterId,
     /// A random id of this run of the master, by which peers detect a restart.
     boot: u64,
     /// The sessions of the minions that are attached to this master.
-    seats: BTreeMap<MinionId, Seat>,
+    seats: BTreeMap<MinionId, AttachedMinion>,
     peers: BTreeMap<MasterId, Peer>,
     /// The last master and the departure time of each disconnected minion.
-    gone: BTreeMap<MinionId, (MasterId, LogicalTime)>,
+    departures: BTreeMap<MinionId, (MasterId, LogicalTime)>,
     /// The rate and burst at which this master can accept more minions.
-    room: AttachRoom,
+    attach_capacity: AttachCapacity,
     /// The reason why this master's kernel rejects the configured `tcp_congestion`, if it does.
     congestion_refusal: Option<String>,
 }
 
-impl Table {
+impl PresenceTable {
     /// Creates an empty table for the master `own`. `boot` is a random number that identifies this
     /// run of the master, so that peers can detect a restart.
     pub fn new(own: MasterId, boot: u64) -> Self {
@@ -182,8 +184,8 @@ impl Table {
             boot,
             seats: BTreeMap::new(),
             peers: BTreeMap::new(),
-            gone: BTreeMap::new(),
-            room: AttachRoom::default(),
+            departures: BTreeMap::new(),
+            attach_capacity: AttachCapacity::default(),
             congestion_refusal: None,
         }
     }
@@ -193,14 +195,16 @@ impl Table {
     pub fn set_peers(&mut self, masters: &BTreeSet<MasterId>, now: Duration) {
         self.peers.retain(|id, _| masters.contains(id));
         for id in masters.iter().filter(|id| **id != self.own) {
-            self.peers.entry(*id).or_insert_with(|| Peer { heard: now, ..Peer::default() });
+            self.peers
+                .entry(*id)
+                .or_insert_with(|| Peer { last_update_at: now, ..Peer::default() });
         }
     }
 
     /// Sets the rate and burst at which this master can accept more minions. Peers receive the
     /// values with the next update.
-    pub fn set_room(&mut self, room: AttachRoom) {
-        self.room = room;
+    pub fn set_attach_capacity(&mut self, room: AttachCapacity) {
+        self.attach_capacity = room;
     }
 
     /// Records why this master's kernel refuses the configured `tcp_congestion`. The others get it
@@ -220,10 +224,13 @@ impl Table {
 
     /// Returns the total rate and burst at which the other responsive masters can accept more
     /// minions.
-    pub fn room_of_others(&self, now: Duration) -> AttachRoom {
-        let capacities =
-            self.peers.iter().filter(|(id, _)| self.hears(**id, now)).map(|(_, peer)| peer.room);
-        capacities.fold(AttachRoom::default(), |sum, capacity| AttachRoom {
+    pub fn attach_capacity_of_peers(&self, now: Duration) -> AttachCapacity {
+        let capacities = self
+            .peers
+            .iter()
+            .filter(|(id, _)| self.is_responsive(**id, now))
+            .map(|(_, peer)| peer.attach_capacity);
+        capacities.fold(AttachCapacity::default(), |sum, capacity| AttachCapacity {
             rate: sum.rate.saturating_add(capacity.rate),
             burst: sum.burst.saturating_add(capacity.burst),
         })
@@ -231,24 +238,24 @@ impl Table {
 
     /// Records that a minion has attached to this master, and returns the resulting change in the
     /// cluster's presence.
-    pub fn attach(&mut self, seat: Seat) -> Change {
+    pub fn attach(&mut self, seat: AttachedMinion) -> PresenceChange {
         let minion = seat.minion.clone();
-        let from = self.holder(&minion);
-        self.gone.remove(&minion);
+        let from = self.master_of(&minion);
+        self.departures.remove(&minion);
         self.seats.insert(minion.clone(), seat);
-        self.owe(&minion);
-        let mut change = Change::default();
+        self.mark_changed(&minion);
+        let mut change = PresenceChange::default();
         change.note(minion, from, Some(self.own));
         change
     }
 
     /// Records that `minion` detached from this master at cluster time `at`, and returns the
     /// resulting change in the cluster's presence.
-    pub fn detach(&mut self, minion: &MinionId, at: LogicalTime) -> Change {
-        let mut change = Change::default();
+    pub fn detach(&mut self, minion: &MinionId, at: LogicalTime) -> PresenceChange {
+        let mut change = PresenceChange::default();
         if self.seats.remove(minion).is_some() {
-            self.owe(minion);
-            self.leave(Some(self.own), self.own, minion, at, &mut change);
+            self.mark_changed(minion);
+            self.record_departure(Some(self.own), self.own, minion, at, &mut change);
         }
         change
     }
@@ -257,9 +264,9 @@ impl Table {
     /// stored and sent to peers only if it differs significantly from the previous one.
     pub fn note_round_trip(&mut self, minion: &MinionId, round_trip_us: u64) {
         let Some(seat) = self.seats.get_mut(minion) else { return };
-        if seat.round_trip_us.is_none_or(|before| is_other_round_trip(before, round_trip_us)) {
+        if seat.round_trip_us.is_none_or(|before| round_trip_changed(before, round_trip_us)) {
             seat.round_trip_us = Some(round_trip_us);
-            self.owe(minion);
+            self.mark_changed(minion);
         }
     }
 
@@ -270,14 +277,14 @@ impl Table {
             return false;
         };
         seat.agent = agent.clone();
-        self.owe(minion);
+        self.mark_changed(minion);
         true
     }
 
     /// Returns the status reports of the agents that are attached as `minion` to other responsive
     /// masters.
     pub fn agents_elsewhere(&self, minion: &MinionId, now: Duration) -> Vec<AgentReport> {
-        let responsive = self.peers.values().filter(|peer| is_heard(peer, now));
+        let responsive = self.peers.values().filter(|peer| has_recent_update(peer, now));
         responsive.filter_map(|peer| Some(peer.seats.get(minion)?.agent.clone())).collect()
     }
 
@@ -291,24 +298,24 @@ impl Table {
         from: MasterId,
         update: PresenceUpdate,
         now: Duration,
-    ) -> (Heard, Change) {
-        let mut change = Change::default();
-        let Some(peer) = self.peers.get_mut(&from) else { return (Heard::Gap, change) };
-        peer.heard = now;
-        peer.known = true;
-        peer.room = update.room;
+    ) -> (PresenceAck, PresenceChange) {
+        let mut change = PresenceChange::default();
+        let Some(peer) = self.peers.get_mut(&from) else { return (PresenceAck::Gap, change) };
+        peer.last_update_at = now;
+        peer.has_reported = true;
+        peer.attach_capacity = update.room;
         peer.congestion_refusal = update.congestion_refusal;
 
         // A delta is valid only directly after the previous update from the same boot.
         let is_in_sequence = peer
-            .last
+            .last_accepted
             .is_some_and(|(boot, last)| boot == update.boot && update.sequence == last + 1);
         if !update.whole && !is_in_sequence {
             // Keep the peer's sessions as they are, until the full list corrects them.
-            return (Heard::Gap, change);
+            return (PresenceAck::Gap, change);
         }
 
-        peer.last = Some((update.boot, update.sequence));
+        peer.last_accepted = Some((update.boot, update.sequence));
 
         // A full list also implies that every minion missing from it has left. The exact time is
         // unknown, so use the newest attach time as an estimate.
@@ -329,24 +336,24 @@ impl Table {
         // Add the new and changed sessions, and then remove the ended ones.
         for seat in update.attached {
             let minion = seat.minion.clone();
-            let before = self.holder(&minion);
-            self.gone.remove(&minion);
+            let before = self.master_of(&minion);
+            self.departures.remove(&minion);
             if let Some(peer) = self.peers.get_mut(&from) {
                 peer.seats.insert(minion.clone(), seat);
             }
 
-            let after = self.holder(&minion);
+            let after = self.master_of(&minion);
             change.note(minion, before, after);
         }
 
         for Departure { minion, at } in departures {
-            let before = self.holder(&minion);
+            let before = self.master_of(&minion);
             if self.peers.get_mut(&from).is_some_and(|peer| peer.seats.remove(&minion).is_some()) {
-                self.leave(before, from, &minion, at, &mut change);
+                self.record_departure(before, from, &minion, at, &mut change);
             }
         }
 
-        (Heard::Taken, change)
+        (PresenceAck::Taken, change)
     }
 
     /// Builds the next presence update for the master `to`, or returns `None` if it is not a peer.
@@ -356,9 +363,9 @@ impl Table {
     /// [`PresenceTable::handle_ack`].
     pub fn poll_update(&mut self, to: MasterId) -> Option<PresenceUpdate> {
         let boot = self.boot;
-        let gone = &self.gone;
+        let gone = &self.departures;
         let seats = &self.seats;
-        let owed = &mut self.peers.get_mut(&to)?.owed;
+        let owed = &mut self.peers.get_mut(&to)?.outgoing;
         owed.sequence += 1;
 
         // A peer that is out of sync gets all sessions, and any other only the changed ones.
@@ -377,7 +384,7 @@ impl Table {
         });
 
         let departed = departed.collect();
-        let room = self.room;
+        let room = self.attach_capacity;
         let congestion_refusal = self.congestion_refusal.clone();
         Some(PresenceUpdate {
             boot,
@@ -393,9 +400,9 @@ impl Table {
     /// Records the response of the master `to` to the last presence update. `None` means that the
     /// update is not known to have arrived. Unless the update was accepted, the next one is a full
     /// list.
-    pub fn handle_heard(&mut self, to: MasterId, ack: Option<Heard>) {
+    pub fn handle_ack(&mut self, to: MasterId, ack: Option<PresenceAck>) {
         if let Some(peer) = self.peers.get_mut(&to) {
-            peer.owed.synced = ack == Some(Heard::Taken);
+            peer.outgoing.synced = ack == Some(PresenceAck::Taken);
         }
     }
 
@@ -405,10 +412,10 @@ impl Table {
     }
 
     /// Returns the other masters for which there are unsent changes.
-    pub fn owing(&self) -> Vec<MasterId> {
+    pub fn peers_with_unsent_changes(&self) -> Vec<MasterId> {
         self.peers
             .iter()
-            .filter(|(_, peer)| !peer.owed.changed.is_empty())
+            .filter(|(_, peer)| !peer.outgoing.changed.is_empty())
             .map(|(id, _)| *id)
             .collect()
     }
@@ -416,30 +423,30 @@ impl Table {
     /// Makes the next update to every peer a full list, which repairs any undetected divergence.
     pub fn resync(&mut self) {
         for peer in self.peers.values_mut() {
-            peer.owed.synced = false;
+            peer.outgoing.synced = false;
         }
     }
 
     /// Drops the sessions of masters that have been silent for [`LOST_AFTER`], and returns the
     /// resulting change. A minion that is attached nowhere else is recorded as disconnected at
     /// cluster time `at`. If such a master returns, it has to send a full list.
-    pub fn poll_lost(&mut self, now: Duration, at: LogicalTime) -> Change {
-        let mut change = Change::default();
+    pub fn poll_lost(&mut self, now: Duration, at: LogicalTime) -> PresenceChange {
+        let mut change = PresenceChange::default();
         let is_lost = |(_, peer): &(&MasterId, &mut Peer)| {
-            !peer.seats.is_empty() && now.saturating_sub(peer.heard) >= LOST_AFTER
+            !peer.seats.is_empty() && now.saturating_sub(peer.last_update_at) >= LOST_AFTER
         };
         let mut lost_sessions = Vec::new();
         for (id, peer) in self.peers.iter_mut().filter(is_lost) {
-            peer.last = None;
+            peer.last_accepted = None;
             lost_sessions.extend(peer.seats.keys().map(|minion| (*id, minion.clone())));
         }
 
         for (master, minion) in lost_sessions {
-            let before = self.holder(&minion);
+            let before = self.master_of(&minion);
             if let Some(peer) = self.peers.get_mut(&master) {
                 peer.seats.remove(&minion);
             }
-            self.leave(before, master, &minion, at, &mut change);
+            self.record_departure(before, master, &minion, at, &mut change);
         }
 
         change
@@ -447,14 +454,14 @@ impl Table {
 
     /// Forgets the departures of minions for which `accepted` returns false.
     pub fn forget(&mut self, accepted: impl Fn(&MinionId) -> bool) {
-        self.gone.retain(|minion, _| accepted(minion));
+        self.departures.retain(|minion, _| accepted(minion));
     }
 
     /// Returns whether `minion` is connected, to which master, and the details of its session. The
     /// status is unknown if the minion is, or could be, attached to a master that recently fell
     /// silent.
-    pub fn where_is(&self, minion: &MinionId, now: Duration) -> Whereabouts {
-        let from_seat = |presence, master, seat: &Seat| Whereabouts {
+    pub fn where_is(&self, minion: &MinionId, now: Duration) -> MinionPresence {
+        let from_seat = |presence, master, seat: &AttachedMinion| MinionPresence {
             presence,
             master: Some(master),
             since: Some(seat.since),
@@ -475,9 +482,11 @@ impl Table {
             .peers
             .iter()
             .filter_map(|(id, peer)| peer.seats.get(minion).map(|seat| (*id, peer, seat)));
-        let attach_time = |(_, _, seat): &(MasterId, &Peer, &Seat)| seat.since;
-        let responsive =
-            peer_seats.clone().filter(|(_, peer, _)| is_heard(peer, now)).max_by_key(attach_time);
+        let attach_time = |(_, _, seat): &(MasterId, &Peer, &AttachedMinion)| seat.since;
+        let responsive = peer_seats
+            .clone()
+            .filter(|(_, peer, _)| has_recent_update(peer, now))
+            .max_by_key(attach_time);
         if let Some((id, _, seat)) = responsive {
             return from_seat(Presentness::Connected, id, seat);
         }
@@ -487,11 +496,12 @@ impl Table {
 
         // No master has reported the minion. It could still be attached to a silent master, unless
         // that master has been silent long enough to count as lost.
-        let is_recently_silent =
-            |peer: &Peer| !is_heard(peer, now) && now.saturating_sub(peer.heard) < LOST_AFTER;
+        let is_recently_silent = |peer: &Peer| {
+            !has_recent_update(peer, now) && now.saturating_sub(peer.last_update_at) < LOST_AFTER
+        };
         let unknown = self.peers.values().any(is_recently_silent);
-        let departure = self.gone.get(minion);
-        Whereabouts {
+        let departure = self.departures.get(minion);
+        MinionPresence {
             presence: if unknown { Presentness::Unknown } else { Presentness::Disconnected },
             master: departure.map(|(master, _)| *master),
             since: departure.map(|(_, from_seat)| *from_seat),
@@ -505,8 +515,9 @@ impl Table {
     }
 
     /// Returns whether `master` is this master or has recently sent a presence update.
-    pub fn hears(&self, master: MasterId, now: Duration) -> bool {
-        master == self.own || self.peers.get(&master).is_some_and(|peer| is_heard(peer, now))
+    pub fn is_responsive(&self, master: MasterId, now: Duration) -> bool {
+        master == self.own
+            || self.peers.get(&master).is_some_and(|peer| has_recent_update(peer, now))
     }
 
     /// Returns the number of sessions that `master` last reported, or `None` if it is not a known
@@ -519,9 +530,9 @@ impl Table {
     /// Returns the number of masters whose sessions are currently known, and the total number of
     /// masters. Both include this master.
     pub fn coverage(&self, now: Duration) -> Coverage {
-        let heard = self.peers.values().filter(|peer| is_heard(peer, now)).count();
+        let heard = self.peers.values().filter(|peer| has_recent_update(peer, now)).count();
         let count = |peers: usize| cast::saturating::<u32>(peers + 1);
-        Coverage { heard: count(heard), all: count(self.peers.len()) }
+        Coverage { responsive: count(heard), all: count(self.peers.len()) }
     }
 
     /// Returns all minions that are attached to this master or to a responsive peer.
@@ -529,14 +540,14 @@ impl Table {
         let peers = self
             .peers
             .values()
-            .filter(|peer| is_heard(peer, now))
+            .filter(|peer| has_recent_update(peer, now))
             .flat_map(|peer| peer.seats.keys());
         self.seats.keys().chain(peers).cloned().collect()
     }
 
     /// Returns the master that `minion` is attached to. This master takes precedence, and otherwise
     /// the peer with the newest session. Returns `None` if no master has reported a session.
-    fn holder(&self, minion: &MinionId) -> Option<MasterId> {
+    fn master_of(&self, minion: &MinionId) -> Option<MasterId> {
         if self.seats.contains_key(minion) {
             return Some(self.own);
         }
@@ -548,39 +559,39 @@ impl Table {
     /// Adds to `change` the effect of removing the session of `minion` at `master`. `before` is the
     /// minion's master before the removal. If the minion has no other session, its departure at
     /// cluster time `at` is remembered.
-    fn leave(
+    fn record_departure(
         &mut self,
         before: Option<MasterId>,
         master: MasterId,
         minion: &MinionId,
         at: LogicalTime,
-        change: &mut Change,
+        change: &mut PresenceChange,
     ) {
-        let after = self.holder(minion);
+        let after = self.master_of(minion);
         if after.is_none() {
-            self.gone.insert(minion.clone(), (master, at));
+            self.departures.insert(minion.clone(), (master, at));
         }
         change.note(minion.clone(), before, after);
     }
 
     /// Marks the session of `minion` as changed, so that the next update to every peer includes it.
-    fn owe(&mut self, minion: &MinionId) {
+    fn mark_changed(&mut self, minion: &MinionId) {
         for peer in self.peers.values_mut() {
-            peer.owed.changed.insert(minion.clone());
+            peer.outgoing.changed.insert(minion.clone());
         }
     }
 }
 
 /// Returns whether a round-trip time differs significantly from the previous one: by at least a
 /// quarter, and by at least [`ROUND_TRIP_NOISE_US`].
-fn is_other_round_trip(before_us: u64, now_us: u64) -> bool {
+fn round_trip_changed(before_us: u64, now_us: u64) -> bool {
     let difference = before_us.abs_diff(now_us);
     difference >= ROUND_TRIP_NOISE_US && difference.saturating_mul(4) >= before_us
 }
 
 /// Returns whether `peer` has sent an update within the last [`SILENT_AFTER`].
-fn is_heard(peer: &Peer, now: Duration) -> bool {
-    peer.known && now.saturating_sub(peer.heard) < SILENT_AFTER
+fn has_recent_update(peer: &Peer, now: Duration) -> bool {
+    peer.has_reported && now.saturating_sub(peer.last_update_at) < SILENT_AFTER
 }
 
 #[cfg(test)]

@@ -14,8 +14,8 @@ fn at(seconds: u64) -> LogicalTime {
     LogicalTime::from_unix_micros(seconds * 1_000_000)
 }
 
-fn seat(name: &str, since: u64) -> Seat {
-    Seat {
+fn seat(name: &str, since: u64) -> AttachedMinion {
+    AttachedMinion {
         minion: minion(name),
         ordinal: Ordinal(1),
         since: at(since),
@@ -25,23 +25,23 @@ fn seat(name: &str, since: u64) -> Seat {
     }
 }
 
-fn new(change: &Change) -> BTreeSet<MinionId> {
-    change.new().map(|(minion, _)| minion.clone()).collect()
+fn arrived(change: &PresenceChange) -> BTreeSet<MinionId> {
+    change.arrived().map(|(minion, _)| minion.clone()).collect()
 }
 
-fn lost(change: &Change) -> BTreeSet<MinionId> {
+fn lost(change: &PresenceChange) -> BTreeSet<MinionId> {
     change.lost().map(|(minion, _)| minion.clone()).collect()
 }
 
-fn moved(change: &Change) -> Vec<(MinionId, u64, u64)> {
+fn moved(change: &PresenceChange) -> Vec<(MinionId, u64, u64)> {
     change.moved().map(|(minion, from, to)| (minion.clone(), from.0, to.0)).collect()
 }
 
 /// Returns the empty tables of masters 1 and 2, which have each other as peers.
-fn tables() -> [Table; 2] {
+fn tables() -> [PresenceTable; 2] {
     let masters = BTreeSet::from([MasterId(1), MasterId(2)]);
     let table = |id: u64| {
-        let mut table = Table::new(MasterId(id), id * 10);
+        let mut table = PresenceTable::new(MasterId(id), id * 10);
         table.set_peers(&masters, Duration::ZERO);
         table
     };
@@ -50,17 +50,17 @@ fn tables() -> [Table; 2] {
 
 /// Delivers one update from `from` to `to`, followed by a full list if the receiver reports a gap.
 /// Returns the change that the receiver observed.
-fn tell(from: &mut Table, to: &mut Table, now: Duration) -> Change {
+fn sync(from: &mut PresenceTable, to: &mut PresenceTable, now: Duration) -> PresenceChange {
     let update = from.poll_update(to.own).expect("a peer");
     let (ack, mut change) = to.handle_update(from.own, update, now);
-    from.handle_heard(to.own, Some(ack));
+    from.handle_ack(to.own, Some(ack));
 
-    if ack == Heard::Gap {
+    if ack == PresenceAck::Gap {
         let update = from.poll_update(to.own).expect("a peer");
         assert!(update.whole, "a gap is repaired by a whole list");
         let (ack, second) = to.handle_update(from.own, update, now);
-        from.handle_heard(to.own, Some(ack));
-        assert_eq!(ack, Heard::Taken);
+        from.handle_ack(to.own, Some(ack));
+        assert_eq!(ack, PresenceAck::Taken);
         change = second;
     }
     change
@@ -68,8 +68,8 @@ fn tell(from: &mut Table, to: &mut Table, now: Duration) -> Change {
 
 /// Asserts that `table` reports `expected` for the minion `name`: its status, its master's id, and
 /// the time of its last attach or detach in seconds.
-fn check(
-    table: &Table,
+fn assert_presence(
+    table: &PresenceTable,
     name: &str,
     now: Duration,
     expected: (Presentness, Option<u64>, Option<u64>),
@@ -80,15 +80,15 @@ fn check(
 }
 
 #[test]
-fn who_comes_and_goes_at_one_master_is_known_at_the_other() {
+fn arrivals_and_departures_reach_the_other_master() {
     let [mut one, mut two] = tables();
-    assert_eq!(new(&one.attach(seat("a", 5))).len(), 1);
+    assert_eq!(arrived(&one.attach(seat("a", 5))).len(), 1);
 
-    check(&two, "a", SECOND, (Unknown, None, None));
-    assert_eq!(new(&tell(&mut one, &mut two, SECOND)), BTreeSet::from([minion("a")]));
+    assert_presence(&two, "a", SECOND, (Unknown, None, None));
+    assert_eq!(arrived(&sync(&mut one, &mut two, SECOND)), BTreeSet::from([minion("a")]));
 
-    check(&two, "a", SECOND, (Connected, Some(1), Some(5)));
-    assert_eq!(two.coverage(SECOND), Coverage { heard: 2, all: 2 });
+    assert_presence(&two, "a", SECOND, (Connected, Some(1), Some(5)));
+    assert_eq!(two.coverage(SECOND), Coverage { responsive: 2, all: 2 });
 
     // After the first full list, an update holds only the changes.
     one.attach(seat("b", 6));
@@ -100,13 +100,13 @@ fn who_comes_and_goes_at_one_master_is_known_at_the_other() {
     );
 
     let (ack, change) = two.handle_update(MasterId(1), update, SECOND);
-    one.handle_heard(MasterId(2), Some(ack));
+    one.handle_ack(MasterId(2), Some(ack));
     assert_eq!(
-        (new(&change), lost(&change)),
+        (arrived(&change), lost(&change)),
         (BTreeSet::from([minion("b")]), BTreeSet::from([minion("a")]))
     );
 
-    check(&two, "a", SECOND, (Disconnected, Some(1), Some(7)));
+    assert_presence(&two, "a", SECOND, (Disconnected, Some(1), Some(7)));
     assert_eq!(two.connected(SECOND), BTreeSet::from([minion("b")]));
 }
 
@@ -114,42 +114,42 @@ fn who_comes_and_goes_at_one_master_is_known_at_the_other() {
 fn a_lost_message_is_noticed_and_repaired() {
     let [mut one, mut two] = tables();
     one.attach(seat("a", 1));
-    tell(&mut one, &mut two, SECOND);
+    sync(&mut one, &mut two, SECOND);
     one.detach(&minion("a"), at(2));
 
     // The update is lost and gets no response, so the sender follows it with a full list.
     one.poll_update(MasterId(2)).expect("a peer");
-    one.handle_heard(MasterId(2), None);
-    assert_eq!(lost(&tell(&mut one, &mut two, SECOND)), BTreeSet::from([minion("a")]));
+    one.handle_ack(MasterId(2), None);
+    assert_eq!(lost(&sync(&mut one, &mut two, SECOND)), BTreeSet::from([minion("a")]));
 
     // The update is lost but the sender believes that it arrived. The receiver detects the gap.
     one.attach(seat("b", 3));
     one.poll_update(MasterId(2)).expect("a peer");
-    one.handle_heard(MasterId(2), Some(Heard::Taken));
-    assert_eq!(new(&tell(&mut one, &mut two, SECOND)), BTreeSet::from([minion("b")]));
+    one.handle_ack(MasterId(2), Some(PresenceAck::Taken));
+    assert_eq!(arrived(&sync(&mut one, &mut two, SECOND)), BTreeSet::from([minion("b")]));
 }
 
 #[test]
-fn a_restarted_master_replaces_what_it_said_before() {
+fn restarted_master_replaces_its_earlier_sessions() {
     let [mut one, mut two] = tables();
     one.attach(seat("a", 1));
-    tell(&mut one, &mut two, SECOND);
+    sync(&mut one, &mut two, SECOND);
 
     // Master 1 restarts with a new boot id and a different minion.
-    let mut restarted = Table::new(MasterId(1), 11);
+    let mut restarted = PresenceTable::new(MasterId(1), 11);
     restarted.set_peers(&BTreeSet::from([MasterId(1), MasterId(2)]), Duration::ZERO);
     restarted.attach(seat("b", 9));
-    let change = tell(&mut restarted, &mut two, 2 * SECOND);
+    let change = sync(&mut restarted, &mut two, 2 * SECOND);
     assert_eq!(
-        (new(&change), lost(&change)),
+        (arrived(&change), lost(&change)),
         (BTreeSet::from([minion("b")]), BTreeSet::from([minion("a")]))
     );
 
     // A restarted receiver also requests a full list.
-    let mut fresh = Table::new(MasterId(2), 21);
+    let mut fresh = PresenceTable::new(MasterId(2), 21);
     fresh.set_peers(&BTreeSet::from([MasterId(1), MasterId(2)]), Duration::ZERO);
     restarted.attach(seat("c", 10));
-    tell(&mut restarted, &mut fresh, 3 * SECOND);
+    sync(&mut restarted, &mut fresh, 3 * SECOND);
     assert_eq!(fresh.connected(3 * SECOND), BTreeSet::from([minion("b"), minion("c")]));
 }
 
@@ -158,52 +158,52 @@ fn a_silent_masters_minions_are_unknown_then_gone_unless_they_turn_up_elsewhere(
     let [mut one, mut two] = tables();
     one.attach(seat("a", 1));
     one.attach(seat("b", 1));
-    tell(&mut one, &mut two, SECOND);
+    sync(&mut one, &mut two, SECOND);
 
     // Master 1 falls silent. Any minion might be attached to it.
     let silent_at = SECOND + SILENT_AFTER;
-    check(&two, "a", silent_at, (Unknown, Some(1), Some(1)));
-    check(&two, "stranger", silent_at, (Unknown, None, None));
-    assert_eq!(two.coverage(silent_at), Coverage { heard: 1, all: 2 });
+    assert_presence(&two, "a", silent_at, (Unknown, Some(1), Some(1)));
+    assert_presence(&two, "stranger", silent_at, (Unknown, None, None));
+    assert_eq!(two.coverage(silent_at), Coverage { responsive: 1, all: 2 });
 
     // Minion b moves to master 2.
     let change = two.attach(seat("b", 8));
     assert_eq!(
-        (new(&change), moved(&change)),
+        (arrived(&change), moved(&change)),
         (BTreeSet::new(), vec![(minion("b"), 1, 2)]),
         "it moved, which is no arrival"
     );
 
-    check(&two, "b", silent_at, (Connected, Some(2), Some(8)));
+    assert_presence(&two, "b", silent_at, (Connected, Some(2), Some(8)));
     assert!(two.poll_lost(silent_at, at(9)).is_empty());
 
     // Once master 1 counts as lost, its remaining minion is disconnected.
     let lost_at = SECOND + LOST_AFTER;
     assert_eq!(lost(&two.poll_lost(lost_at, at(31))), BTreeSet::from([minion("a")]));
 
-    check(&two, "a", lost_at, (Disconnected, Some(1), Some(31)));
-    check(&two, "stranger", lost_at, (Disconnected, None, None));
+    assert_presence(&two, "a", lost_at, (Disconnected, Some(1), Some(31)));
+    assert_presence(&two, "stranger", lost_at, (Disconnected, None, None));
 
     // Master 1 was only cut off. Its next delta is rejected, and its full list restores minion a.
-    assert_eq!(new(&tell(&mut one, &mut two, lost_at)), BTreeSet::from([minion("a")]));
+    assert_eq!(arrived(&sync(&mut one, &mut two, lost_at)), BTreeSet::from([minion("a")]));
 }
 
 #[test]
-fn what_no_longer_counts_is_forgotten() {
+fn removed_minions_and_masters_are_forgotten() {
     let [mut one, _] = tables();
     one.attach(seat("a", 1));
     one.detach(&minion("a"), at(2));
-    check(&one, "a", LOST_AFTER, (Disconnected, Some(1), Some(2)));
+    assert_presence(&one, "a", LOST_AFTER, (Disconnected, Some(1), Some(2)));
     one.forget(|_| false);
-    check(&one, "a", LOST_AFTER, (Disconnected, None, None));
+    assert_presence(&one, "a", LOST_AFTER, (Disconnected, None, None));
     one.set_peers(&BTreeSet::from([MasterId(1)]), SECOND);
-    assert_eq!(one.coverage(SECOND), Coverage { heard: 1, all: 1 });
+    assert_eq!(one.coverage(SECOND), Coverage { responsive: 1, all: 1 });
     assert!(one.poll_update(MasterId(2)).is_none());
 }
 
 #[test]
-fn what_changes_within_a_moment_is_one_change() {
-    let mut all = Change::default();
+fn successive_changes_merge_into_their_net_effect() {
+    let mut all = PresenceChange::default();
     let one = Some(MasterId(1));
     let two = Some(MasterId(2));
 
@@ -219,13 +219,13 @@ fn what_changes_within_a_moment_is_one_change() {
             ("b", one, two),
         ],
     ] {
-        let mut change = Change::default();
+        let mut change = PresenceChange::default();
         steps.into_iter().for_each(|(name, from, to)| change.note(minion(name), from, to));
-        all.amend(change);
+        all.merge(change);
     }
 
     assert_eq!(
-        all.new().collect::<Vec<_>>(),
+        all.arrived().collect::<Vec<_>>(),
         [(&minion("b"), MasterId(2))],
         "who came and left again did neither"
     );
@@ -234,26 +234,26 @@ fn what_changes_within_a_moment_is_one_change() {
 }
 
 #[test]
-fn a_minion_that_moves_is_never_away_and_moves_once_at_every_master() {
+fn moving_minion_stays_connected_and_each_master_sees_one_move() {
     let [mut one, mut two] = tables();
     one.attach(seat("a", 1));
-    tell(&mut one, &mut two, SECOND);
+    sync(&mut one, &mut two, SECOND);
 
     // The minion attaches to master 2 before it detaches from master 1.
     assert_eq!(moved(&two.attach(seat("a", 5))), [(minion("a"), 1, 2)]);
-    assert!(tell(&mut two, &mut one, SECOND).is_empty(), "it is still here");
+    assert!(sync(&mut two, &mut one, SECOND).is_empty(), "it is still here");
     assert_eq!(moved(&one.detach(&minion("a"), at(6))), [(minion("a"), 1, 2)]);
-    assert!(tell(&mut one, &mut two, SECOND).is_empty(), "that was known");
-    check(&one, "a", SECOND, (Connected, Some(2), Some(5)));
+    assert!(sync(&mut one, &mut two, SECOND).is_empty(), "that was known");
+    assert_presence(&one, "a", SECOND, (Connected, Some(2), Some(5)));
 }
 
 #[test]
-fn a_round_trip_is_told_once_it_says_something_new_and_is_no_change() {
+fn round_trip_is_sent_only_if_it_differs_and_is_not_a_presence_change() {
     let [mut one, mut two] = tables();
     one.attach(seat("a", 1));
-    tell(&mut one, &mut two, SECOND);
+    sync(&mut one, &mut two, SECOND);
 
-    let round_trip = |table: &Table| table.where_is(&minion("a"), SECOND).round_trip_us;
+    let round_trip = |table: &PresenceTable| table.where_is(&minion("a"), SECOND).round_trip_us;
     for (measured, is_sent, expected) in [
         (400, true, 400),
         (1_900, false, 400),
@@ -262,11 +262,11 @@ fn a_round_trip_is_told_once_it_says_something_new_and_is_no_change() {
         (20_000, true, 20_000),
     ] {
         one.note_round_trip(&minion("a"), measured);
-        assert_eq!(!one.owing().is_empty(), is_sent, "{measured} us");
-        assert!(tell(&mut one, &mut two, SECOND).is_empty(), "no minion moved");
+        assert_eq!(!one.peers_with_unsent_changes().is_empty(), is_sent, "{measured} us");
+        assert!(sync(&mut one, &mut two, SECOND).is_empty(), "no minion moved");
         assert_eq!((round_trip(&one), round_trip(&two)), (Some(expected), Some(expected)));
     }
 
     one.note_round_trip(&minion("stranger"), 5);
-    assert_eq!(one.owing(), []);
+    assert_eq!(one.peers_with_unsent_changes(), []);
 }

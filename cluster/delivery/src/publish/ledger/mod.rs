@@ -30,11 +30,11 @@ const DOUBLINGS_MAX: u32 = 3;
 
 /// The divisor of the re-offer delay that gives a job's quiet period. If no minion accepts the job
 /// for that long, the remaining minions are offered it again.
-const QUIET_SHARE: u32 = 2;
+const QUIET_PERIOD_DIVISOR: u32 = 2;
 
 /// The longest time, in multiples of the re-offer delay, for which repeating an offer is postponed
 /// while other minions are still accepting the job.
-const PUT_OFF_MAX: u32 = 3;
+const POSTPONE_MAX: u32 = 3;
 
 /// The maximum number of jobs that a newly attached minion is offered in one round. This many fit
 /// into its session's queue, and the rest follow in later rounds.
@@ -42,7 +42,7 @@ const JOBS_AT_ONCE_MAX: usize = 128;
 
 /// An open job that some minions have not accepted yet, with its schedule for repeated offers.
 #[derive(Debug, Clone)]
-struct Open {
+struct UnacceptedJob {
     /// The ordinals of the minions that have not accepted the job.
     waiting: RoaringBitmap,
     opened: LogicalTime,
@@ -53,46 +53,46 @@ struct Open {
     rounds: u32,
     /// The ordinal at which to resume if a round ran out of offers midway through this job, or else
     /// 0.
-    from: u32,
+    resume_from: u32,
     /// The monotonic time at which a minion last accepted or finished the job.
-    settled: Option<Duration>,
+    last_settled_at: Option<Duration>,
     /// The monotonic time at which the next offer was due before it was postponed.
-    asked: Duration,
+    originally_due: Duration,
 }
 
-impl Open {
+impl UnacceptedJob {
     /// Returns the monotonic time until which the next offer is postponed, or `None` if it is not.
     ///
     /// An offer is postponed while minions are still accepting the job, because more offers would
     /// only add to their load. The delay is limited, because a minion that missed the job waits
     /// meanwhile.
-    fn put_off(&self, round: &Round) -> Option<Duration> {
-        let quiet_from = self.settled? + round.patience / QUIET_SHARE;
-        let latest = self.asked + round.patience.saturating_mul(PUT_OFF_MAX);
+    fn postponed_until(&self, round: &OfferRound) -> Option<Duration> {
+        let quiet_from = self.last_settled_at? + round.reoffer_delay / QUIET_PERIOD_DIVISOR;
+        let latest = self.originally_due + round.reoffer_delay.saturating_mul(POSTPONE_MAX);
         (round.now < quiet_from.min(latest)).then_some(quiet_from.min(latest))
     }
 }
 
 /// A job that is due to be offered, with the minions that should get the offer.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Due {
+pub struct DueOffer {
     /// The id of the job.
     pub jid: JobId,
     /// The cluster time at which the job was opened.
     pub opened: LogicalTime,
     /// The ordinals of the minions to offer the job to. None of them has accepted it yet.
-    pub whom: RoaringBitmap,
+    pub minions: RoaringBitmap,
 }
 
 /// The current time and the work limits for one pass over the ledger of unaccepted jobs.
 #[derive(Debug, Clone, Copy)]
-pub struct Round {
+pub struct OfferRound {
     /// The cluster's logical time, against which the expiry of jobs is checked.
     pub time: LogicalTime,
     /// The time on this master's monotonic clock.
     pub now: Duration,
     /// The time that a job may stay unaccepted before it is first offered again.
-    pub patience: Duration,
+    pub reoffer_delay: Duration,
     /// The maximum number of offers in this round, counting one per job and minion.
     pub offers_max: u64,
     /// The maximum number of jobs that this round examines.
@@ -102,11 +102,11 @@ pub struct Round {
     pub random: u64,
 }
 
-impl Round {
+impl OfferRound {
     /// Returns the delay before the job `jid` is examined again, after `rounds` repeated offers.
     /// The delay doubles with each round up to a limit, and has up to 25 % of jitter added.
-    fn wait(&self, jid: JobId, rounds: u32) -> Duration {
-        let base = self.patience.saturating_mul(1 << rounds.min(DOUBLINGS_MAX));
+    fn backoff(&self, jid: JobId, rounds: u32) -> Duration {
+        let base = self.reoffer_delay.saturating_mul(1 << rounds.min(DOUBLINGS_MAX));
 
         // Hash the jid and the random number into a share of 0 to 255, out of 1024.
         let [.., low] = jid.to_bytes();
@@ -119,12 +119,12 @@ impl Round {
 /// The open jobs that some minions have not accepted yet, and the schedule for offering them again.
 #[derive(Debug, Default)]
 pub struct Ledger {
-    jobs: BTreeMap<JobId, Open>,
+    jobs: BTreeMap<JobId, UnacceptedJob>,
     /// The jobs in the order of the monotonic time at which they are next examined.
-    agenda: BTreeSet<(Duration, JobId)>,
+    schedule: BTreeSet<(Duration, JobId)>,
     /// The newly attached minions that still have to be offered the open jobs. They are grouped by
     /// the last job that was examined for them, which is `None` at first.
-    seated: BTreeMap<Option<JobId>, RoaringBitmap>,
+    newcomers: BTreeMap<Option<JobId>, RoaringBitmap>,
 }
 
 impl Ledger {
@@ -141,19 +141,19 @@ impl Ledger {
     ) {
         self.close(jid);
         if !waiting.is_empty() {
-            let job = Open {
+            let job = UnacceptedJob {
                 waiting,
                 opened,
                 expires,
                 due,
                 rounds: 0,
-                from: 0,
-                settled: None,
-                asked: due,
+                resume_from: 0,
+                last_settled_at: None,
+                originally_due: due,
             };
 
             self.jobs.insert(jid, job);
-            self.agenda.insert((due, jid));
+            self.schedule.insert((due, jid));
         }
     }
 
@@ -173,13 +173,13 @@ impl Ledger {
         };
 
         job.waiting |= minions;
-        self.agenda.remove(&(job.due, jid));
+        self.schedule.remove(&(job.due, jid));
 
         // Do not reset the limit on postponing. Releases may follow each other indefinitely, and a
         // minion that missed its offer would never get another.
         job.due = job.due.min(due);
         job.rounds = 0;
-        self.agenda.insert((job.due, jid));
+        self.schedule.insert((job.due, jid));
     }
 
     /// Records that the minion `ordinal` needs no more offers of the job, because it has accepted
@@ -187,7 +187,7 @@ impl Ledger {
     pub fn settle(&mut self, jid: JobId, ordinal: Ordinal, now: Duration) {
         let Some(job) = self.jobs.get_mut(&jid) else { return };
         if job.waiting.remove(ordinal.0) {
-            job.settled = Some(now);
+            job.last_settled_at = Some(now);
         }
         if job.waiting.is_empty() {
             self.close(jid);
@@ -197,31 +197,31 @@ impl Ledger {
     /// Removes a job that no longer needs to be offered to any minion.
     pub fn close(&mut self, jid: JobId) {
         if let Some(open) = self.jobs.remove(&jid) {
-            self.agenda.remove(&(open.due, jid));
+            self.schedule.remove(&(open.due, jid));
         }
     }
 
     /// Returns the jobs that some of the `attached` minions have left unaccepted for too long, most
     /// overdue first, and schedules their next offers. Stays within the limits of `round`.
-    pub fn poll_overdue(&mut self, attached: &RoaringBitmap, round: &Round) -> Vec<Due> {
+    pub fn poll_overdue(&mut self, attached: &RoaringBitmap, round: &OfferRound) -> Vec<DueOffer> {
         let mut due = Vec::new();
         let mut offers_left = round.offers_max;
         for _ in 0..round.jobs_max {
-            let Some((due_at, jid)) = self.agenda.first().copied() else { break };
+            let Some((due_at, jid)) = self.schedule.first().copied() else { break };
             if due_at > round.now || offers_left == 0 {
                 break;
             }
 
-            self.agenda.pop_first();
+            self.schedule.pop_first();
             let Some(job) = self.jobs.get_mut(&jid) else { continue };
 
             // Postpone the job while minions are still accepting it, unless an earlier round has
             // already begun to offer it.
-            if let Some(later) = job.put_off(round)
-                && job.from == 0
+            if let Some(later) = job.postponed_until(round)
+                && job.resume_from == 0
             {
                 job.due = later;
-                self.agenda.insert((later, jid));
+                self.schedule.insert((later, jid));
                 continue;
             }
 
@@ -229,7 +229,7 @@ impl Ledger {
             let mut minions = RoaringBitmap::new();
             if job.expires > round.time {
                 minions = &job.waiting & attached;
-                minions.remove_range(..job.from);
+                minions.remove_range(..job.resume_from);
             }
 
             if minions.len() > offers_left {
@@ -237,21 +237,21 @@ impl Ledger {
                 // resumes with the remaining minions.
                 let taken: RoaringBitmap =
                     minions.iter().take(cast::saturating::<usize>(offers_left)).collect();
-                job.from = taken.max().map_or(0, |last| last.saturating_add(1));
+                job.resume_from = taken.max().map_or(0, |last| last.saturating_add(1));
                 job.due = due_at;
                 minions = taken;
             } else {
                 // Every minion gets its offer, so back off before the next one.
-                job.from = 0;
-                job.due = round.now + round.wait(jid, job.rounds);
+                job.resume_from = 0;
+                job.due = round.now + round.backoff(jid, job.rounds);
                 job.rounds = job.rounds.saturating_add(1);
-                job.asked = job.due;
+                job.originally_due = job.due;
             }
 
-            self.agenda.insert((job.due, jid));
+            self.schedule.insert((job.due, jid));
             offers_left -= minions.len();
             if !minions.is_empty() {
-                due.push(Due { jid, opened: job.opened, whom: minions });
+                due.push(DueOffer { jid, opened: job.opened, minions });
             }
         }
 
@@ -260,22 +260,26 @@ impl Ledger {
 
     /// Registers a newly attached minion, so that it is offered every open job that it has not
     /// accepted.
-    pub fn seat(&mut self, ordinal: Ordinal) {
-        for group in self.seated.values_mut() {
+    pub fn add_newcomer(&mut self, ordinal: Ordinal) {
+        for group in self.newcomers.values_mut() {
             group.remove(ordinal.0);
         }
-        self.seated.entry(None).or_default().insert(ordinal.0);
+        self.newcomers.entry(None).or_default().insert(ordinal.0);
     }
 
     /// Returns the next offers for the newly attached minions that are still in `attached`, oldest
     /// job first. Minions that are closest to the end of the job list are served first. Work beyond
     /// the limits of `round` is left for the next call.
-    pub fn poll_seated(&mut self, attached: &RoaringBitmap, round: &Round) -> Vec<Due> {
+    pub fn poll_newcomers(
+        &mut self,
+        attached: &RoaringBitmap,
+        round: &OfferRound,
+    ) -> Vec<DueOffer> {
         let mut due = Vec::new();
         let mut unfinished: BTreeMap<Option<JobId>, RoaringBitmap> = BTreeMap::new();
         let mut offers_left = round.offers_max;
         let mut jobs_left = round.jobs_max;
-        while let Some((resume_after, group)) = self.seated.pop_last() {
+        while let Some((resume_after, group)) = self.newcomers.pop_last() {
             let group = group & attached;
             if group.is_empty() {
                 continue;
@@ -303,7 +307,7 @@ impl Ledger {
                 if !minions.is_empty() {
                     offers_left = offers_left.saturating_sub(minions.len());
                     jobs_offered += 1;
-                    due.push(Due { jid: *jid, opened: job.opened, whom: minions });
+                    due.push(DueOffer { jid: *jid, opened: job.opened, minions });
                 }
             }
 
@@ -312,17 +316,17 @@ impl Ledger {
             }
         }
 
-        self.seated = unfinished;
+        self.newcomers = unfinished;
         due
     }
 
     /// Takes over the newly attached minions from `previous`, the ledger that this one replaces.
     /// They start again from the oldest job.
-    pub fn succeed(&mut self, previous: Self) {
+    pub fn inherit_newcomers(&mut self, previous: Self) {
         let all =
-            previous.seated.into_values().reduce(|all, group| all | group).unwrap_or_default();
+            previous.newcomers.into_values().reduce(|all, group| all | group).unwrap_or_default();
         if !all.is_empty() {
-            *self.seated.entry(None).or_default() |= all;
+            *self.newcomers.entry(None).or_default() |= all;
         }
     }
 

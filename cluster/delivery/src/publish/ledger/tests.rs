@@ -18,19 +18,19 @@ fn set(numbers: &[u32]) -> RoaringBitmap {
 
 /// Returns a round at `now` seconds without work limits. Its re-offer delay is two seconds, and job
 /// 1 gets no jitter.
-fn round(now: u32) -> Round {
-    Round {
+fn round(now: u32) -> OfferRound {
+    OfferRound {
         time: at(1),
         now: SECOND * now,
-        patience: 2 * SECOND,
+        reoffer_delay: 2 * SECOND,
         offers_max: u64::MAX,
         jobs_max: usize::MAX,
         random: u64::from(jid(1).to_bytes()[15]),
     }
 }
 
-fn due(number: u64, minions: &[u32]) -> Due {
-    Due { jid: jid(number), opened: at(1), whom: set(minions) }
+fn due(number: u64, minions: &[u32]) -> DueOffer {
+    DueOffer { jid: jid(number), opened: at(1), minions: set(minions) }
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn a_job_is_offered_again_until_it_is_accepted_or_over() {
 
     ledger.settle(jid(1), Ordinal(2), 3 * SECOND);
     assert_eq!(ledger.poll_overdue(&attached, &round(4)), [due(1, &[3])]);
-    let over = Round { time: at(1000), ..round(99) };
+    let over = OfferRound { time: at(1000), ..round(99) };
     assert_eq!(ledger.poll_overdue(&attached, &over), [], "its time is over");
     assert_eq!(
         ledger.poll_overdue(&attached, &round(199)),
@@ -53,11 +53,11 @@ fn a_job_is_offered_again_until_it_is_accepted_or_over() {
     );
 
     ledger.close(jid(1));
-    assert!(ledger.is_empty() && ledger.agenda.is_empty());
+    assert!(ledger.is_empty() && ledger.schedule.is_empty());
 }
 
 #[test]
-fn a_fleet_that_is_busy_with_its_answers_is_not_asked_again() {
+fn repeated_offer_is_postponed_while_minions_are_accepting() {
     let mut ledger = Ledger::default();
     let all: RoaringBitmap = (1..100).collect();
     ledger.open(jid(1), all.clone(), at(1), at(1000), 2 * SECOND);
@@ -69,8 +69,8 @@ fn a_fleet_that_is_busy_with_its_answers_is_not_asked_again() {
         if half_seconds < 6 {
             ledger.settle(jid(1), Ordinal(half_seconds), now);
         }
-        for due in ledger.poll_overdue(&all, &Round { now, ..round(0) }) {
-            offers.push((now, due.whom.len()));
+        for due in ledger.poll_overdue(&all, &OfferRound { now, ..round(0) }) {
+            offers.push((now, due.minions.len()));
         }
     }
 
@@ -86,7 +86,7 @@ fn a_fleet_that_is_busy_with_its_answers_is_not_asked_again() {
     let first_offer_at = (40..80_u32).map(|half_seconds| SECOND / 2 * half_seconds).find(|now| {
         ledger.settle(jid(2), Ordinal(u32::try_from(now.as_millis() / 500).expect("small")), *now);
         ledger
-            .poll_overdue(&all, &Round { now: *now, ..round(0) })
+            .poll_overdue(&all, &OfferRound { now: *now, ..round(0) })
             .iter()
             .any(|due| due.jid == jid(2))
     });
@@ -95,7 +95,7 @@ fn a_fleet_that_is_busy_with_its_answers_is_not_asked_again() {
 }
 
 #[test]
-fn who_missed_its_turn_is_asked_again_while_further_turns_keep_coming() {
+fn missed_batch_offer_is_repeated_while_more_minions_are_released() {
     let mut ledger = Ledger::default();
     let all: RoaringBitmap = (0..1_000).collect();
     ledger.open(jid(1), set(&[0]), at(1), at(1000), 2 * SECOND);
@@ -112,8 +112,9 @@ fn who_missed_its_turn_is_asked_again_while_further_turns_keep_coming() {
             ledger.settle(jid(1), Ordinal(ordinal), now);
         }
 
-        let due_offers = ledger.poll_overdue(&all, &Round { now, ..round(0) });
-        offer_times.extend(due_offers.into_iter().filter(|due| due.whom.contains(0)).map(|_| now));
+        let due_offers = ledger.poll_overdue(&all, &OfferRound { now, ..round(0) });
+        offer_times
+            .extend(due_offers.into_iter().filter(|due| due.minions.contains(0)).map(|_| now));
     }
 
     assert_eq!(
@@ -125,7 +126,7 @@ fn who_missed_its_turn_is_asked_again_while_further_turns_keep_coming() {
 }
 
 #[test]
-fn who_takes_no_offer_is_asked_less_and_less_often() {
+fn unresponsive_minion_is_offered_the_job_less_and_less_often() {
     let mut ledger = Ledger::default();
     ledger.open(jid(1), set(&[1]), at(1), at(1000), 2 * SECOND);
     let offered = |now: &u32| !ledger.poll_overdue(&set(&[1]), &round(*now)).is_empty();
@@ -134,15 +135,15 @@ fn who_takes_no_offer_is_asked_less_and_less_often() {
 }
 
 #[test]
-fn looks_are_spread_over_a_quarter_of_the_wait() {
+fn backoff_has_up_to_a_quarter_of_jitter() {
     let waits: BTreeSet<Duration> =
-        (0..100).map(|random| Round { random, ..round(0) }.wait(jid(1), 1)).collect();
+        (0..100).map(|random| OfferRound { random, ..round(0) }.backoff(jid(1), 1)).collect();
     assert!(waits.len() > 50, "{} different waits", waits.len());
     assert!(waits.iter().all(|wait| (4 * SECOND..5 * SECOND).contains(wait)), "{waits:?}");
 }
 
 #[test]
-fn a_round_makes_a_bounded_number_of_offers_and_the_next_goes_on_where_it_stopped() {
+fn round_limits_its_offers_and_the_next_round_resumes() {
     let mut ledger = Ledger::default();
     let all: RoaringBitmap = (0..1_000).collect();
     for number in 1..=3 {
@@ -153,17 +154,17 @@ fn a_round_makes_a_bounded_number_of_offers_and_the_next_goes_on_where_it_stoppe
     let mut offered: BTreeMap<JobId, RoaringBitmap> = BTreeMap::new();
     let mut rounds = 0;
     loop {
-        let due_offers = ledger.poll_overdue(&all, &Round { offers_max: 300, ..round(2) });
+        let due_offers = ledger.poll_overdue(&all, &OfferRound { offers_max: 300, ..round(2) });
         if due_offers.is_empty() {
             break;
         }
 
         rounds += 1;
-        assert!(due_offers.iter().map(|due| due.whom.len()).sum::<u64>() <= 300);
+        assert!(due_offers.iter().map(|due| due.minions.len()).sum::<u64>() <= 300);
         for due in due_offers {
             let before = offered.entry(due.jid).or_default();
-            assert!(before.is_disjoint(&due.whom), "no minion twice");
-            *before |= due.whom;
+            assert!(before.is_disjoint(&due.minions), "no minion twice");
+            *before |= due.minions;
         }
     }
 
@@ -175,7 +176,7 @@ fn a_round_makes_a_bounded_number_of_offers_and_the_next_goes_on_where_it_stoppe
 }
 
 #[test]
-fn a_round_looks_at_a_bounded_number_of_jobs_and_in_turn_at_all() {
+fn round_limits_the_jobs_it_examines_and_later_rounds_cover_the_rest() {
     let mut ledger = Ledger::default();
     for number in 1..=1_000 {
         // Only the last job targets an attached minion.
@@ -188,7 +189,7 @@ fn a_round_looks_at_a_bounded_number_of_jobs_and_in_turn_at_all() {
         );
     }
 
-    let bounded = Round { jobs_max: 300, ..round(2) };
+    let bounded = OfferRound { jobs_max: 300, ..round(2) };
     let found: Vec<usize> =
         (0..4).map(|_| ledger.poll_overdue(&set(&[1]), &bounded).len()).collect();
     assert_eq!(found, [0, 0, 0, 1]);
@@ -207,11 +208,11 @@ fn a_new_minion_is_offered_every_open_job_once_in_order_and_not_all_at_once() {
     }
 
     // Minion 7 attaches first, and minion 8 one round later.
-    ledger.seat(Ordinal(7));
+    ledger.add_newcomer(Ordinal(7));
     let attached = set(&[7, 8]);
-    let first = ledger.poll_seated(&attached, &round(1));
+    let first = ledger.poll_newcomers(&attached, &round(1));
     assert_eq!(first.len(), JOBS_AT_ONCE_MAX);
-    ledger.seat(Ordinal(8));
+    ledger.add_newcomer(Ordinal(8));
 
     // Collect each minion's offers, and check the limit of every round.
     let mut offers: BTreeMap<u32, Vec<JobId>> = BTreeMap::new();
@@ -220,14 +221,14 @@ fn a_new_minion_is_offered_every_open_job_once_in_order_and_not_all_at_once() {
     while !due_offers.is_empty() {
         let mut at_once: BTreeMap<u32, usize> = BTreeMap::new();
         for due in due_offers {
-            for ordinal in &due.whom {
+            for ordinal in &due.minions {
                 *at_once.entry(ordinal).or_default() += 1;
                 offers.entry(ordinal).or_default().push(due.jid);
             }
         }
 
         assert!(at_once.values().all(|count| *count <= JOBS_AT_ONCE_MAX), "{at_once:?}");
-        due_offers = ledger.poll_seated(&attached, &round(1));
+        due_offers = ledger.poll_newcomers(&attached, &round(1));
         rounds += 1;
     }
 
@@ -239,26 +240,26 @@ fn a_new_minion_is_offered_every_open_job_once_in_order_and_not_all_at_once() {
 }
 
 #[test]
-fn a_herd_costs_one_look_at_every_job_and_who_left_meanwhile_nothing() {
+fn newcomers_share_one_offer_and_detached_ones_are_dropped() {
     let mut ledger = Ledger::default();
     ledger.open(jid(1), (0..2_000).collect(), at(1), at(1000), SECOND);
-    (0..2_000).for_each(|ordinal| ledger.seat(Ordinal(ordinal)));
+    (0..2_000).for_each(|ordinal| ledger.add_newcomer(Ordinal(ordinal)));
     let here: RoaringBitmap = (0..1_500).collect();
-    let due_offers = ledger.poll_seated(&here, &round(0));
+    let due_offers = ledger.poll_newcomers(&here, &round(0));
     assert_eq!(due_offers.len(), 1);
-    assert_eq!(due_offers[0].whom, here);
-    assert_eq!(ledger.poll_seated(&here, &round(0)), []);
-    assert!(ledger.seated.is_empty());
+    assert_eq!(due_offers[0].minions, here);
+    assert_eq!(ledger.poll_newcomers(&here, &round(0)), []);
+    assert!(ledger.newcomers.is_empty());
 }
 
 #[test]
-fn a_ledger_that_takes_the_place_of_another_forgets_no_new_minion() {
+fn rebuilt_ledger_keeps_the_newcomers() {
     let mut before = Ledger::default();
-    before.seat(Ordinal(3));
+    before.add_newcomer(Ordinal(3));
     let mut after = Ledger::default();
     after.open(jid(1), set(&[3]), at(1), at(1000), 60 * SECOND);
-    after.succeed(before);
-    assert_eq!(after.poll_seated(&set(&[3]), &round(0)), [due(1, &[3])]);
+    after.inherit_newcomers(before);
+    assert_eq!(after.poll_newcomers(&set(&[3]), &round(0)), [due(1, &[3])]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! session is served next.
 //!
 //! **Invariants.** Credit that is granted and not yet answered stays within the limit passed to
-//! [`Credits::new`], as long as minions respect their credit. Requests are served in order of
+//! [`CreditLedger::new`], as long as minions respect their credit. Requests are served in order of
 //! arrival, up to [`QUANTUM_BYTES`] at a time. A minion that needs more joins the end of the queue
 //! again. Credit is freed when its session ends or when it is unused for [`UNUSED_MAX`].
 
@@ -26,46 +26,46 @@ struct Account {
     /// The credit that was granted and has not been used yet.
     unused: u64,
     /// The monotonic time of the latest grant.
-    given: Duration,
+    granted_at: Duration,
     /// The size of the returns that have arrived and have not been answered yet.
-    under_way: u64,
+    in_flight: u64,
     /// The credit that the session has requested and is waiting for.
-    wanted: u64,
+    requested: u64,
     /// Whether the session is in the queue for credit.
     queued: bool,
 }
 
 /// A master's ledger of credit for returns, with the queue of sessions that wait for credit.
 #[derive(Debug)]
-pub struct Credits {
+pub struct CreditLedger {
     bytes_max: u64,
     /// The sum of the unused and in-flight bytes of all accounts.
-    held: u64,
+    outstanding: u64,
     accounts: BTreeMap<SessionId, Account>,
     queue: VecDeque<SessionId>,
     /// The time and session of each recent grant, oldest first, for expiring unused credit. Some of
     /// these grants may already be used up.
-    unused: VecDeque<(Duration, SessionId)>,
+    recent_grants: VecDeque<(Duration, SessionId)>,
 }
 
-impl Credits {
+impl CreditLedger {
     /// Creates a ledger in which all of `bytes_max` is available.
     pub fn new(bytes_max: u64) -> Self {
         Self {
             bytes_max,
-            held: 0,
+            outstanding: 0,
             accounts: BTreeMap::new(),
             queue: VecDeque::new(),
-            unused: VecDeque::new(),
+            recent_grants: VecDeque::new(),
         }
     }
 
     /// Queues a request for `bytes` of credit, which replaces the session's earlier request. Any
     /// unused credit of the session is freed.
-    pub fn want(&mut self, session: SessionId, bytes: u64) {
+    pub fn request(&mut self, session: SessionId, bytes: u64) {
         let account = self.accounts.entry(session).or_default();
-        self.held -= std::mem::take(&mut account.unused);
-        account.wanted = bytes;
+        self.outstanding -= std::mem::take(&mut account.unused);
+        account.requested = bytes;
         if bytes > 0 && !std::mem::replace(&mut account.queued, true) {
             self.queue.push_back(session);
         }
@@ -78,23 +78,23 @@ impl Credits {
         let account = self.accounts.entry(session).or_default();
         let covered = account.unused.min(bytes);
         account.unused -= covered;
-        account.under_way += bytes;
-        self.held += bytes - covered;
+        account.in_flight += bytes;
+        self.outstanding += bytes - covered;
     }
 
     /// Frees the credit for `bytes` of returns from `session` that have been answered.
     pub fn settle(&mut self, session: SessionId, bytes: u64) {
         let Some(account) = self.accounts.get_mut(&session) else { return };
-        let settled = account.under_way.min(bytes);
-        account.under_way -= settled;
-        self.held -= settled;
+        let settled = account.in_flight.min(bytes);
+        account.in_flight -= settled;
+        self.outstanding -= settled;
         self.close_if_idle(session);
     }
 
     /// Frees all credit of a session that has ended, and removes the session from the queue.
     pub fn end(&mut self, session: SessionId) {
         if let Some(account) = self.accounts.remove(&session) {
-            self.held -= account.unused + account.under_way;
+            self.outstanding -= account.unused + account.in_flight;
             if account.queued {
                 self.queue.retain(|queued| *queued != session);
             }
@@ -106,17 +106,17 @@ impl Credits {
     ///
     /// Returns each session that received credit, with the amount in bytes.
     pub fn poll(&mut self, now: Duration, capacity: u64) -> Vec<(SessionId, u64)> {
-        self.take_back(now);
+        self.reclaim_expired(now);
 
         let mut grants = Vec::new();
-        let mut available = self.bytes_max.saturating_sub(self.held).min(capacity);
+        let mut available = self.bytes_max.saturating_sub(self.outstanding).min(capacity);
         while let Some(session) = self.queue.front().copied() {
             let Some(account) = self.accounts.get_mut(&session) else {
                 self.queue.pop_front();
                 continue;
             };
 
-            let bytes = account.wanted.min(QUANTUM_BYTES);
+            let bytes = account.requested.min(QUANTUM_BYTES);
             if bytes > available {
                 break;
             }
@@ -129,11 +129,11 @@ impl Credits {
                 continue;
             }
 
-            account.wanted = 0;
+            account.requested = 0;
             account.unused = bytes;
-            account.given = now;
-            self.unused.push_back((now, session));
-            self.held += bytes;
+            account.granted_at = now;
+            self.recent_grants.push_back((now, session));
+            self.outstanding += bytes;
             available -= bytes;
             grants.push((session, bytes));
         }
@@ -142,8 +142,8 @@ impl Credits {
     }
 
     /// Returns the bytes of credit that are granted or in use and not yet answered.
-    pub fn held(&self) -> u64 {
-        self.held
+    pub fn outstanding(&self) -> u64 {
+        self.outstanding
     }
 
     /// Returns the number of sessions that wait for credit.
@@ -152,19 +152,19 @@ impl Credits {
     }
 
     /// Frees the credit that has been unused for [`UNUSED_MAX`].
-    fn take_back(&mut self, now: Duration) {
+    fn reclaim_expired(&mut self, now: Duration) {
         while let Some((granted_at, session)) = self
-            .unused
+            .recent_grants
             .pop_front_if(|(granted_at, _)| now.saturating_sub(*granted_at) >= UNUSED_MAX)
         {
             // Skip the session if it has received a newer grant since.
             let Some(account) =
-                self.accounts.get_mut(&session).filter(|account| account.given == granted_at)
+                self.accounts.get_mut(&session).filter(|account| account.granted_at == granted_at)
             else {
                 continue;
             };
 
-            self.held -= std::mem::take(&mut account.unused);
+            self.outstanding -= std::mem::take(&mut account.unused);
             self.close_if_idle(session);
         }
     }
@@ -172,7 +172,7 @@ impl Credits {
     /// Removes the account of `session` if it has no credit and no request.
     fn close_if_idle(&mut self, session: SessionId) {
         let is_idle =
-            |account: &Account| !account.queued && account.unused + account.under_way == 0;
+            |account: &Account| !account.queued && account.unused + account.in_flight == 0;
         if self.accounts.get(&session).is_some_and(is_idle) {
             self.accounts.remove(&session);
         }
@@ -186,90 +186,96 @@ mod tests {
     const MIB: u64 = 1024 * 1024;
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn s(number: u64) -> SessionId {
+    fn session_id(number: u64) -> SessionId {
         SessionId(number)
     }
 
     #[test]
-    fn wishes_are_met_in_turn_within_the_bound() {
-        let mut credits = Credits::new(3 * MIB);
+    fn requests_are_granted_in_order_within_the_limit() {
+        let mut credits = CreditLedger::new(3 * MIB);
         for session in 1..=4 {
-            credits.want(s(session), 10 * MIB);
+            credits.request(session_id(session), 10 * MIB);
         }
 
         let given = credits.poll(SECOND, u64::MAX);
-        assert_eq!(given, [(s(1), MIB), (s(2), MIB), (s(3), MIB)]);
+        assert_eq!(given, [(session_id(1), MIB), (session_id(2), MIB), (session_id(3), MIB)]);
         assert_eq!(credits.poll(SECOND, u64::MAX), []);
 
         // Session 1 uses its credit and requests more. It is now behind session 4 in the queue.
-        credits.spend(s(1), MIB);
-        credits.want(s(1), 9 * MIB);
+        credits.spend(session_id(1), MIB);
+        credits.request(session_id(1), 9 * MIB);
         assert_eq!(credits.poll(SECOND, u64::MAX), [], "it is under way");
 
-        credits.settle(s(1), MIB);
-        assert_eq!(credits.poll(SECOND, u64::MAX), [(s(4), MIB)]);
-        credits.end(s(2));
-        assert_eq!(credits.poll(SECOND, u64::MAX), [(s(1), MIB)]);
-        assert_eq!((credits.held(), credits.waiting()), (3 * MIB, 0));
+        credits.settle(session_id(1), MIB);
+        assert_eq!(credits.poll(SECOND, u64::MAX), [(session_id(4), MIB)]);
+        credits.end(session_id(2));
+        assert_eq!(credits.poll(SECOND, u64::MAX), [(session_id(1), MIB)]);
+        assert_eq!((credits.outstanding(), credits.waiting()), (3 * MIB, 0));
     }
 
     #[test]
-    fn what_is_not_used_is_free_again() {
-        let mut credits = Credits::new(MIB);
-        credits.want(s(1), MIB);
-        credits.want(s(2), 300);
-        assert_eq!(credits.poll(SECOND, u64::MAX), [(s(1), MIB)]);
+    fn unused_credit_is_reclaimed() {
+        let mut credits = CreditLedger::new(MIB);
+        credits.request(session_id(1), MIB);
+        credits.request(session_id(2), 300);
+        assert_eq!(credits.poll(SECOND, u64::MAX), [(session_id(1), MIB)]);
         assert_eq!(credits.poll(5 * SECOND, u64::MAX), []);
-        assert_eq!(credits.poll(6 * SECOND, u64::MAX), [(s(2), 300)]);
+        assert_eq!(credits.poll(6 * SECOND, u64::MAX), [(session_id(2), 300)]);
 
         // Session 1 sends after its credit has expired. The bytes still count while they are in
         // flight.
-        credits.spend(s(1), MIB);
-        assert_eq!(credits.held(), MIB + 300);
+        credits.spend(session_id(1), MIB);
+        assert_eq!(credits.outstanding(), MIB + 300);
 
-        credits.settle(s(1), MIB);
-        credits.want(s(2), 100);
+        credits.settle(session_id(1), MIB);
+        credits.request(session_id(2), 100);
         assert_eq!(
             credits.poll(6 * SECOND, u64::MAX),
-            [(s(2), 100)],
+            [(session_id(2), 100)],
             "its unused 300 bytes are replaced"
         );
-        assert_eq!(credits.held(), 100);
+        assert_eq!(credits.outstanding(), 100);
 
-        credits.spend(s(2), 100);
-        credits.settle(s(2), 100);
+        credits.spend(session_id(2), 100);
+        credits.settle(session_id(2), 100);
         credits.poll(99 * SECOND, u64::MAX);
-        assert!(credits.held() == 0 && credits.accounts.is_empty() && credits.unused.is_empty());
+        assert!(
+            credits.outstanding() == 0
+                && credits.accounts.is_empty()
+                && credits.recent_grants.is_empty()
+        );
     }
 
     #[test]
     fn a_minion_that_keeps_changing_its_request_has_one_place_in_the_queue() {
-        let mut credits = Credits::new(MIB);
+        let mut credits = CreditLedger::new(MIB);
         for round in 0..1_000 {
-            credits.want(s(1), round % 2);
-            credits.want(s(2), 7);
+            credits.request(session_id(1), round % 2);
+            credits.request(session_id(2), 7);
         }
 
         assert_eq!(credits.waiting(), 2);
-        credits.want(s(1), 0);
-        assert_eq!(credits.poll(SECOND, u64::MAX), [(s(2), 7)]);
+        credits.request(session_id(1), 0);
+        assert_eq!(credits.poll(SECOND, u64::MAX), [(session_id(2), 7)]);
 
-        credits.end(s(2));
-        assert!(credits.held() == 0 && credits.accounts.is_empty() && credits.queue.is_empty());
+        credits.end(session_id(2));
+        assert!(
+            credits.outstanding() == 0 && credits.accounts.is_empty() && credits.queue.is_empty()
+        );
     }
 
     #[test]
-    fn a_full_inbox_gives_nothing_until_it_has_room() {
-        let mut credits = Credits::new(8 * MIB);
-        credits.want(s(1), 2 * MIB);
+    fn no_credit_is_granted_until_the_inbox_has_space() {
+        let mut credits = CreditLedger::new(8 * MIB);
+        credits.request(session_id(1), 2 * MIB);
         assert_eq!(credits.poll(SECOND, MIB - 1), []);
         assert_eq!(credits.waiting(), 1);
-        assert_eq!(credits.poll(SECOND, MIB), [(s(1), MIB)]);
+        assert_eq!(credits.poll(SECOND, MIB), [(session_id(1), MIB)]);
     }
 
     #[test]
-    fn whatever_sessions_do_the_sum_is_that_of_their_accounts() {
-        let mut credits = Credits::new(5 * MIB);
+    fn outstanding_credit_always_equals_the_sum_of_the_accounts() {
+        let mut credits = CreditLedger::new(5 * MIB);
 
         // A linear congruential generator with a fixed seed keeps the test reproducible.
         let mut state = 7_u64;
@@ -283,30 +289,30 @@ mod tests {
         // Apply random operations for nine sessions. A grant must never exceed the limit, and the
         // total must match the accounts after every step.
         for step in 0..20_000_u64 {
-            let session = s(random_below(9));
+            let session = session_id(random_below(9));
             let bytes = random_below(2 * MIB);
             match random_below(5) {
-                0 => credits.want(session, bytes),
+                0 => credits.request(session, bytes),
                 1 => credits.spend(session, bytes),
                 2 => credits.settle(session, bytes),
                 3 if random_below(20) == 0 => credits.end(session),
                 _ => {
-                    let before = credits.held();
+                    let before = credits.outstanding();
                     let granted: u64 = credits
                         .poll(Duration::from_millis(step), u64::MAX)
                         .iter()
                         .map(|(_, granted)| granted)
                         .sum();
                     assert!(
-                        granted == 0 || credits.held() <= 5 * MIB,
+                        granted == 0 || credits.outstanding() <= 5 * MIB,
                         "{before} before, {granted} more"
                     );
                 }
             }
 
             let sum: u64 =
-                credits.accounts.values().map(|account| account.unused + account.under_way).sum();
-            assert_eq!(credits.held(), sum);
+                credits.accounts.values().map(|account| account.unused + account.in_flight).sum();
+            assert_eq!(credits.outstanding(), sum);
         }
     }
 }

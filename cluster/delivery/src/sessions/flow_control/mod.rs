@@ -2,7 +2,7 @@
 //!
 //! A minion may send returns without permission as long as they fit its session's window
 //! ([`RETURN_WINDOW_BYTES`]). To send more, it requests credit with a `Want` message. The master
-//! queues these requests and grants them in order with `Credit` messages. Credit becomes free again
+//! queues these requests and grants them in order with `FlowControl` messages. Credit becomes free again
 //! when the returns have been answered, when the session ends, or when it stays unused.
 //!
 //! Without flow control, a fleet that reconnects with full outboxes would send minutes of work at
@@ -15,9 +15,9 @@
 
 pub mod credits;
 
-use crate::inbox::{Inbox, ROOM_BYTES};
+use crate::inbox::{CAPACITY_BYTES, Inbox};
 use crate::sessions::roster::{SendQueue, SessionId};
-use credits::Credits;
+use credits::CreditLedger;
 use parking_lot::Mutex;
 use saltern_consensus::period;
 use saltern_consensus::replica::Replica;
@@ -33,18 +33,18 @@ use tokio_util::sync::CancellationToken;
 
 /// The maximum credit in bytes that may be granted and not yet answered. This is half of the
 /// inbox's capacity, and about the amount that is committed in one second.
-const CREDIT_BYTES_MAX: u64 = ROOM_BYTES as u64 / 2;
+const CREDIT_BYTES_MAX: u64 = CAPACITY_BYTES as u64 / 2;
 
 /// The interval at which waiting credit requests are checked, in addition to the checks that events
 /// trigger.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A handle to a master's flow control, which grants minions credit for sending returns. Cheap to
 /// clone.
 #[derive(Clone)]
-pub struct Credit(Arc<Shared>);
+pub struct FlowControl(Arc<FlowControlState>);
 
-struct Shared {
+struct FlowControlState {
     replica: Arc<dyn Replica>,
     clock: Arc<dyn Clock>,
     inbox: Inbox,
@@ -52,18 +52,18 @@ struct Shared {
 }
 
 struct Accounts {
-    credits: Credits,
+    credits: CreditLedger,
     /// The send queues of the sessions that wait for credit.
     queues: BTreeMap<SessionId, SendQueue>,
 }
 
-impl Credit {
+impl FlowControl {
     /// Creates the flow control for the returns that go into `inbox`. The caller must also spawn
     /// [`Self::run`].
     pub fn new(replica: Arc<dyn Replica>, clock: Arc<dyn Clock>, inbox: Inbox) -> Self {
         let accounts =
-            Accounts { credits: Credits::new(CREDIT_BYTES_MAX), queues: BTreeMap::new() };
-        Self(Arc::new(Shared { replica, clock, inbox, accounts: Mutex::new(accounts) }))
+            Accounts { credits: CreditLedger::new(CREDIT_BYTES_MAX), queues: BTreeMap::new() };
+        Self(Arc::new(FlowControlState { replica, clock, inbox, accounts: Mutex::new(accounts) }))
     }
 
     /// Periodically grants credit to waiting sessions until `cancel` fires.
@@ -73,14 +73,14 @@ impl Credit {
     pub async fn run(self, cancel: CancellationToken) {
         loop {
             let pause = if self.0.accounts.lock().credits.waiting() > 0 {
-                LOOK_EVERY
+                POLL_INTERVAL
             } else {
                 period::IDLE
             };
             tokio::select! {
                 biased;
                 () = cancel.cancelled() => return,
-                () = period::next(&*self.0.clock, pause) => self.give(),
+                () = period::next(&*self.0.clock, pause) => self.grant_available(),
             }
         }
     }
@@ -92,13 +92,13 @@ impl Credit {
     }
 
     /// Queues a session's request for `bytes` of credit. The grant is sent through `send_queue`.
-    pub fn want(&self, session: SessionId, bytes: u64, send_queue: &SendQueue) {
+    pub fn request(&self, session: SessionId, bytes: u64, send_queue: &SendQueue) {
         {
             let mut accounts = self.0.accounts.lock();
-            accounts.credits.want(session, bytes);
+            accounts.credits.request(session, bytes);
             accounts.queues.insert(session, send_queue.clone());
         }
-        self.give();
+        self.grant_available();
     }
 
     /// Releases the credit of a session that has ended, and grants it to waiting sessions.
@@ -108,14 +108,14 @@ impl Credit {
             accounts.queues.remove(&session);
             accounts.credits.end(session);
         }
-        self.give();
+        self.grant_available();
     }
 
     /// Returns the bytes of credit that are granted but not yet answered, and the number of
     /// sessions that wait for credit.
-    pub fn figures(&self) -> (u64, usize) {
+    pub fn usage(&self) -> (u64, usize) {
         let accounts = self.0.accounts.lock();
-        (accounts.credits.held(), accounts.credits.waiting())
+        (accounts.credits.outstanding(), accounts.credits.waiting())
     }
 
     /// Records that a session has sent `bytes` of returns beyond its window.
@@ -126,12 +126,12 @@ impl Credit {
     /// Releases the credit for `bytes` of answered returns, and grants it to waiting sessions.
     fn settle(&self, session: SessionId, bytes: usize) {
         self.0.accounts.lock().credits.settle(session, bytes as u64);
-        self.give();
+        self.grant_available();
     }
 
     /// Grants as much credit to waiting sessions as the limits allow now, and notifies their
     /// minions.
-    fn give(&self) {
+    fn grant_available(&self) {
         let granted: Vec<(SendQueue, u64)> = {
             let mut accounts = self.0.accounts.lock();
 
@@ -139,9 +139,12 @@ impl Credit {
             // shrinks when returns arrive faster than the log commits them. Outstanding credit
             // needs space too, so subtract it.
             let may_grant = accounts.credits.waiting() > 0 && self.0.replica.quorum().fresh;
-            let free = ROOM_BYTES.saturating_sub(self.0.inbox.held_bytes()) as u64;
-            let available =
-                if may_grant { (free / 2).saturating_sub(accounts.credits.held()) } else { 0 };
+            let free = CAPACITY_BYTES.saturating_sub(self.0.inbox.held_bytes()) as u64;
+            let available = if may_grant {
+                (free / 2).saturating_sub(accounts.credits.outstanding())
+            } else {
+                0
+            };
 
             let mut grants = Vec::new();
             for (session, bytes) in accounts.credits.poll(self.0.clock.monotonic(), available) {
@@ -161,7 +164,7 @@ impl Credit {
 /// The accounting of one session's returns in flight, in bytes. Dropping it releases the session's
 /// credit.
 pub struct ReturnWindow {
-    credit: Credit,
+    credit: FlowControl,
     session: SessionId,
     /// The number of bytes of the window that are in use.
     used: Arc<AtomicUsize>,
@@ -169,7 +172,7 @@ pub struct ReturnWindow {
 
 impl ReturnWindow {
     /// Creates an empty window for `session`.
-    pub fn new(credit: Credit, session: SessionId) -> Self {
+    pub fn new(credit: FlowControl, session: SessionId) -> Self {
         Self { credit, session, used: Arc::default() }
     }
 
@@ -192,8 +195,8 @@ impl ReturnWindow {
 
     /// Requests credit for sending `bytes` beyond the window. The grant is sent through
     /// `send_queue`.
-    pub fn want(&self, bytes: u64, send_queue: &SendQueue) {
-        self.credit.want(self.session, bytes, send_queue);
+    pub fn request_credit(&self, bytes: u64, send_queue: &SendQueue) {
+        self.credit.request(self.session, bytes, send_queue);
     }
 }
 
@@ -208,7 +211,7 @@ impl Drop for ReturnWindow {
 pub struct InFlight {
     bytes: usize,
     window: Option<Arc<AtomicUsize>>,
-    credit: Option<(Credit, SessionId)>,
+    credit: Option<(FlowControl, SessionId)>,
 }
 
 impl Drop for InFlight {

@@ -27,11 +27,11 @@ use std::time::Duration;
 
 /// The maximum number of reservations at one time. It equals the number of sessions that a master
 /// may have.
-const PLACES_MAX: usize = 20_000;
+const RESERVATIONS_MAX: usize = 20_000;
 
 /// The time for which a token is held for a minion whose slot is due. It allows for a lost packet
 /// or a busy machine.
-const RESERVED: Duration = Duration::from_millis(500);
+const TOKEN_HOLD_TIME: Duration = Duration::from_millis(500);
 
 /// The time after its slot for which a minion's ticket stays valid. No token is held that long, so
 /// a late minion is admitted with the next available token.
@@ -39,7 +39,7 @@ const GRACE: Duration = Duration::from_secs(10);
 
 /// The time by which a minion may be early for its slot and still be admitted. It allows for clocks
 /// that tick in milliseconds.
-const EARLY: Duration = Duration::from_millis(5);
+const EARLY_TOLERANCE: Duration = Duration::from_millis(5);
 
 /// The longest wait for which a reservation is made. If the queue is longer, a minion must retry
 /// later without a reservation.
@@ -64,10 +64,10 @@ const WASTEFUL_WAIT: Duration = Duration::from_secs(1);
 
 /// The base number of reservations that a wasteful source (an address that leaves many unused) may
 /// hold at one time.
-const WASTEFUL_PLACES_MAX: usize = 8;
+const WASTEFUL_RESERVATIONS_BASE: usize = 8;
 /// The additional reservations that a wasteful source may hold for each recent successful
 /// handshake.
-const WASTEFUL_PLACES_PER_USE: usize = 4;
+const WASTEFUL_RESERVATIONS_PER_USE: usize = 4;
 
 /// The number of tracked source addresses above which a failed handshake no longer adds a new one.
 /// Well-behaved minions need no entry, and other limits stop an attacker with thousands of
@@ -75,11 +75,11 @@ const WASTEFUL_PLACES_PER_USE: usize = 4;
 const SOURCES_MAX: usize = 4096;
 
 /// The interval at which each source's counts of wasted and used admissions are halved.
-const FORGIVE_EVERY: Duration = Duration::from_secs(30);
+const DECAY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A minion's reservation in the admission queue.
 #[derive(Debug, Clone)]
-struct Place {
+struct SlotReservation {
     /// The secret that the minion's ticket must contain.
     secret: [u8; 16],
     /// The monotonic time at which the minion should come back.
@@ -89,7 +89,7 @@ struct Place {
 
 /// The recent behaviour of the minions from one network address.
 #[derive(Debug, Clone, Default)]
-struct Source {
+struct SourceStats {
     /// The number of reservations that the source currently holds.
     held: usize,
     /// The number of recent expired reservations and failed handshakes.
@@ -98,7 +98,7 @@ struct Source {
     used: u32,
 }
 
-impl Source {
+impl SourceStats {
     fn is_wasteful(&self) -> bool {
         self.wasted > WASTE_MAX.saturating_add(self.used.saturating_mul(WASTE_PER_USE))
     }
@@ -106,7 +106,7 @@ impl Source {
 
 /// The admission queue's decision about a minion that wants to attach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum SlotDecision {
     /// The minion may proceed with its handshake.
     Enter,
     /// The minion must come back after the given wait. It gets a ticket unless the queue is full.
@@ -139,24 +139,24 @@ pub struct Slots {
     burst: f64,
     tokens: f64,
     /// The time up to which tokens have been added to the bucket.
-    counted: Duration,
+    refilled_at: Duration,
     /// The time at which the sources' counts were last halved.
-    forgiven: Duration,
+    decayed_at: Duration,
     /// The number of the next ticket.
-    next: u64,
+    next_ticket: u64,
     /// The time of the latest slot that was reserved for a source that is not wasteful.
-    last: Duration,
+    last_slot: Duration,
     /// The latest time to which a returning minion was postponed for lack of a token.
-    again: Duration,
+    last_postponed_slot: Duration,
     /// The reservations by ticket number.
-    places: BTreeMap<u64, Place>,
+    reservations: BTreeMap<u64, SlotReservation>,
     /// The slot time and ticket number of every reservation, in order of time.
     order: BTreeSet<(Duration, u64)>,
     /// The time for which `due` was last computed.
-    looked: Duration,
+    due_updated_at: Duration,
     /// The number of reservations that are due and currently hold a token.
     due: usize,
-    sources: BTreeMap<String, Source>,
+    sources: BTreeMap<String, SourceStats>,
     counts: SlotCounts,
 }
 
@@ -168,14 +168,14 @@ impl Slots {
             rate: rate.max(1.0),
             burst: burst.max(1.0),
             tokens: burst.max(1.0),
-            counted: now,
-            forgiven: now,
-            next: 1,
-            last: now,
-            again: now,
-            places: BTreeMap::new(),
+            refilled_at: now,
+            decayed_at: now,
+            next_ticket: 1,
+            last_slot: now,
+            last_postponed_slot: now,
+            reservations: BTreeMap::new(),
             order: BTreeSet::new(),
-            looked: now,
+            due_updated_at: now,
             due: 0,
             sources: BTreeMap::new(),
             counts: SlotCounts::default(),
@@ -184,7 +184,7 @@ impl Slots {
 
     /// Changes the limits to `rate` admissions per second and `burst` admissions at once.
     pub fn set_rate(&mut self, rate: f64, burst: f64, now: Duration) {
-        self.fill(now);
+        self.refill(now);
         self.rate = rate.max(1.0);
         self.burst = burst.max(1.0);
         self.tokens = self.tokens.min(self.burst);
@@ -197,7 +197,7 @@ impl Slots {
 
     /// Returns the number of current reservations.
     pub fn waiting(&self) -> usize {
-        self.places.len()
+        self.reservations.len()
     }
 
     /// Returns the queue's counters since its creation.
@@ -215,24 +215,25 @@ impl Slots {
         ticket: Option<Ticket>,
         secret: [u8; 16],
         now: Duration,
-    ) -> Verdict {
+    ) -> SlotDecision {
         self.poll(now);
-        match ticket.filter(|ticket| self.knows(ticket)) {
-            Some(ticket) => self.come_back(ticket, now),
-            None => self.come_new(source, secret, now),
+        match ticket.filter(|ticket| self.is_valid_ticket(ticket)) {
+            Some(ticket) => self.arrive_with_ticket(ticket, now),
+            None => self.arrive_without_ticket(source, secret, now),
         }
     }
 
     /// Records the outcome of an admitted minion's handshake for its address `source`. `served` is
     /// whether the handshake led to a session.
-    pub fn handle_over(&mut self, source: &str, served: bool) {
+    pub fn record_handshake(&mut self, source: &str, served: bool) {
         let full = self.sources.len() >= SOURCES_MAX;
         match self.sources.get_mut(source) {
             Some(known) if served => known.used = known.used.saturating_add(1),
             Some(known) => known.wasted = known.wasted.saturating_add(1),
             None if served || full => {}
             None => {
-                self.sources.insert(source.to_owned(), Source { wasted: 1, ..Source::default() });
+                self.sources
+                    .insert(source.to_owned(), SourceStats { wasted: 1, ..SourceStats::default() });
             }
         }
     }
@@ -240,13 +241,13 @@ impl Slots {
     /// Advances the queue to `now`: refills the bucket, releases expired reservations and decays
     /// the statistics of the sources.
     pub fn poll(&mut self, now: Duration) {
-        self.fill(now);
-        self.look(now);
+        self.refill(now);
+        self.update_due(now);
 
         while let Some((at, number)) = self.order.first().copied()
             && at + GRACE < now
         {
-            if let Some(reservation) = self.take(number)
+            if let Some(reservation) = self.remove_reservation(number)
                 && let Some(source) = self.sources.get_mut(&reservation.source)
             {
                 source.wasted = source.wasted.saturating_add(1);
@@ -254,8 +255,8 @@ impl Slots {
             self.counts.expired += 1;
         }
 
-        if now.saturating_sub(self.forgiven) >= FORGIVE_EVERY {
-            self.forgiven = now;
+        if now.saturating_sub(self.decayed_at) >= DECAY_INTERVAL {
+            self.decayed_at = now;
             for source in self.sources.values_mut() {
                 source.wasted /= 2;
                 source.used /= 2;
@@ -266,72 +267,80 @@ impl Slots {
 
     /// Updates the count of reservations that hold a token. A reservation holds one from its slot
     /// time until half a second later.
-    fn look(&mut self, now: Duration) {
-        if now <= self.looked {
+    fn update_due(&mut self, now: Duration) {
+        if now <= self.due_updated_at {
             return;
         }
 
-        let became_due = self.order.range((self.looked, u64::MAX)..=(now, u64::MAX)).count();
-        let hold_start = |at: Duration| at.saturating_sub(RESERVED);
-        let lapsed = match now.checked_sub(RESERVED) {
-            Some(end) if self.looked >= RESERVED => {
-                self.order.range((hold_start(self.looked), u64::MAX)..=(end, u64::MAX)).count()
-            }
+        let became_due =
+            self.order.range((self.due_updated_at, u64::MAX)..=(now, u64::MAX)).count();
+        let hold_start = |at: Duration| at.saturating_sub(TOKEN_HOLD_TIME);
+        let lapsed = match now.checked_sub(TOKEN_HOLD_TIME) {
+            Some(end) if self.due_updated_at >= TOKEN_HOLD_TIME => self
+                .order
+                .range((hold_start(self.due_updated_at), u64::MAX)..=(end, u64::MAX))
+                .count(),
             Some(end) => self.order.range(..=(end, u64::MAX)).count(),
             None => 0,
         };
 
         self.due = (self.due + became_due).saturating_sub(lapsed);
-        self.looked = now;
+        self.due_updated_at = now;
     }
 
     /// Returns whether a reservation for the time `at` currently holds a token.
     fn is_due(&self, at: Duration) -> bool {
-        at <= self.looked && at + RESERVED > self.looked
+        at <= self.due_updated_at && at + TOKEN_HOLD_TIME > self.due_updated_at
     }
 
     /// Adds the tokens that have accrued until `now`, up to the burst size.
-    fn fill(&mut self, now: Duration) {
-        let passed = now.saturating_sub(self.counted).as_secs_f64();
-        self.counted = self.counted.max(now);
+    fn refill(&mut self, now: Duration) {
+        let passed = now.saturating_sub(self.refilled_at).as_secs_f64();
+        self.refilled_at = self.refilled_at.max(now);
         self.tokens = (self.tokens + passed * self.rate).min(self.burst);
     }
 
-    fn knows(&self, ticket: &Ticket) -> bool {
-        self.places
+    fn is_valid_ticket(&self, ticket: &Ticket) -> bool {
+        self.reservations
             .get(&ticket.number)
             .is_some_and(|reservation| reservation.secret == ticket.secret)
     }
 
     /// Handles a minion that returns with a valid ticket. Admits the minion if its slot is due and
     /// a token is available, and gives it a new wait otherwise.
-    fn come_back(&mut self, ticket: Ticket, now: Duration) -> Verdict {
-        let at = self.places.get(&ticket.number).map_or(now, |reservation| reservation.at);
-        if now + EARLY < at {
-            return Verdict::Wait(slot(at.saturating_sub(now), Some(ticket)));
+    fn arrive_with_ticket(&mut self, ticket: Ticket, now: Duration) -> SlotDecision {
+        let at = self.reservations.get(&ticket.number).map_or(now, |reservation| reservation.at);
+        if now + EARLY_TOLERANCE < at {
+            return SlotDecision::Wait(slot(at.saturating_sub(now), Some(ticket)));
         }
 
         if self.tokens < 1.0 {
             // Many minions came late together, or the rate was lowered. Postpone this minion behind
             // the last postponed one, so that they return one at a time.
             let missing = Duration::from_secs_f64((1.0 - self.tokens) / self.rate);
-            let at = (now + missing).max(self.again + Duration::from_secs_f64(1.0 / self.rate));
-            self.again = at;
+            let at = (now + missing)
+                .max(self.last_postponed_slot + Duration::from_secs_f64(1.0 / self.rate));
+            self.last_postponed_slot = at;
             self.postpone(ticket.number, at);
-            return Verdict::Wait(slot(at.saturating_sub(now), Some(ticket)));
+            return SlotDecision::Wait(slot(at.saturating_sub(now), Some(ticket)));
         }
 
         self.tokens -= 1.0;
-        self.take(ticket.number);
+        self.remove_reservation(ticket.number);
         self.counts.taken += 1;
-        Verdict::Enter
+        SlotDecision::Enter
     }
 
     /// Handles a minion without a valid ticket. Admits the minion if an unreserved token is
     /// available, and otherwise tries to reserve a slot for it.
-    fn come_new(&mut self, source: &str, secret: [u8; 16], now: Duration) -> Verdict {
+    fn arrive_without_ticket(
+        &mut self,
+        source: &str,
+        secret: [u8; 16],
+        now: Duration,
+    ) -> SlotDecision {
         let stats = self.sources.get(source);
-        let is_wasteful = stats.is_some_and(Source::is_wasteful);
+        let is_wasteful = stats.is_some_and(SourceStats::is_wasteful);
         let held = stats.map_or(0, |source| source.held);
 
         // Only due reservations hold tokens. The tokens for later ones have not accrued yet.
@@ -339,7 +348,7 @@ impl Slots {
         if free_tokens >= 1.0 && !is_wasteful {
             self.tokens -= 1.0;
             self.counts.entered += 1;
-            return Verdict::Enter;
+            return SlotDecision::Enter;
         }
 
         // Compute the wait until a token is free. A wasteful source waits longer.
@@ -348,10 +357,10 @@ impl Slots {
         let wait = if is_wasteful { wait.max(WASTEFUL_WAIT) } else { wait };
 
         // A source may hold as many reservations as remain free. A wasteful one has a lower limit.
-        let free_reservations = PLACES_MAX.saturating_sub(self.places.len());
+        let free_reservations = RESERVATIONS_MAX.saturating_sub(self.reservations.len());
         let used = stats.map_or(0, |source| cast::saturating::<usize>(source.used));
-        let wasteful_limit =
-            WASTEFUL_PLACES_MAX.saturating_add(used.saturating_mul(WASTEFUL_PLACES_PER_USE));
+        let wasteful_limit = WASTEFUL_RESERVATIONS_BASE
+            .saturating_add(used.saturating_mul(WASTEFUL_RESERVATIONS_PER_USE));
         let held_max =
             if is_wasteful { free_reservations.min(wasteful_limit) } else { free_reservations };
 
@@ -360,32 +369,32 @@ impl Slots {
         let at = (now + wait).max(if is_wasteful {
             now
         } else {
-            self.last.max(self.again) + slot_spacing
+            self.last_slot.max(self.last_postponed_slot) + slot_spacing
         });
         if held >= held_max || at.saturating_sub(now) > WAIT_MAX {
             self.counts.refused += 1;
             let slot = slot(FULL_WAIT, None);
-            return if is_wasteful { Verdict::Refuse(slot) } else { Verdict::Wait(slot) };
+            return if is_wasteful { SlotDecision::Refuse(slot) } else { SlotDecision::Wait(slot) };
         }
 
         // Record the reservation.
-        let number = self.next;
-        self.next += 1;
+        let number = self.next_ticket;
+        self.next_ticket += 1;
         self.sources.entry(source.to_owned()).or_default().held += 1;
-        self.places.insert(number, Place { secret, at, source: source.to_owned() });
+        self.reservations.insert(number, SlotReservation { secret, at, source: source.to_owned() });
         self.order.insert((at, number));
         self.due += usize::from(self.is_due(at));
         if !is_wasteful {
-            self.last = at;
+            self.last_slot = at;
         }
 
         self.counts.given += 1;
-        Verdict::Wait(slot(at.saturating_sub(now), Some(Ticket { number, secret })))
+        SlotDecision::Wait(slot(at.saturating_sub(now), Some(Ticket { number, secret })))
     }
 
     /// Removes and returns the reservation with the ticket `number`, if it exists.
-    fn take(&mut self, number: u64) -> Option<Place> {
-        let reservation = self.places.remove(&number)?;
+    fn remove_reservation(&mut self, number: u64) -> Option<SlotReservation> {
+        let reservation = self.reservations.remove(&number)?;
         self.due -= usize::from(self.is_due(reservation.at));
         self.order.remove(&(reservation.at, number));
         if let Some(source) = self.sources.get_mut(&reservation.source) {
@@ -396,11 +405,11 @@ impl Slots {
 
     /// Moves the reservation with the ticket `number` to the time `at`.
     fn postpone(&mut self, number: u64, at: Duration) {
-        let Some(before) = self.places.get(&number).map(|reservation| reservation.at) else {
+        let Some(before) = self.reservations.get(&number).map(|reservation| reservation.at) else {
             return;
         };
         self.due -= usize::from(self.is_due(before));
-        let Some(reservation) = self.places.get_mut(&number) else { return };
+        let Some(reservation) = self.reservations.get_mut(&number) else { return };
         self.order.remove(&(reservation.at, number));
         reservation.at = at;
         self.order.insert((at, number));

@@ -12,7 +12,7 @@ fn secret(number: u64) -> [u8; 16] {
     secret
 }
 
-fn millis(slot: Slot) -> Duration {
+fn wait_time(slot: Slot) -> Duration {
     Duration::from_millis(slot.wait_ms.into())
 }
 
@@ -20,7 +20,7 @@ fn millis(slot: Slot) -> Duration {
 /// slots.
 ///
 /// Returns each minion's admission time and number of attempts, in the order of `arrivals`.
-fn live(slots: &mut Slots, arrivals: &[Duration]) -> Vec<(Duration, u32)> {
+fn simulate_fleet(slots: &mut Slots, arrivals: &[Duration]) -> Vec<(Duration, u32)> {
     let mut due: BTreeSet<(Duration, usize)> = arrivals.iter().copied().zip(0..).collect();
     let mut tickets = vec![None; arrivals.len()];
     let mut entered = vec![(Duration::MAX, 0); arrivals.len()];
@@ -36,10 +36,10 @@ fn live(slots: &mut Slots, arrivals: &[Duration]) -> Vec<(Duration, u32)> {
             secret(steps as u64),
             now,
         ) {
-            Verdict::Enter => entered[minion].0 = now,
-            Verdict::Wait(slot) | Verdict::Refuse(slot) => {
+            SlotDecision::Enter => entered[minion].0 = now,
+            SlotDecision::Wait(slot) | SlotDecision::Refuse(slot) => {
                 tickets[minion] = slot.ticket;
-                due.insert((now + millis(slot).max(Duration::from_millis(1)), minion));
+                due.insert((now + wait_time(slot).max(Duration::from_millis(1)), minion));
             }
         }
     }
@@ -49,7 +49,7 @@ fn live(slots: &mut Slots, arrivals: &[Duration]) -> Vec<(Duration, u32)> {
 
 /// Asserts that no interval contains more admissions than `burst` plus what `rate` (per second)
 /// allows. `entered` holds each minion's admission time and number of attempts.
-fn within_the_rate(entered: &[(Duration, u32)], rate: f64, burst: f64) {
+fn assert_within_rate(entered: &[(Duration, u32)], rate: f64, burst: f64) {
     let mut times: Vec<Duration> = entered.iter().map(|(at, _)| *at).collect();
     times.sort();
 
@@ -67,14 +67,14 @@ fn within_the_rate(entered: &[(Duration, u32)], rate: f64, burst: f64) {
 }
 
 #[test]
-fn two_thousand_in_the_same_second_get_slots_and_enter_in_their_order() {
+fn two_thousand_minions_in_one_second_are_admitted_in_order() {
     let mut slots = Slots::new(1000.0, 200.0, Duration::ZERO);
     let arrivals: Vec<_> = (0..2000).map(|at| Duration::from_micros(at * 500)).collect();
-    let entered = live(&mut slots, &arrivals);
-    within_the_rate(&entered, 1000.0, 200.0);
+    let entered = simulate_fleet(&mut slots, &arrivals);
+    assert_within_rate(&entered, 1000.0, 200.0);
     assert!(entered.iter().all(|(_, attempts)| *attempts <= 2), "once to ask, once to enter");
     assert!(
-        entered.windows(2).all(|pair| pair[0].0 <= pair[1].0 + EARLY),
+        entered.windows(2).all(|pair| pair[0].0 <= pair[1].0 + EARLY_TOLERANCE),
         "in the order in which they came"
     );
 
@@ -86,18 +86,18 @@ fn two_thousand_in_the_same_second_get_slots_and_enter_in_their_order() {
 }
 
 #[test]
-fn a_small_fleet_meets_no_queue() {
+fn a_small_fleet_is_admitted_without_waiting() {
     let mut slots = Slots::new(1000.0, 200.0, Duration::ZERO);
-    let entered = live(&mut slots, &vec![SECOND; 200]);
+    let entered = simulate_fleet(&mut slots, &vec![SECOND; 200]);
     assert!(entered.iter().all(|entered| *entered == (SECOND, 1)));
     assert_eq!(slots.waiting(), 0);
 }
 
 #[test]
-fn who_comes_at_its_slot_goes_before_all_newcomers() {
+fn a_minion_with_a_due_ticket_is_admitted_before_new_minions() {
     let mut slots = Slots::new(10.0, 1.0, Duration::ZERO);
-    assert_eq!(slots.arrive("a", None, secret(1), Duration::ZERO), Verdict::Enter);
-    let Verdict::Wait(slot) = slots.arrive("a", None, secret(2), Duration::ZERO) else {
+    assert_eq!(slots.arrive("a", None, secret(1), Duration::ZERO), SlotDecision::Enter);
+    let SlotDecision::Wait(slot) = slots.arrive("a", None, secret(2), Duration::ZERO) else {
         panic!("a slot")
     };
 
@@ -106,25 +106,25 @@ fn who_comes_at_its_slot_goes_before_all_newcomers() {
     // New minions keep arriving, both shortly before the slot and exactly when it is due.
     for at in [10, 50, 99, 100, 100] {
         let verdict = slots.arrive("b", None, secret(at), Duration::from_millis(at));
-        assert!(matches!(verdict, Verdict::Wait(_)), "{at}: {verdict:?}");
+        assert!(matches!(verdict, SlotDecision::Wait(_)), "{at}: {verdict:?}");
     }
 
     let late = Duration::from_millis(130);
-    assert_eq!(slots.arrive("a", slot.ticket, secret(3), late), Verdict::Enter);
+    assert_eq!(slots.arrive("a", slot.ticket, secret(3), late), SlotDecision::Enter);
     assert!(
-        matches!(slots.arrive("a", slot.ticket, secret(4), late), Verdict::Wait(_)),
+        matches!(slots.arrive("a", slot.ticket, secret(4), late), SlotDecision::Wait(_)),
         "a ticket is good once"
     );
 }
 
 #[test]
-fn who_comes_too_early_is_sent_back_to_the_same_slot() {
+fn an_early_minion_keeps_its_slot() {
     let mut slots = Slots::new(1.0, 1.0, Duration::ZERO);
-    assert_eq!(slots.arrive("a", None, secret(1), Duration::ZERO), Verdict::Enter);
-    let Verdict::Wait(first) = slots.arrive("a", None, secret(2), Duration::ZERO) else {
+    assert_eq!(slots.arrive("a", None, secret(1), Duration::ZERO), SlotDecision::Enter);
+    let SlotDecision::Wait(first) = slots.arrive("a", None, secret(2), Duration::ZERO) else {
         panic!("a slot")
     };
-    let Verdict::Wait(again) =
+    let SlotDecision::Wait(again) =
         slots.arrive("a", first.ticket, secret(3), Duration::from_millis(400))
     else {
         panic!("too early")
@@ -137,8 +137,8 @@ fn who_comes_too_early_is_sent_back_to_the_same_slot() {
 #[test]
 fn a_guessed_or_stolen_ticket_gains_nothing() {
     let mut slots = Slots::new(10.0, 1.0, Duration::ZERO);
-    assert_eq!(slots.arrive("a", None, secret(1), Duration::ZERO), Verdict::Enter);
-    let Verdict::Wait(slot) = slots.arrive("a", None, secret(2), Duration::ZERO) else {
+    assert_eq!(slots.arrive("a", None, secret(1), Duration::ZERO), SlotDecision::Enter);
+    let SlotDecision::Wait(slot) = slots.arrive("a", None, secret(2), Duration::ZERO) else {
         panic!("a slot")
     };
 
@@ -150,11 +150,11 @@ fn a_guessed_or_stolen_ticket_gains_nothing() {
         Ticket { number: u64::MAX, ..held },
     ] {
         let verdict = slots.arrive("thief", Some(guess), secret(3), due);
-        let Verdict::Wait(slot) = verdict else { panic!("{verdict:?}") };
+        let SlotDecision::Wait(slot) = verdict else { panic!("{verdict:?}") };
         assert!(slot.wait_ms >= 100, "last in the queue: {slot:?}");
     }
 
-    assert_eq!(slots.arrive("a", Some(held), secret(4), due), Verdict::Enter);
+    assert_eq!(slots.arrive("a", Some(held), secret(4), due), SlotDecision::Enter);
 
     // An attacker who copies the ticket from the wire and arrives first gets one handshake. The
     // owner then counts as a new minion, so the total number of admissions is unchanged.
@@ -162,7 +162,7 @@ fn a_guessed_or_stolen_ticket_gains_nothing() {
 }
 
 #[test]
-fn unclaimed_places_are_released() {
+fn unclaimed_reservations_are_released() {
     let mut slots = Slots::new(100.0, 10.0, Duration::ZERO);
     for number in 0..200 {
         slots.arrive("gone", None, secret(number), Duration::ZERO);
@@ -173,13 +173,14 @@ fn unclaimed_places_are_released() {
     assert_eq!((slots.waiting(), slots.counts().expired), (0, 190));
 
     let now = SECOND * 30;
-    let entered =
-        (0..20).filter(|_| slots.arrive("new", None, secret(0), now) == Verdict::Enter).count();
+    let entered = (0..20)
+        .filter(|_| slots.arrive("new", None, secret(0), now) == SlotDecision::Enter)
+        .count();
     assert_eq!(entered, 10, "the burst, not what was never used");
 }
 
 #[test]
-fn a_fleet_behind_one_address_that_wastes_most_of_its_places_comes_in_at_the_full_rate() {
+fn a_fleet_behind_one_address_is_not_throttled_for_unused_reservations() {
     // Every minion holds a reservation at three masters and attaches to only one. Two thirds of the
     // reservations at this master are therefore wasted.
     let rate = 500.0;
@@ -197,17 +198,17 @@ fn a_fleet_behind_one_address_that_wastes_most_of_its_places_comes_in_at_the_ful
         assert!(dials < fleet * 20, "{admitted} of {} after {dials} dials", fleet / 3);
 
         match slots.arrive("10.0.0.1", tickets[minion], secret(dials as u64), now) {
-            Verdict::Enter => {
-                slots.handle_over("10.0.0.1", true);
+            SlotDecision::Enter => {
+                slots.record_handshake("10.0.0.1", true);
                 admitted += 1;
                 last_admission = now;
             }
-            Verdict::Wait(slot) | Verdict::Refuse(slot) => {
+            SlotDecision::Wait(slot) | SlotDecision::Refuse(slot) => {
                 tickets[minion] = slot.ticket;
 
                 // Only every third minion comes back with its ticket.
                 if slot.ticket.is_none() || minion % 3 == 0 {
-                    due.insert((now + millis(slot).max(Duration::from_millis(1)), minion));
+                    due.insert((now + wait_time(slot).max(Duration::from_millis(1)), minion));
                 }
             }
         }
@@ -221,7 +222,7 @@ fn a_fleet_behind_one_address_that_wastes_most_of_its_places_comes_in_at_the_ful
 }
 
 #[test]
-fn who_collects_slots_for_nothing_does_not_keep_others_waiting() {
+fn a_source_that_hoards_slots_does_not_delay_others() {
     let mut slots = Slots::new(1000.0, 500.0, Duration::ZERO);
     let mut now = Duration::ZERO;
     let mut longest_wait = Duration::ZERO;
@@ -231,58 +232,59 @@ fn who_collects_slots_for_nothing_does_not_keep_others_waiting() {
     for step in 0..60_000_u64 {
         now = Duration::from_millis(step);
         for _ in 0..2 {
-            if slots.arrive("192.0.2.66", None, secret(step), now) == Verdict::Enter {
-                slots.handle_over("192.0.2.66", false);
+            if slots.arrive("192.0.2.66", None, secret(step), now) == SlotDecision::Enter {
+                slots.record_handshake("192.0.2.66", false);
             }
         }
 
         if step > 1_000
             && step.is_multiple_of(100)
-            && let Verdict::Wait(slot) =
+            && let SlotDecision::Wait(slot) =
                 slots.arrive(&format!("10.1.0.{}", step % 250), None, secret(step), now)
         {
-            longest_wait = longest_wait.max(millis(slot));
+            longest_wait = longest_wait.max(wait_time(slot));
         }
     }
 
     assert!(longest_wait <= Duration::from_millis(50), "the fleet waits {longest_wait:?}");
-    assert_eq!(slots.arrive("10.0.0.1", None, secret(1), now), Verdict::Enter);
+    assert_eq!(slots.arrive("10.0.0.1", None, secret(1), now), SlotDecision::Enter);
     assert!(slots.sources.len() < 1000);
 }
 
 #[test]
-fn one_source_leaves_places_to_others() {
+fn one_source_cannot_take_all_reservations() {
     let mut slots = Slots::new(1000.0, 1.0, Duration::ZERO);
     let given = (0..30_000).filter(|number| {
         matches!(
             slots.arrive("one", None, secret(*number), Duration::ZERO),
-            Verdict::Wait(Slot { ticket: Some(_), .. })
+            SlotDecision::Wait(Slot { ticket: Some(_), .. })
         )
     });
 
-    assert_eq!(given.count(), PLACES_MAX / 2);
+    assert_eq!(given.count(), RESERVATIONS_MAX / 2);
     let other = slots.arrive("other", None, secret(0), Duration::ZERO);
-    assert!(matches!(other, Verdict::Wait(Slot { ticket: Some(_), .. })), "{other:?}");
+    assert!(matches!(other, SlotDecision::Wait(Slot { ticket: Some(_), .. })), "{other:?}");
 }
 
 #[test]
-fn a_queue_that_is_too_long_is_joined_later() {
+fn no_reservation_is_made_if_the_queue_is_too_long() {
     let mut slots = Slots::new(10.0, 1.0, Duration::ZERO);
     let mut verdicts =
         (0..1000).map(|number| slots.arrive("a", None, secret(number), Duration::ZERO));
     assert!(
-        verdicts.any(|verdict| verdict == Verdict::Wait(Slot { wait_ms: 20_000, ticket: None }))
+        verdicts
+            .any(|verdict| verdict == SlotDecision::Wait(Slot { wait_ms: 20_000, ticket: None }))
     );
     assert!(slots.waiting() <= 451, "{}: 45 s at 10 a second", slots.waiting());
 }
 
 #[test]
-fn a_rate_that_falls_makes_no_minion_begin_anew() {
+fn minions_keep_their_tickets_when_the_rate_is_lowered() {
     let mut slots = Slots::new(1000.0, 1.0, Duration::ZERO);
     let tickets: Vec<_> = (0..1000)
         .filter_map(|number| match slots.arrive("a", None, secret(number), Duration::ZERO) {
-            Verdict::Wait(slot) => slot.ticket.map(|ticket| (millis(slot), ticket)),
-            Verdict::Enter | Verdict::Refuse(_) => None,
+            SlotDecision::Wait(slot) => slot.ticket.map(|ticket| (wait_time(slot), ticket)),
+            SlotDecision::Enter | SlotDecision::Refuse(_) => None,
         })
         .collect();
     slots.set_rate(100.0, 1.0, Duration::ZERO);
@@ -292,12 +294,12 @@ fn a_rate_that_falls_makes_no_minion_begin_anew() {
     while let Some((now, minion)) = due.pop_first() {
         attempts += 1;
         match slots.arrive("a", Some(tickets[minion].1), secret(0), now) {
-            Verdict::Enter => {}
-            Verdict::Wait(slot) => {
+            SlotDecision::Enter => {}
+            SlotDecision::Wait(slot) => {
                 assert_eq!(slot.ticket, Some(tickets[minion].1), "it keeps its place");
-                due.insert((now + millis(slot), minion));
+                due.insert((now + wait_time(slot), minion));
             }
-            Verdict::Refuse(slot) => panic!("{slot:?}"),
+            SlotDecision::Refuse(slot) => panic!("{slot:?}"),
         }
     }
 
@@ -319,8 +321,8 @@ proptest! {
         let mut arrivals: Vec<_> = arrivals.into_iter().map(Duration::from_millis).collect();
         arrivals.sort();
 
-        let entered = live(&mut slots, &arrivals);
-        within_the_rate(&entered, rate, burst);
+        let entered = simulate_fleet(&mut slots, &arrivals);
+        assert_within_rate(&entered, rate, burst);
 
         let last = entered.iter().map(|(at, _)| *at).max().unwrap_or_default();
         prop_assert!(last < Duration::MAX, "every minion entered");

@@ -1,38 +1,38 @@
 //! Tests that no master offers a batch job to a minion before the minion has a slot.
 
-use super::jobs::{give_back, is_offer};
+use super::jobs::{is_offer, send_return};
 use super::*;
 use saltern_wire::batch::{Batch, SlotVerdict};
-use saltern_wire::job::{Progress, Recorded};
+use saltern_wire::job::{Progress, ReturnVerdict};
 
 #[tokio::test(start_paused = true)]
-async fn a_minion_hears_of_a_batch_when_its_turn_has_come() {
-    let cluster = Scene::new(2).await;
+async fn a_batch_job_is_offered_only_when_the_minion_has_a_slot() {
+    let cluster = SessionTestCluster::new(2).await;
     let (mut first, _) = cluster.join(0, "web-1").await;
     let (mut second, _) = cluster.join(1, "web-2").await;
     let batch = Some(Batch { size: "1".parse().expect("a size"), wait_ms: 0, failhard: false });
-    let submit = Submit { batch, ..submission("*", Some(60_000)) };
+    let submit = SubmitJobRequest { batch, ..submission("*", Some(60_000)) };
     let request = RequestId::from_bytes([120; 16]);
     let jid =
         cluster.masters[1].jobs.submit(submit, "root", request).await.expect("a good job").0.jid;
 
     // With a batch size of one, only the first minion is offered the job.
-    let offer = first.offered().await;
+    let offer = first.wait_for_offer().await;
     assert!(
         (50_000..=60_000).contains(&offer.remaining_ms),
         "as long as was asked: {}",
         offer.remaining_ms
     );
     assert!(
-        second.quiet(Duration::from_secs(10), is_offer).await,
+        second.receives_none(Duration::from_secs(10), is_offer).await,
         "neither at once nor by the sweep"
     );
 
     // A minion that reattaches is offered its open jobs, but not one for which it is still queued.
     drop(second);
     let mut second = cluster.attach(0, "web-2").await;
-    second.granted().await;
-    assert!(second.quiet(Duration::from_secs(5), is_offer).await, "nor when it attaches");
+    second.wait_for_grant().await;
+    assert!(second.receives_none(Duration::from_secs(5), is_offer).await, "nor when it attaches");
 
     let replica = cluster.masters[0].consensus.replica();
     let statuses: Vec<Progress> = replica
@@ -45,31 +45,34 @@ async fn a_minion_hears_of_a_batch_when_its_turn_has_come() {
     assert_eq!(statuses, [Progress::Waiting, Progress::Held]);
 
     // The first minion's return frees the slot for the second minion.
-    assert_eq!(give_back(&mut first, jid).await, Recorded::Committed);
+    assert_eq!(send_return(&mut first, jid).await, ReturnVerdict::Committed);
 
-    let peeked = second.offered().await.job.peek().expect("a job");
+    let peeked = second.wait_for_offer().await.job.decode_unverified().expect("a job");
     assert_eq!(peeked.jid, jid);
-    assert_eq!(give_back(&mut second, jid).await, Recorded::Committed);
+    assert_eq!(send_return(&mut second, jid).await, ReturnVerdict::Committed);
     assert!(replica.tables().job(&jid).expect("readable").expect("held").done.is_some());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_slot_is_confirmed_only_to_the_minion_that_holds_it() {
-    let cluster = Scene::new(2).await;
+    let cluster = SessionTestCluster::new(2).await;
     let (mut first, _) = cluster.join(0, "web-1").await;
     let (mut second, _) = cluster.join(1, "web-2").await;
     let batch = Some(Batch { size: "1".parse().expect("a size"), wait_ms: 0, failhard: false });
-    let submit = Submit { batch, ..submission("*", Some(60_000)) };
+    let submit = SubmitJobRequest { batch, ..submission("*", Some(60_000)) };
     let request = RequestId::from_bytes([121; 16]);
     let jid =
         cluster.masters[1].jobs.submit(submit, "root", request).await.expect("a good job").0.jid;
-    let job = first.offered().await.job;
-    assert!(job.peek().expect("a job").batched);
+    let job = first.wait_for_offer().await.job;
+    assert!(job.decode_unverified().expect("a job").batched);
 
-    assert_eq!(second.call(Call::ClaimSlot(jid)).await.1, Ok(Answer::Slot(SlotVerdict::Denied)));
+    assert_eq!(
+        second.call(Call::ClaimSlot(jid)).await.1,
+        Ok(CallResponse::Slot(SlotVerdict::Denied))
+    );
     assert_eq!(
         first.call(Call::ClaimSlot(jid)).await.1,
-        Ok(Answer::Slot(SlotVerdict::Confirmed(job)))
+        Ok(CallResponse::Slot(SlotVerdict::Confirmed(job)))
     );
 
     let progress =

@@ -1,12 +1,12 @@
 //! Tests that jobs lost in transit are delivered again, and that offline minions get their open
 //! jobs when they reconnect.
 
-use super::jobs::{give_back, is_offer};
+use super::jobs::{is_offer, send_return};
 use super::*;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::fanout::Broadcast;
 use saltern_wire::io::Clock;
-use saltern_wire::job::{Progress, Recorded};
+use saltern_wire::job::{Progress, ReturnVerdict};
 use std::sync::atomic::Ordering;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -14,19 +14,19 @@ const HOUR: Duration = Duration::from_secs(3600);
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// Returns a minion's progress in the job `jid`. A minion without a record counts as waiting.
-fn progress(cluster: &Scene, jid: JobId, ordinal: Ordinal) -> Progress {
+fn progress(cluster: &SessionTestCluster, jid: JobId, ordinal: Ordinal) -> Progress {
     let record = cluster.masters[0].consensus.replica().tables().progress_of(&jid, ordinal);
     record.expect("readable").map_or(Progress::Waiting, |(progress, _)| progress)
 }
 
 /// Applies the leader's periodic tick, which expires jobs whose time to live has passed.
-fn tick(cluster: &Scene) {
+fn tick(cluster: &SessionTestCluster) {
     cluster.masters[0].consensus.apply(Command::Tick, None).applied.expect("a tick");
 }
 
 #[tokio::test(start_paused = true)]
-async fn frames_that_are_lost_are_made_good_within_seconds_and_each_minion_gets_its_job_once() {
-    let cluster = Scene::new(1).await;
+async fn a_job_lost_on_the_fanout_is_offered_through_the_sessions_within_seconds() {
+    let cluster = SessionTestCluster::new(1).await;
     let mut minions = Vec::new();
     for number in 0..40 {
         let name = format!("web-{number}");
@@ -42,13 +42,16 @@ async fn frames_that_are_lost_are_made_good_within_seconds_and_each_minion_gets_
     let clock = cluster.masters[0].consensus.clock();
     let submitted = clock.monotonic();
     for (minion, _) in &mut minions {
-        assert_eq!(minion.offered().await.job.peek().expect("readable").jid, jid);
+        assert_eq!(
+            minion.wait_for_offer().await.job.decode_unverified().expect("readable").jid,
+            jid
+        );
     }
 
     let took = clock.monotonic().saturating_sub(submitted);
     assert!(took <= Duration::from_secs(4), "made good after {took:?}");
     for (minion, _) in &mut minions {
-        assert_eq!(give_back(minion, jid).await, Recorded::Committed);
+        assert_eq!(send_return(minion, jid).await, ReturnVerdict::Committed);
     }
 
     let replica = cluster.masters[0].consensus.replica();
@@ -58,7 +61,7 @@ async fn frames_that_are_lost_are_made_good_within_seconds_and_each_minion_gets_
     cluster.masters[0].lossy.store(false, Ordering::Relaxed);
     let (minion, subscriber) = &mut minions[7];
     assert!(
-        minion.quiet(Duration::from_secs(15), is_offer).await,
+        minion.receives_none(Duration::from_secs(15), is_offer).await,
         "what was answered is not offered any more"
     );
 
@@ -67,8 +70,8 @@ async fn frames_that_are_lost_are_made_good_within_seconds_and_each_minion_gets_
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_was_off_for_an_hour_gets_its_queued_job_once_whichever_master_it_comes_back_to() {
-    let cluster = Scene::new(2).await;
+async fn a_minion_offline_for_an_hour_gets_its_queued_job_once_at_any_master() {
+    let cluster = SessionTestCluster::new(2).await;
     let (offline, _) = cluster.join(0, "away").await;
     drop(offline);
     let jid = cluster.submit(0, "*", DAY_MS).await;
@@ -78,27 +81,29 @@ async fn who_was_off_for_an_hour_gets_its_queued_job_once_whichever_master_it_co
 
     // The minion reconnects to the other master and is offered the job for the remaining time.
     let (mut reconnected, _) = cluster.join(1, "away").await;
-    let offer = reconnected.offered().await;
-    assert_eq!(offer.job.peek().expect("readable").jid, jid);
+    let offer = reconnected.wait_for_offer().await;
+    assert_eq!(offer.job.decode_unverified().expect("readable").jid, jid);
 
     let spent = Duration::from_millis(DAY_MS - offer.remaining_ms);
     assert!(spent >= HOUR && spent < HOUR + MINUTE, "{spent:?} of its day are over");
     reconnected.call(Call::Accept(vec![jid])).await.1.expect("accepted");
-    assert!(reconnected.quiet(Duration::from_secs(15), is_offer).await, "it has it");
+    assert!(reconnected.receives_none(Duration::from_secs(15), is_offer).await, "it has it");
 
     // The minion moves to the first master before it returns. The accepted job is not offered
     // again.
     let (mut moved, _) = cluster.join(0, "away").await;
-    assert!(moved.quiet(Duration::from_secs(15), is_offer).await, "no master offers it again");
-    assert_eq!(give_back(&mut moved, jid).await, Recorded::Committed);
+    assert!(
+        moved.receives_none(Duration::from_secs(15), is_offer).await,
+        "no master offers it again"
+    );
+    assert_eq!(send_return(&mut moved, jid).await, ReturnVerdict::Committed);
     assert_eq!(progress(&cluster, jid, Ordinal(1)), Progress::Returned);
-    assert!(moved.quiet(Duration::from_secs(15), is_offer).await, "it has answered");
+    assert!(moved.receives_none(Duration::from_secs(15), is_offer).await, "it has answered");
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_comes_after_the_time_to_live_has_let_the_job_expire_and_who_was_deleted_gets_nothing()
-{
-    let cluster = Scene::new(1).await;
+async fn late_and_deleted_minions_are_not_offered_their_queued_jobs() {
+    let cluster = SessionTestCluster::new(1).await;
     for name in ["gone", "late"] {
         drop(cluster.join(0, name).await);
     }
@@ -126,24 +131,27 @@ async fn who_comes_after_the_time_to_live_has_let_the_job_expire_and_who_was_del
     });
 
     let (mut late, _) = cluster.join(0, "late").await;
-    assert!(late.quiet(Duration::from_secs(15), is_offer).await, "its time is over");
+    assert!(late.receives_none(Duration::from_secs(15), is_offer).await, "its time is over");
 
     // When the same key is accepted again, it counts as a new minion, which the old jobs do not
     // target.
     let (mut reaccepted, _) = cluster.join(0, "gone").await;
     assert!(
-        reaccepted.quiet(Duration::from_secs(15), is_offer).await,
+        reaccepted.receives_none(Duration::from_secs(15), is_offer).await,
         "the job was for the one that was deleted"
     );
 
     let next = cluster.submit(0, "gone", 60_000).await;
-    assert_eq!(reaccepted.offered().await.job.peek().expect("readable").jid, next);
+    assert_eq!(
+        reaccepted.wait_for_offer().await.job.decode_unverified().expect("readable").jid,
+        next
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_a_long_queue_gets_all_of_it_in_order() {
+async fn a_reconnecting_minion_gets_all_its_queued_jobs_in_order() {
     const JOBS: usize = 200;
-    let cluster = Scene::new(1).await;
+    let cluster = SessionTestCluster::new(1).await;
     drop(cluster.join(0, "away").await);
     let mut jids = Vec::new();
     for _ in 0..JOBS {
@@ -152,17 +160,20 @@ async fn who_has_a_long_queue_gets_all_of_it_in_order() {
 
     let (mut back, _) = cluster.join(0, "away").await;
     for jid in &jids {
-        assert_eq!(back.offered().await.job.peek().expect("readable").jid, *jid);
+        assert_eq!(
+            back.wait_for_offer().await.job.decode_unverified().expect("readable").jid,
+            *jid
+        );
     }
 
     back.call(Call::Accept(jids.clone())).await.1.expect("accepted");
-    assert!(back.quiet(Duration::from_secs(15), is_offer).await, "each of them once");
+    assert!(back.receives_none(Duration::from_secs(15), is_offer).await, "each of them once");
 }
 
 #[tokio::test(start_paused = true)]
-async fn full_outboxes_are_drained_in_turn_and_only_while_a_majority_is_there() {
+async fn credit_is_granted_in_order_and_only_with_a_quorum() {
     const MIB: u64 = 1024 * 1024;
-    let cluster = Scene::new(1).await;
+    let cluster = SessionTestCluster::new(1).await;
     let mut minions = Vec::new();
     for number in 0..40 {
         minions.push(cluster.join(0, &format!("web-{number}")).await.0);
@@ -171,7 +182,7 @@ async fn full_outboxes_are_drained_in_turn_and_only_while_a_majority_is_there() 
     // All 40 minions request credit, but there is only enough for 32 of them.
     let wait = Duration::from_millis(100);
     for minion in &mut minions {
-        minion.tell(ToMaster::Want { bytes: 20 * MIB }).await;
+        minion.send_message(ToMaster::Want { bytes: 20 * MIB }).await;
     }
 
     let mut granted = 0;
@@ -184,7 +195,7 @@ async fn full_outboxes_are_drained_in_turn_and_only_while_a_majority_is_there() 
     }
 
     assert_eq!((granted, waiting.len()), (32 * MIB, 8), "half of the inbox, a mebibyte each");
-    assert_eq!(cluster.masters[0].sessions.credit().figures(), (32 * MIB, 8));
+    assert_eq!(cluster.masters[0].sessions.credit().usage(), (32 * MIB, 8));
 
     // A minion that holds credit disconnects, and its credit goes to the first waiting minion. The
     // removal shifts all indices down by one.
@@ -214,8 +225,8 @@ async fn full_outboxes_are_drained_in_turn_and_only_while_a_majority_is_there() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_sends_what_it_was_given_gets_more_when_it_is_committed() {
-    let cluster = Scene::new(1).await;
+async fn credit_is_freed_when_the_return_is_committed() {
+    let cluster = SessionTestCluster::new(1).await;
     cluster.masters[0].consensus.enrol(&id("web-1"), &key_of("web-1"));
     let mut minion = cluster.attach(0, "web-1").await;
     assert_eq!(minion.credit(MINUTE).await, Some(0), "this master gives credit");
@@ -228,18 +239,18 @@ async fn who_sends_what_it_was_given_gets_more_when_it_is_committed() {
         saltern_wire::job::Outcome { kind, success: true, retcode: 0, value, duration_ms: 1 };
     let parts = saltern_wire::job::ReturnPart::split(jid, &outcome).expect("below the limit");
     let bytes = 600_000 + 3 * 128 + 1000;
-    minion.tell(ToMaster::Want { bytes }).await;
+    minion.send_message(ToMaster::Want { bytes }).await;
     assert_eq!(minion.credit(MINUTE).await, Some(bytes));
-    let Ok(Answer::Recorded(verdicts)) = minion.call(Call::Return(parts)).await.1 else {
+    let Ok(CallResponse::Recorded(verdicts)) = minion.call(Call::Return(parts)).await.1 else {
         panic!("recorded")
     };
 
-    assert_eq!(verdicts.last(), Some(&Recorded::Committed));
-    let usage = || cluster.masters[0].sessions.credit().figures();
+    assert_eq!(verdicts.last(), Some(&ReturnVerdict::Committed));
+    let usage = || cluster.masters[0].sessions.credit().usage();
     assert!(usage().0 < 1_000, "what is answered is free again: {:?}", usage());
 
     // Unused credit is freed when the minion disconnects.
-    minion.tell(ToMaster::Want { bytes: 5 }).await;
+    minion.send_message(ToMaster::Want { bytes: 5 }).await;
     assert_eq!(minion.credit(MINUTE).await, Some(5));
     drop(minion);
     eventually("everything is free again", || usage() == (0, 0)).await;

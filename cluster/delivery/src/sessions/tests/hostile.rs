@@ -4,19 +4,23 @@
 use super::*;
 use saltern_consensus::admission::rejections::Reason;
 use saltern_store::command::{Command, KeyCommand};
-use saltern_wire::job::{Outcome, OutcomeKind, Recorded, ReturnPart};
+use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart, ReturnVerdict};
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::{Ordinal, Value};
 
 /// Returns the number of key submissions that `master` has proposed so far.
-fn submitted(master: &Master) -> usize {
+fn count_key_submissions(master: &Master) -> usize {
     let submits = |command: &Command| matches!(command, Command::Key(KeyCommand::Submit { .. }));
-    master.consensus.asked().iter().filter(|command| submits(command)).count()
+    master.consensus.proposed_commands().iter().filter(|command| submits(command)).count()
 }
 
 #[tokio::test(start_paused = true)]
-async fn strangers_beyond_the_cap_cost_no_entry_and_accepted_minions_notice_nothing() {
-    let cluster = Scene::with(1, Settings { pending_keys_max: 3, ..Settings::default() }).await;
+async fn unknown_keys_beyond_the_pending_limit_are_refused_without_a_log_entry() {
+    let cluster = SessionTestCluster::with_settings(
+        1,
+        Settings { pending_keys_max: 3, ..Settings::default() },
+    )
+    .await;
     let (mut accepted, _) = cluster.join(0, "works").await;
     let master = &cluster.masters[0];
     let mut notices = master.rejections.subscribe();
@@ -30,14 +34,18 @@ async fn strangers_beyond_the_cap_cost_no_entry_and_accepted_minions_notice_noth
     }
 
     // All further unknown minions are turned away.
-    let before = submitted(master);
+    let before = count_key_submissions(master);
     for number in 3..20 {
         let mut minion = cluster.attach(0, &format!("stranger-{number}")).await;
-        let reason = minion.dismissed().await;
+        let reason = minion.wait_for_bye().await;
         assert!(reason.contains("3 keys are pending"), "{reason}");
     }
 
-    assert_eq!(submitted(master), before, "what the truth would refuse is not an entry of the log");
+    assert_eq!(
+        count_key_submissions(master),
+        before,
+        "what the truth would refuse is not an entry of the log"
+    );
     assert_eq!(master.rejections.refused(Reason::PendingKeys), 17);
     let notice = notices.try_recv().expect("told");
     assert_eq!(
@@ -48,28 +56,28 @@ async fn strangers_beyond_the_cap_cost_no_entry_and_accepted_minions_notice_noth
 }
 
 #[tokio::test(start_paused = true)]
-async fn impersonators_without_number_cost_a_bounded_number_of_entries() {
-    let cluster = Scene::new(1).await;
+async fn many_impersonators_cause_a_bounded_number_of_log_entries() {
+    let cluster = SessionTestCluster::new(1).await;
     cluster.join(0, "web-1").await;
-    let before = submitted(&cluster.masters[0]);
+    let before = count_key_submissions(&cluster.masters[0]);
 
     for number in 0..30_u8 {
         let forged_key = Identity::from_seed([200 - number; 32]);
         let mut minion = Minion::attach(&cluster.network, 0, "web-1", forged_key, 1).await;
-        let reason = minion.dismissed().await;
+        let reason = minion.wait_for_bye().await;
         assert!(reason.contains("belongs to another key"), "{reason}");
     }
 
     assert_eq!(
-        submitted(&cluster.masters[0]) - before,
+        count_key_submissions(&cluster.masters[0]) - before,
         saltern_wire::limits::DENIED_KEYS_PER_ID_MAX
     );
     assert!(cluster.masters[0].consensus.replica().tables().ordinal_of(&id("web-1")).is_some());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_minion_that_attaches_without_end_is_sent_away_and_named() {
-    let cluster = Scene::new(1).await;
+async fn a_minion_that_attaches_too_often_is_refused_and_reported() {
+    let cluster = SessionTestCluster::new(1).await;
     cluster.join(0, "fast").await;
     let master = &cluster.masters[0];
     let mut notices = master.rejections.subscribe();
@@ -92,8 +100,8 @@ async fn a_minion_that_attaches_without_end_is_sent_away_and_named() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn mine_reports_have_a_rate_of_their_own() {
-    let cluster = Scene::new(1).await;
+async fn mine_reports_are_rate_limited_per_minion() {
+    let cluster = SessionTestCluster::new(1).await;
     let (mut loud, _) = cluster.join(0, "loud").await;
     let (mut calm, _) = cluster.join(0, "calm").await;
     let report = |counter: u64| MineReport {
@@ -106,7 +114,7 @@ async fn mine_reports_have_a_rate_of_their_own() {
     for round in 0..100 {
         let reports = (0..10).map(|number| report(round * 10 + number)).collect();
         match loud.call(Call::MineReport(reports)).await.1 {
-            Ok(Answer::Done) => {}
+            Ok(CallResponse::Done) => {}
             Err(CallError::Busy { .. }) => busy += 1,
             other => panic!("{other:?}"),
         }
@@ -114,14 +122,14 @@ async fn mine_reports_have_a_rate_of_their_own() {
 
     assert!(busy >= 20, "{busy}");
     assert_eq!(cluster.masters[0].rejections.refused(Reason::MineRate), busy);
-    assert_eq!(calm.call(Call::MineReport(vec![report(1)])).await.1, Ok(Answer::Done));
+    assert_eq!(calm.call(Call::MineReport(vec![report(1)])).await.1, Ok(CallResponse::Done));
 }
 
 /// A return carries no minion id, because the session identifies the sender. A forged return
 /// therefore counts as the forger's own, and is refused because the job does not target the forger.
 #[tokio::test(start_paused = true)]
-async fn a_return_under_anothers_name_is_not_recorded() {
-    let cluster = Scene::new(1).await;
+async fn a_return_forged_for_another_minion_is_not_recorded() {
+    let cluster = SessionTestCluster::new(1).await;
     let (_victim, _) = cluster.join(0, "victim").await;
     let (mut liar, _) = cluster.join(0, "liar").await;
     let jid = cluster.submit(0, "victim", 60_000).await;
@@ -130,7 +138,7 @@ async fn a_return_under_anothers_name_is_not_recorded() {
         Outcome { kind: OutcomeKind::Finished, success: true, retcode: 0, value, duration_ms: 1 };
     let parts = ReturnPart::split(jid, &outcome).expect("a small outcome");
     let (_, recorded) = liar.call(Call::Return(parts)).await;
-    assert_eq!(recorded, Ok(Answer::Recorded(vec![Recorded::Untargeted])));
+    assert_eq!(recorded, Ok(CallResponse::Recorded(vec![ReturnVerdict::Untargeted])));
 
     let replica = cluster.masters[0].consensus.replica();
     assert!(replica.tables().returns(&jid).expect("readable").is_empty());
@@ -143,8 +151,8 @@ async fn a_return_under_anothers_name_is_not_recorded() {
 /// A call whose deadline has already passed gets a definite refusal instead of an unknown outcome,
 /// because nothing was written.
 #[tokio::test(start_paused = true)]
-async fn a_call_without_time_is_refused_and_not_unknown() {
-    let cluster = Scene::new(1).await;
+async fn a_call_past_its_deadline_is_refused_as_busy() {
+    let cluster = SessionTestCluster::new(1).await;
     let (mut minion, _) = cluster.join(0, "web-1").await;
     let jid = cluster.submit(0, "web-1", 60_000).await;
     minion.sequence += 1;
@@ -153,7 +161,7 @@ async fn a_call_without_time_is_refused_and_not_unknown() {
     minion.session.sender.send(&call).await.expect("it listens");
 
     let answer = minion
-        .until(|message| match message {
+        .wait_for(|message| match message {
             ToMinion::Reply { sequence: answered, result, .. } if answered == sequence => {
                 Some(result)
             }

@@ -6,7 +6,7 @@ use futures::StreamExt;
 use saltern_wire::Value;
 use saltern_wire::api::{JobEvent, JobState};
 use saltern_wire::fanout::Broadcast;
-use saltern_wire::job::{Outcome, OutcomeKind, Progress, Recorded, ReturnPart};
+use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnPart, ReturnVerdict};
 
 fn outcome() -> Outcome {
     Outcome {
@@ -19,10 +19,10 @@ fn outcome() -> Outcome {
 }
 
 /// Sends a successful return for `jid` from `minion`, and returns how the master recorded it.
-pub(super) async fn give_back(minion: &mut Minion, jid: JobId) -> Recorded {
+pub(super) async fn send_return(minion: &mut Minion, jid: JobId) -> ReturnVerdict {
     let parts = ReturnPart::split(jid, &outcome()).expect("small");
     let (_, result) = minion.call(Call::Return(parts)).await;
-    let Ok(Answer::Recorded(recorded)) = result else { panic!("recorded, not {result:?}") };
+    let Ok(CallResponse::Recorded(recorded)) = result else { panic!("recorded, not {result:?}") };
     recorded[0]
 }
 
@@ -31,8 +31,8 @@ pub(super) fn is_offer(message: &ToMinion) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_job_reaches_the_minions_of_every_master_and_its_watchers_hear_all() {
-    let cluster = Scene::new(3).await;
+async fn a_job_reaches_minions_at_every_master_and_watchers_see_all_returns() {
+    let cluster = SessionTestCluster::new(3).await;
     let mut minions = Vec::new();
     for master_index in 0..3 {
         minions.push(cluster.join(master_index, &format!("web-{master_index}")).await.0);
@@ -44,7 +44,7 @@ async fn a_job_reaches_the_minions_of_every_master_and_its_watchers_hear_all() {
 
     // Each minion receives the signed job, accepts it and returns twice. The repeat is a duplicate.
     for minion in &mut minions {
-        let offer = minion.offered().await;
+        let offer = minion.wait_for_offer().await;
         let job = offer
             .job
             .verify(&master_key(2).public_key())
@@ -57,10 +57,10 @@ async fn a_job_reaches_the_minions_of_every_master_and_its_watchers_hear_all() {
         );
 
         let (revision, answer) = minion.call(Call::Accept(vec![jid])).await;
-        assert_eq!(answer, Ok(Answer::Done));
+        assert_eq!(answer, Ok(CallResponse::Done));
         assert!(revision > LogIndex(0));
-        assert_eq!(give_back(minion, jid).await, Recorded::Committed);
-        assert_eq!(give_back(minion, jid).await, Recorded::Duplicate);
+        assert_eq!(send_return(minion, jid).await, ReturnVerdict::Committed);
+        assert_eq!(send_return(minion, jid).await, ReturnVerdict::Duplicate);
     }
 
     // The watcher sees each return once, with the master that recorded it.
@@ -98,22 +98,25 @@ async fn a_job_reaches_the_minions_of_every_master_and_its_watchers_hear_all() {
 
 #[tokio::test(start_paused = true)]
 async fn an_offer_is_repeated_until_it_is_accepted() {
-    let cluster = Scene::new(1).await;
+    let cluster = SessionTestCluster::new(1).await;
     let (mut minion, _) = cluster.join(0, "web-1").await;
     let jid = cluster.submit(0, "*", 60_000).await;
     for _ in 0..3 {
-        assert_eq!(minion.offered().await.job.peek().expect("readable").jid, jid);
+        assert_eq!(
+            minion.wait_for_offer().await.job.decode_unverified().expect("readable").jid,
+            jid
+        );
     }
 
     minion.call(Call::Accept(vec![jid])).await.1.expect("accepted");
-    assert!(minion.quiet(Duration::from_secs(10), is_offer).await, "it has it on its disk");
+    assert!(minion.receives_none(Duration::from_secs(10), is_offer).await, "it has it on its disk");
     let record = cluster.masters[0].consensus.replica().tables().progress_of(&jid, Ordinal(1));
     assert_eq!(record.expect("readable").map(|(progress, _)| progress), Some(Progress::Accepted));
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_comes_back_in_time_gets_its_job_and_who_comes_late_does_not() {
-    let cluster = Scene::new(2).await;
+async fn a_job_is_offered_only_to_minions_that_attach_within_its_ttl() {
+    let cluster = SessionTestCluster::new(2).await;
     for name in ["early", "late"] {
         cluster.masters[0].consensus.enrol(&id(name), &key_of(name));
     }
@@ -121,29 +124,29 @@ async fn who_comes_back_in_time_gets_its_job_and_who_comes_late_does_not() {
     let jid = cluster.submit(0, "*", 30_000).await;
     tokio::time::sleep(Duration::from_secs(10)).await;
     let (mut early, _) = cluster.join(1, "early").await;
-    let offer = early.offered().await;
-    assert_eq!(offer.job.peek().expect("readable").jid, jid);
+    let offer = early.wait_for_offer().await;
+    assert_eq!(offer.job.decode_unverified().expect("readable").jid, jid);
     assert!(offer.remaining_ms <= 20_000, "{} ms are left of 30 s", offer.remaining_ms);
 
     early.call(Call::Accept(vec![jid])).await.1.expect("accepted");
     tokio::time::sleep(Duration::from_secs(20)).await;
     let (mut late, _) = cluster.join(0, "late").await;
-    assert!(late.quiet(Duration::from_secs(10), is_offer).await, "its time is over");
+    assert!(late.receives_none(Duration::from_secs(10), is_offer).await, "its time is over");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_reinstalled_minion_is_not_offered_what_its_predecessor_may_have_run() {
-    let cluster = Scene::new(1).await;
+    let cluster = SessionTestCluster::new(1).await;
     let (mut first, _) = cluster.join(0, "web-1").await;
     let jid = cluster.submit(0, "*", 60_000).await;
-    first.offered().await;
+    first.wait_for_offer().await;
     drop(first);
 
     // The minion comes back with the same key but a new incarnation, as after a reinstallation.
     let mut second = Minion::attach(&cluster.network, 0, "web-1", key_of("web-1"), 2).await;
-    second.granted().await;
+    second.wait_for_grant().await;
     assert!(
-        second.quiet(Duration::from_secs(10), is_offer).await,
+        second.receives_none(Duration::from_secs(10), is_offer).await,
         "its predecessor may have run it"
     );
 
@@ -158,13 +161,13 @@ async fn a_reinstalled_minion_is_not_offered_what_its_predecessor_may_have_run()
     assert_eq!(view.expect("held").missing[0].reason, "reinstalled: unknown whether it ran");
 
     let next = cluster.submit(0, "*", 60_000).await;
-    assert_eq!(second.offered().await.job.peek().expect("readable").jid, next);
+    assert_eq!(second.wait_for_offer().await.job.decode_unverified().expect("readable").jid, next);
     assert_ne!(jid, next);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wide_job_goes_over_the_fanout_and_keepalives_tell_of_it() {
-    let cluster = Scene::new(1).await;
+async fn a_job_for_many_minions_is_published_on_the_fanout_and_named_in_keepalives() {
+    let cluster = SessionTestCluster::new(1).await;
     let mut minions = Vec::new();
     for number in 0..20 {
         let name = format!("web-{number}");
@@ -188,13 +191,16 @@ async fn a_wide_job_goes_over_the_fanout_and_keepalives_tell_of_it() {
             }
         };
 
-        assert_eq!(job.job.peek().expect("readable").jid, jid);
+        assert_eq!(job.job.decode_unverified().expect("readable").jid, jid);
         assert_eq!(subscriber.refused().total(), 0);
     }
 
     // The job is not also offered through the session, and the next keepalive names it.
     let (minion, subscriber) = &mut minions[0];
-    assert!(minion.quiet(Duration::from_millis(500), is_offer).await, "one frame was enough");
+    assert!(
+        minion.receives_none(Duration::from_millis(500), is_offer).await,
+        "one frame was enough"
+    );
     let newest = loop {
         if let Broadcast::Keepalive(keepalive) = subscriber.recv().await.expect("subscribed") {
             break keepalive.newest_job;
@@ -205,7 +211,7 @@ async fn a_wide_job_goes_over_the_fanout_and_keepalives_tell_of_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_retried_submission_finds_the_first_job_and_an_empty_target_is_refused() {
-    let cluster = Scene::new(2).await;
+    let cluster = SessionTestCluster::new(2).await;
     let request = RequestId::from_bytes([200; 16]);
     let error = cluster.masters[0]
         .jobs
@@ -247,8 +253,8 @@ async fn a_retried_submission_finds_the_first_job_and_an_empty_target_is_refused
 }
 
 #[tokio::test(start_paused = true)]
-async fn mine_values_reported_here_are_read_there() {
-    let cluster = Scene::new(2).await;
+async fn mine_values_reported_at_one_master_are_readable_at_another() {
+    let cluster = SessionTestCluster::new(2).await;
     let (mut reporter, _) = cluster.join(0, "db-1").await;
     let (mut reader, _) = cluster.join(1, "web-1").await;
     let report = saltern_wire::mine::MineReport {
@@ -263,7 +269,7 @@ async fn mine_values_reported_here_are_read_there() {
         function: "network.ip_addrs".into(),
     };
     let (_, answer) = reader.call(get("db-*")).await;
-    let Ok(Answer::Mine(entries)) = answer else { panic!("mine values, not {answer:?}") };
+    let Ok(CallResponse::Mine(entries)) = answer else { panic!("mine values, not {answer:?}") };
     assert_eq!(
         entries
             .iter()
@@ -272,6 +278,6 @@ async fn mine_values_reported_here_are_read_there() {
         [("db-1", Value::from("10.0.0.1"))]
     );
 
-    assert_eq!(reader.call(get("none-*")).await.1, Ok(Answer::Mine(Vec::new())));
+    assert_eq!(reader.call(get("none-*")).await.1, Ok(CallResponse::Mine(Vec::new())));
     assert!(matches!(reader.call(get("")).await.1, Err(CallError::Invalid(_))));
 }

@@ -19,8 +19,8 @@ fn delete(keys: Vec<(MinionId, saltern_wire::crypto::Fingerprint)>) -> KeyComman
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stranger_waits_and_hears_of_its_acceptance_at_another_master() {
-    let cluster = Scene::new(2).await;
+async fn a_pending_minion_is_admitted_when_its_key_is_accepted_at_another_master() {
+    let cluster = SessionTestCluster::new(2).await;
     let mut minion = cluster.attach(0, "web-1").await;
     assert_eq!(minion.key_status().await, KeyStatus::Pending);
 
@@ -54,7 +54,7 @@ async fn a_stranger_waits_and_hears_of_its_acceptance_at_another_master() {
     };
 
     assert_eq!(master_list.verify(&ca().public_key()).expect("signed by the CA").masters.len(), 2);
-    let grant = minion.granted().await;
+    let grant = minion.wait_for_grant().await;
     assert_eq!(grant.address, Address::new("m1", 4505));
 
     cluster.subscribe(0, "web-1", &grant).await;
@@ -64,8 +64,8 @@ async fn a_stranger_waits_and_hears_of_its_acceptance_at_another_master() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deleted_minion_is_out_at_once_and_the_others_get_a_new_key() {
-    let cluster = Scene::new(2).await;
+async fn deleting_a_key_evicts_the_minion_and_rotates_the_fanout_key() {
+    let cluster = SessionTestCluster::new(2).await;
     let (mut deleted, grant) = cluster.join(0, "gone").await;
     let (mut remaining, _) = cluster.join(0, "stays").await;
     let (mut other, other_grant) = cluster.join(1, "other").await;
@@ -82,9 +82,9 @@ async fn a_deleted_minion_is_out_at_once_and_the_others_get_a_new_key() {
     assert_eq!(deleted.next().await, None);
 
     let rekey = |message| if let ToMinion::Rekey(key) = message { Some(key) } else { None };
-    let key = remaining.until(rekey).await;
+    let key = remaining.wait_for(rekey).await;
     assert!(key.epoch > grant.key.epoch && key.key != grant.key.key);
-    assert!(other.until(rekey).await.epoch > other_grant.key.epoch, "at every master");
+    assert!(other.wait_for(rekey).await.epoch > other_grant.key.epoch, "at every master");
 
     // The deleted minion's subscription ends, instead of delivering keepalives forever.
     let subscription_ends = async { while subscribed.recv().await.is_ok() {} };
@@ -102,26 +102,26 @@ async fn a_deleted_minion_is_out_at_once_and_the_others_get_a_new_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rejected_key_gets_nowhere() {
-    let cluster = Scene::new(2).await;
+async fn a_rejected_key_is_refused_at_every_master() {
+    let cluster = SessionTestCluster::new(2).await;
     let (mut minion, _) = cluster.join(0, "web-1").await;
     cluster.masters[1].consensus.decide(reject, &id("web-1"), &key_of("web-1")).expect("rejected");
     assert_eq!(minion.key_status().await, KeyStatus::Rejected);
-    assert!(minion.dismissed().await.contains("rejected"));
+    assert!(minion.wait_for_bye().await.contains("rejected"));
 
     for master_index in 0..2 {
         let mut again = cluster.attach(master_index, "web-1").await;
         assert_eq!(again.key_status().await, KeyStatus::Rejected);
-        assert!(again.dismissed().await.contains("rejected"));
+        assert!(again.wait_for_bye().await.contains("rejected"));
         assert!(again.next().await.is_none());
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_master_that_lags_gives_a_revoked_key_no_session() {
-    let cluster = Scene::new(2).await;
+    let cluster = SessionTestCluster::new(2).await;
     drop(cluster.join(1, "web-1").await);
-    cluster.masters[1].consensus.hold();
+    cluster.masters[1].consensus.start_lagging();
     cluster.masters[0].consensus.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted");
     let lagging = cluster.masters[1].consensus.replica();
     assert!(lagging.tables().ordinal_of(&id("web-1")).is_some(), "it does not know yet");
@@ -135,10 +135,10 @@ async fn a_master_that_lags_gives_a_revoked_key_no_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_master_that_wakes_up_asks_before_it_lets_a_minion_in() {
-    let cluster = Scene::new(2).await;
+async fn a_master_that_resumes_catches_up_before_it_admits_a_minion() {
+    let cluster = SessionTestCluster::new(2).await;
     drop(cluster.join(1, "web-1").await);
-    cluster.masters[1].consensus.hold();
+    cluster.masters[1].consensus.start_lagging();
     cluster.masters[1].consensus.wake();
     cluster.masters[0]
         .consensus
@@ -153,12 +153,12 @@ async fn a_master_that_wakes_up_asks_before_it_lets_a_minion_in() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_impersonator_is_denied_and_the_real_one_notices_nothing() {
-    let cluster = Scene::new(1).await;
+async fn an_impersonator_is_denied_and_the_real_minion_is_unaffected() {
+    let cluster = SessionTestCluster::new(1).await;
     let (mut real, _) = cluster.join(0, "web-1").await;
     let mut impersonator = Minion::attach(&cluster.network, 0, "web-1", key_of("mallory"), 1).await;
     assert_eq!(impersonator.key_status().await, KeyStatus::Denied);
-    assert!(impersonator.dismissed().await.contains("another key"));
+    assert!(impersonator.wait_for_bye().await.contains("another key"));
     assert!(impersonator.next().await.is_none());
     assert!(real.ping().await);
     assert_eq!(cluster.presence_of("web-1"), [(Presentness::Connected, Some(MasterId(1)))]);
@@ -172,11 +172,11 @@ async fn an_impersonator_is_denied_and_the_real_one_notices_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_newer_session_of_a_minion_stays() {
-    let cluster = Scene::new(1).await;
+async fn a_newer_session_replaces_the_older_one() {
+    let cluster = SessionTestCluster::new(1).await;
     let (mut first, _) = cluster.join(0, "web-1").await;
     let (mut second, _) = cluster.join(0, "web-1").await;
-    assert!(first.dismissed().await.contains("attached again"));
+    assert!(first.wait_for_bye().await.contains("attached again"));
     assert!(first.next().await.is_none());
     assert!(second.ping().await);
 
@@ -187,23 +187,26 @@ async fn the_newer_session_of_a_minion_stays() {
     assert_eq!(cluster.presence_of("web-1"), [(Presentness::Connected, Some(MasterId(1)))]);
 
     let jid = cluster.submit(0, "*", 60_000).await;
-    assert_eq!(second.offered().await.job.peek().expect("readable").jid, jid);
+    assert_eq!(second.wait_for_offer().await.job.decode_unverified().expect("readable").jid, jid);
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_quorum_a_stranger_is_sent_away_and_a_known_minion_works() {
-    let cluster = Scene::new(1).await;
+async fn without_a_quorum_only_accepted_minions_can_attach() {
+    let cluster = SessionTestCluster::new(1).await;
     let consensus = &cluster.masters[0].consensus;
     let (minion, _) = cluster.join(0, "known").await;
     drop(minion);
     consensus.fail(Some(saltern_consensus::handle::ProposeError::NoQuorum));
     consensus.set_quorum(false, Duration::from_secs(60));
     let mut stranger = cluster.attach(0, "stranger").await;
-    assert!(stranger.dismissed().await.contains("no quorum"));
+    assert!(stranger.wait_for_bye().await.contains("no quorum"));
 
     let (mut known, _) = cluster.join(0, "known").await;
     assert!(!known.ping().await, "it is told that there is no quorum");
-    assert_eq!(known.call(Call::Return(Vec::new())).await.1, Ok(Answer::Recorded(Vec::new())));
+    assert_eq!(
+        known.call(Call::Return(Vec::new())).await.1,
+        Ok(CallResponse::Recorded(Vec::new()))
+    );
 
     let jid = JobId::mint(saltern_wire::LogicalTime::ZERO, 0);
     assert_eq!(known.call(Call::Accept(vec![jid])).await.1, Err(CallError::NoQuorum));
@@ -211,12 +214,15 @@ async fn without_a_quorum_a_stranger_is_sent_away_and_a_known_minion_works() {
 
 #[tokio::test(start_paused = true)]
 async fn a_master_without_contact_for_too_long_lets_no_minion_attach() {
-    let cluster =
-        Scene::with(1, Settings { auth_max_stale_seconds: 60, ..Settings::default() }).await;
+    let cluster = SessionTestCluster::with_settings(
+        1,
+        Settings { auth_max_stale_seconds: 60, ..Settings::default() },
+    )
+    .await;
     cluster.masters[0].consensus.enrol(&id("web-1"), &key_of("web-1"));
     cluster.masters[0].consensus.set_quorum(false, Duration::from_secs(61));
     let mut minion = cluster.attach(0, "web-1").await;
-    assert!(minion.dismissed().await.contains("61 s ago, the limit is 60 s"));
+    assert!(minion.wait_for_bye().await.contains("61 s ago, the limit is 60 s"));
 
     cluster.masters[0].consensus.set_quorum(false, Duration::from_secs(59));
     cluster.join(0, "web-1").await;
@@ -224,7 +230,7 @@ async fn a_master_without_contact_for_too_long_lets_no_minion_attach() {
 
 #[tokio::test(start_paused = true)]
 async fn facts_are_proposed_once_and_again_when_they_change() {
-    let cluster = Scene::new(1).await;
+    let cluster = SessionTestCluster::new(1).await;
     let (mut minion, _) = cluster.join(0, "web-1").await;
     let facts = |os: &str| {
         let mut facts = saltern_wire::Map::new();
@@ -234,13 +240,18 @@ async fn facts_are_proposed_once_and_again_when_they_change() {
     let proposal_count = || {
         let is_facts =
             |command: &Command| matches!(command, Command::Minion(MinionCommand::Facts { .. }));
-        cluster.masters[0].consensus.asked().iter().filter(|command| is_facts(command)).count()
+        cluster.masters[0]
+            .consensus
+            .proposed_commands()
+            .iter()
+            .filter(|command| is_facts(command))
+            .count()
     };
 
     // Only grains that differ from the stored ones cause a proposal.
     let before = proposal_count();
     for (os, expected_proposals) in [("Debian", 1), ("Debian", 1), ("Fedora", 2)] {
-        assert_eq!(minion.call(Call::Facts(facts(os))).await.1, Ok(Answer::Done));
+        assert_eq!(minion.call(Call::Facts(facts(os))).await.1, Ok(CallResponse::Done));
         assert_eq!(proposal_count() - before, expected_proposals, "{os}");
 
         let stored = cluster.masters[0]
@@ -254,6 +265,6 @@ async fn facts_are_proposed_once_and_again_when_they_change() {
     }
 
     let (mut again, _) = cluster.join(0, "web-1").await;
-    assert_eq!(again.call(Call::Facts(facts("Fedora"))).await.1, Ok(Answer::Done));
+    assert_eq!(again.call(Call::Facts(facts("Fedora"))).await.1, Ok(CallResponse::Done));
     assert_eq!(proposal_count() - before, 2, "a new session changes nothing");
 }

@@ -7,7 +7,7 @@ use saltern_wire::api::Presence as Presentness;
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_minion_is_dropped_and_one_that_pings_stays() {
-    let cluster = Scene::new(2).await;
+    let cluster = SessionTestCluster::new(2).await;
     let (mut silent, _) = cluster.join(0, "silent").await;
     let (mut lively, _) = cluster.join(0, "lively").await;
     for _ in 0..8 {
@@ -15,7 +15,7 @@ async fn a_silent_minion_is_dropped_and_one_that_pings_stays() {
         lively.ping().await;
     }
 
-    assert!(silent.dismissed().await.contains("silent"));
+    assert!(silent.wait_for_bye().await.contains("silent"));
     assert_eq!(cluster.presence_of("lively")[0], (Presentness::Connected, Some(MasterId(1))));
     let gone = (Presentness::Disconnected, Some(MasterId(1)));
     eventually("both masters know that it left", || cluster.presence_of("silent") == [gone, gone])
@@ -23,8 +23,8 @@ async fn a_silent_minion_is_dropped_and_one_that_pings_stays() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stopped_master_says_bye_and_its_minions_are_unknown_until_they_turn_up() {
-    let mut cluster = Scene::new(2).await;
+async fn minions_of_a_crashed_master_are_unknown_until_they_reattach_or_time_out() {
+    let mut cluster = SessionTestCluster::new(2).await;
     let (_moves, _) = cluster.join(0, "moves").await;
     let (_away, _) = cluster.join(0, "away").await;
     let at_m1 = (Presentness::Connected, Some(MasterId(1)));
@@ -42,7 +42,7 @@ async fn a_stopped_master_says_bye_and_its_minions_are_unknown_until_they_turn_u
 
     // One minion moves to the surviving master. The other is eventually considered disconnected.
     let mut moved = Minion::attach(&cluster.network, 1, "moves", key_of("moves"), 1).await;
-    moved.granted().await;
+    moved.wait_for_grant().await;
     assert_eq!(cluster.presence_of("moves"), [(Presentness::Connected, Some(MasterId(2)))]);
 
     eventually("the other one is given up", || {
@@ -50,13 +50,16 @@ async fn a_stopped_master_says_bye_and_its_minions_are_unknown_until_they_turn_u
     })
     .await;
     let coverage = cluster.masters[0].presence.coverage();
-    assert_eq!((coverage.heard, coverage.all), (1, 2));
+    assert_eq!((coverage.responsive, coverage.all), (1, 2));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_of_quorum_is_told_at_once() {
-    let cluster =
-        Scene::with(1, Settings { keepalive_interval_ms: 3_600_000, ..Settings::default() }).await;
+async fn a_lost_quorum_is_published_at_once() {
+    let cluster = SessionTestCluster::with_settings(
+        1,
+        Settings { keepalive_interval_ms: 3_600_000, ..Settings::default() },
+    )
+    .await;
     let (_minion, grant) = cluster.join(0, "web-1").await;
     let mut subscriber = cluster.subscribe(0, "web-1", &grant).await;
     cluster.masters[0].consensus.set_quorum(false, Duration::from_secs(1));
@@ -71,8 +74,8 @@ async fn a_change_of_quorum_is_told_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_missing_answer_has_its_reason() {
-    let cluster = Scene::new(2).await;
+async fn every_missing_return_has_a_reason() {
+    let cluster = SessionTestCluster::new(2).await;
     let (mut running, _) = cluster.join(1, "runs").await;
     let (_idle, _) = cluster.join(0, "idle").await;
     for name in ["away", "revoked"] {
@@ -82,7 +85,7 @@ async fn every_missing_answer_has_its_reason() {
     // Of the four targets, one runs the job, one never accepts it, one is offline and one is
     // deleted.
     let jid = cluster.submit(0, "*", 10_000).await;
-    running.offered().await;
+    running.wait_for_offer().await;
     running.call(Call::Accept(vec![jid])).await.1.expect("accepted");
     let delete = |keys| saltern_store::command::KeyCommand::Delete { keys, by: "root".into() };
     cluster.masters[0]
@@ -136,7 +139,7 @@ async fn every_missing_answer_has_its_reason() {
 async fn events_have_salts_tags() {
     use futures::StreamExt;
 
-    let cluster = Scene::new(1).await;
+    let cluster = SessionTestCluster::new(1).await;
     let mut events = Box::pin(cluster.masters[0].watch.events(None));
     let (mut minion, _) = cluster.join(0, "web-1").await;
     let jid = cluster.submit(0, "*", 60_000).await;

@@ -20,19 +20,19 @@ use crate::presence::PeerChannel;
 use crate::publish;
 use crate::submit::Jobs;
 use crate::watch::Watch;
-use saltern_consensus::mesh::presence::{Heard, PresenceUpdate};
+use saltern_consensus::mesh::presence::{PresenceAck, PresenceUpdate};
 use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, ca, certificate, master_key};
 use saltern_pubsub::call::{MinionCredentials, Session as Dialled};
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::memory::MemoryNetwork;
 use saltern_pubsub::subscriber::Subscriber;
-use saltern_wire::api::Submit;
+use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::crypto::Identity;
 use saltern_wire::fanout::Offer;
-use saltern_wire::handshake::Expectation;
+use saltern_wire::handshake::MasterRequirements;
 use saltern_wire::io::{Fanout, Transport};
-use saltern_wire::session::{Answer, Call, CallError, Grant, SessionRole};
+use saltern_wire::session::{Call, CallError, CallResponse, FanoutGrant, SessionRole};
 use saltern_wire::settings::Settings;
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, LogIndex, MasterId, RequestId};
@@ -53,12 +53,12 @@ pub(super) struct Master {
 }
 
 /// A fan-out that drops all published frames while `losing` is set.
-struct Lossy {
+struct LossyFanout {
     inner: Arc<dyn Fanout>,
     losing: Arc<AtomicBool>,
 }
 
-impl Fanout for Lossy {
+impl Fanout for LossyFanout {
     fn publish(&self, frame: bytes::Bytes) {
         if !self.losing.load(Ordering::Relaxed) {
             self.inner.publish(frame);
@@ -83,7 +83,7 @@ impl Fanout for Lossy {
 }
 
 /// A test cluster of masters on an in-memory network. Dropping it stops the masters.
-pub(super) struct Scene {
+pub(super) struct SessionTestCluster {
     pub(super) network: MemoryNetwork,
     pub(super) masters: Vec<Master>,
     /// The number of jobs submitted so far, from which request ids are derived.
@@ -92,34 +92,38 @@ pub(super) struct Scene {
 
 /// A peer channel that delivers presence updates by a direct call. It holds the presence of every
 /// master and the id of the sender.
-struct Direct(Arc<Mutex<BTreeMap<MasterId, Presence>>>, MasterId);
+struct DirectPeerChannel(Arc<Mutex<BTreeMap<MasterId, Presence>>>, MasterId);
 
 #[async_trait::async_trait]
-impl PeerChannel for Direct {
-    async fn send_presence(&self, to: MasterId, update: PresenceUpdate) -> Option<Heard> {
+impl PeerChannel for DirectPeerChannel {
+    async fn send_presence(&self, to: MasterId, update: PresenceUpdate) -> Option<PresenceAck> {
         let to = self.0.lock().get(&to).cloned()?;
         Some(to.handle_update(self.1, update))
     }
 }
 
-impl Scene {
+impl SessionTestCluster {
     pub(super) async fn new(masters: u64) -> Self {
-        Self::with(masters, Settings::default()).await
+        Self::with_settings(masters, Settings::default()).await
     }
 
-    pub(super) async fn with(masters: u64, settings: Settings) -> Self {
-        Self::behind(masters, settings, u64::MAX).await
+    pub(super) async fn with_settings(masters: u64, settings: Settings) -> Self {
+        Self::with_connection_limit(masters, settings, u64::MAX).await
     }
 
     /// Starts a test cluster in which each master's ZMTP proxy allows `connections_max`
     /// connections.
-    pub(super) async fn behind(masters: u64, settings: Settings, connections_max: u64) -> Self {
+    pub(super) async fn with_connection_limit(
+        masters: u64,
+        settings: Settings,
+        connections_max: u64,
+    ) -> Self {
         let network = MemoryNetwork::new();
         let replicas = MemoryReplica::bootstrap_with(masters, settings);
         let peers = Arc::default();
         let mut started = Vec::new();
         for consensus in replicas {
-            started.push(start(&network, consensus, &peers, connections_max).await);
+            started.push(start_master(&network, consensus, &peers, connections_max).await);
         }
         Self { network, masters: started, requests: std::cell::Cell::new(0) }
     }
@@ -147,12 +151,12 @@ impl Scene {
 
     /// Accepts the key of the minion `name` if necessary, attaches the minion to the master with
     /// the given index, and waits for its fan-out grant.
-    pub(super) async fn join(&self, master_index: usize, name: &str) -> (Minion, Grant) {
+    pub(super) async fn join(&self, master_index: usize, name: &str) -> (Minion, FanoutGrant) {
         if self.masters[0].consensus.replica().tables().ordinal_of(&id(name)).is_none() {
             self.masters[0].consensus.enrol(&id(name), &key_of(name));
         }
         let mut minion = self.attach(master_index, name).await;
-        let grant = minion.granted().await;
+        let grant = minion.wait_for_grant().await;
         (minion, grant)
     }
 
@@ -162,7 +166,7 @@ impl Scene {
         &self,
         master_index: usize,
         name: &str,
-        grant: &Grant,
+        grant: &FanoutGrant,
     ) -> Subscriber {
         let id = u64::try_from(master_index).expect("few") + 1;
         let clock = Arc::new(self.masters[master_index].consensus.clock());
@@ -184,7 +188,7 @@ impl Scene {
 }
 
 /// Starts a test master on the in-memory `network`, and registers its presence in `peers`.
-async fn start(
+async fn start_master(
     network: &MemoryNetwork,
     consensus: MemoryReplica,
     peers: &Arc<Mutex<BTreeMap<MasterId, Presence>>>,
@@ -203,7 +207,11 @@ async fn start(
     let replica = consensus.replica();
     let presence = Presence::new(Arc::clone(&replica), io.clone());
     peers.lock().insert(MasterId(number), presence.clone());
-    presence.start(Arc::new(Direct(Arc::clone(peers), MasterId(number))), &tasks, cancel.clone());
+    presence.start(
+        Arc::new(DirectPeerChannel(Arc::clone(peers), MasterId(number))),
+        &tasks,
+        cancel.clone(),
+    );
 
     let rejections = RejectionLog::new(Arc::clone(&io.clock));
     let inbox = Inbox::start(
@@ -218,14 +226,14 @@ async fn start(
     let inner =
         io.transport.fanout(&Address::new(format!("m{number}"), 4505)).await.expect("a free port");
     let lossy = Arc::new(AtomicBool::new(false));
-    let fanout = Arc::new(Lossy { inner, losing: Arc::clone(&lossy) });
+    let fanout = Arc::new(LossyFanout { inner, losing: Arc::clone(&lossy) });
     let publisher =
         Publisher::new(fanout, MasterId(number), master_key(number), Arc::clone(&io.entropy));
     let publisher = SharedPublisher::new(publisher);
     let listener =
         io.transport.listen(&Address::new(format!("m{number}"), 4506)).await.expect("a free port");
 
-    let parts = Parts {
+    let parts = SessionsDependencies {
         file_server: None,
         pillar: None,
         replica: Arc::clone(&replica),
@@ -267,8 +275,8 @@ impl Master {
 }
 
 /// Builds the submission of a `test.ping` job for the glob `target`.
-pub(super) fn submission(target: &str, ttl_ms: Option<u64>) -> Submit {
-    Submit {
+pub(super) fn submission(target: &str, ttl_ms: Option<u64>) -> SubmitJobRequest {
+    SubmitJobRequest {
         target: Target::glob(target),
         function: "test.ping".into(),
         arguments: Vec::new(),
@@ -319,7 +327,7 @@ impl Minion {
     ) -> Self {
         let address = Address::new(format!("m{}", master_index + 1), 4506);
         let link = network.host(name).dial(&address).await.expect("a master listens");
-        let expectation = Expectation {
+        let expectation = MasterRequirements {
             ca: ca().public_key().fingerprint(),
             cluster: Some(CLUSTER),
             generation_min: 1,
@@ -345,7 +353,7 @@ impl Minion {
         Self { session, sequence: 0 }
     }
 
-    pub(super) async fn say(&mut self, message: ToMaster) {
+    pub(super) async fn send(&mut self, message: ToMaster) {
         self.session.sender.send(&message).await.expect("it listens");
     }
 
@@ -361,7 +369,7 @@ impl Minion {
 
     /// Discards messages from the master until `extract` returns a value for one, and returns that
     /// value. Panics if the session ends first.
-    pub(super) async fn until<T>(&mut self, extract: impl Fn(ToMinion) -> Option<T>) -> T {
+    pub(super) async fn wait_for<T>(&mut self, extract: impl Fn(ToMinion) -> Option<T>) -> T {
         loop {
             let message = self.next().await.expect("the session stays open");
             if let Some(found) = extract(message) {
@@ -371,25 +379,29 @@ impl Minion {
     }
 
     pub(super) async fn key_status(&mut self) -> KeyStatus {
-        self.until(|message| {
+        self.wait_for(|message| {
             if let ToMinion::KeyStatus(key_status) = message { Some(key_status) } else { None }
         })
         .await
     }
 
-    pub(super) async fn granted(&mut self) -> Grant {
-        self.until(|message| if let ToMinion::Grant(grant) = message { Some(grant) } else { None })
-            .await
+    pub(super) async fn wait_for_grant(&mut self) -> FanoutGrant {
+        self.wait_for(
+            |message| if let ToMinion::Grant(grant) = message { Some(grant) } else { None },
+        )
+        .await
     }
 
-    pub(super) async fn offered(&mut self) -> Offer {
-        self.until(|message| if let ToMinion::Offer(offer) = message { Some(offer) } else { None })
-            .await
+    pub(super) async fn wait_for_offer(&mut self) -> Offer {
+        self.wait_for(
+            |message| if let ToMinion::Offer(offer) = message { Some(offer) } else { None },
+        )
+        .await
     }
 
     /// Waits for the master's `Bye` message and returns its reason for ending the session.
-    pub(super) async fn dismissed(&mut self) -> String {
-        self.until(
+    pub(super) async fn wait_for_bye(&mut self) -> String {
+        self.wait_for(
             |message| if let ToMinion::Bye { reason, .. } = message { Some(reason) } else { None },
         )
         .await
@@ -397,7 +409,7 @@ impl Minion {
 
     /// Reads messages from the master for up to `within`, and returns `true` if none satisfies
     /// `is_match`.
-    pub(super) async fn quiet(
+    pub(super) async fn receives_none(
         &mut self,
         within: Duration,
         is_match: impl Fn(&ToMinion) -> bool,
@@ -422,35 +434,34 @@ impl Minion {
             .send(&ToMaster::Ping { sequence, round_trip_us: None })
             .await
             .expect("it listens");
-        self.until(|message| {
+        self.wait_for(|message| {
             let ToMinion::Pong { sequence: answered, quorum } = message else { return None };
             (answered == sequence).then_some(quorum)
         })
         .await
     }
 
-    pub(super) async fn tell(&mut self, message: ToMaster) {
+    pub(super) async fn send_message(&mut self, message: ToMaster) {
         self.session.sender.send(&message).await.expect("it listens");
     }
 
     /// Returns the bytes in the master's next credit message, or `None` if none arrives in the time
     /// `within`.
     pub(super) async fn credit(&mut self, within: Duration) -> Option<u64> {
-        let credit =
-            self.until(
-                |message| if let ToMinion::Credit { bytes } = message { Some(bytes) } else { None },
-            );
+        let credit = self.wait_for(|message| {
+            if let ToMinion::Credit { bytes } = message { Some(bytes) } else { None }
+        });
         tokio::time::timeout(within, credit).await.ok()
     }
 
     /// Sends `call` to the master, and returns the log index and the result of the reply.
-    pub(super) async fn call(&mut self, call: Call) -> (LogIndex, Result<Answer, CallError>) {
+    pub(super) async fn call(&mut self, call: Call) -> (LogIndex, Result<CallResponse, CallError>) {
         self.sequence += 1;
         let sequence = self.sequence;
         let call = ToMaster::Call { sequence, deadline_ms: 10_000, call };
         self.session.sender.send(&call).await.expect("it listens");
 
-        self.until(|message| {
+        self.wait_for(|message| {
             let ToMinion::Reply { sequence: answered, revision, result } = message else {
                 return None;
             };

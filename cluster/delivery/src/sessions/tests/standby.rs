@@ -3,10 +3,10 @@
 
 use super::*;
 use futures::StreamExt;
-use saltern_consensus::mesh::presence::Dispatch;
+use saltern_consensus::mesh::presence::DispatchOutcome;
 use saltern_wire::session::MoveReason;
 
-impl Scene {
+impl SessionTestCluster {
     /// Opens a standby session at the master with the given index, for an accepted minion whose
     /// primary master has the id `primary`.
     async fn open_standby(&self, master_index: usize, name: &str, primary: u64) -> Minion {
@@ -16,41 +16,41 @@ impl Scene {
 }
 
 /// Returns whether `message` is one that only a primary session may receive.
-fn is_work(message: &ToMinion) -> bool {
+fn is_for_primary_only(message: &ToMinion) -> bool {
     matches!(message, ToMinion::Grant(_) | ToMinion::Offer(_) | ToMinion::Rekey(_))
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_standby_session_gets_nothing_and_is_not_in_presence_until_it_is_needed() {
-    let cluster = Scene::new(2).await;
+async fn a_standby_session_gets_no_jobs_and_is_not_in_presence_until_promoted() {
+    let cluster = SessionTestCluster::new(2).await;
     let (primary, _) = cluster.join(0, "web-1").await;
     let mut standby = cluster.open_standby(1, "web-1", 1).await;
     assert!(matches!(standby.key_status().await, KeyStatus::Accepted { .. }));
 
     // The standby session gets no jobs, is not in presence, and may not make calls.
     let jid = cluster.submit(0, "*", 60_000).await;
-    assert!(standby.quiet(Duration::from_secs(10), is_work).await);
+    assert!(standby.receives_none(Duration::from_secs(10), is_for_primary_only).await);
     assert!(standby.ping().await);
 
     let at_m1 = (saltern_wire::api::Presence::Connected, Some(MasterId(1)));
     eventually("it is seen where it works", || cluster.presence_of("web-1") == [at_m1, at_m1])
         .await;
     let counts = cluster.masters[1].sessions.roster().counts();
-    assert_eq!(counts, Counts { attached: 1, accepted: 0, standby: 1 });
+    assert_eq!(counts, SessionCounts { attached: 1, accepted: 0, standby: 1 });
 
     let refused = standby.call(Call::Accept(vec![jid])).await.1;
     assert_eq!(refused, Err(CallError::NotAccepted), "it makes no calls while it waits");
 
     // The minion loses its primary session and promotes the standby.
     drop(primary);
-    standby.say(ToMaster::Role(SessionRole::Primary { moved: Some(MoveReason::Lost) })).await;
-    standby.granted().await;
+    standby.send(ToMaster::Role(SessionRole::Primary { moved: Some(MoveReason::Lost) })).await;
+    standby.wait_for_grant().await;
     assert_eq!(
-        standby.offered().await.job.peek().expect("a job").jid,
+        standby.wait_for_offer().await.job.decode_unverified().expect("a job").jid,
         jid,
         "what it owes is offered at once"
     );
-    assert_eq!(standby.call(Call::Accept(vec![jid])).await.1, Ok(Answer::Done));
+    assert_eq!(standby.call(Call::Accept(vec![jid])).await.1, Ok(CallResponse::Done));
 
     let at_m2 = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
     eventually("it is seen where it works now", || cluster.presence_of("web-1") == [at_m2, at_m2])
@@ -59,13 +59,13 @@ async fn a_standby_session_gets_nothing_and_is_not_in_presence_until_it_is_neede
     assert!(moves.contains(&(MoveReason::Lost, 1)), "{moves:?}");
     assert_eq!(
         cluster.masters[1].sessions.roster().counts(),
-        Counts { attached: 1, accepted: 1, standby: 0 }
+        SessionCounts { attached: 1, accepted: 1, standby: 0 }
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_that_waits_does_not_keep_the_seat_of_a_dead_one_that_it_replaces() {
-    let cluster = Scene::new(2).await;
+async fn a_standby_session_that_replaces_a_dead_primary_is_not_in_presence() {
+    let cluster = SessionTestCluster::new(2).await;
 
     // The minion has moved to the second master. The first master has not yet noticed that its
     // session is dead.
@@ -80,43 +80,45 @@ async fn a_session_that_waits_does_not_keep_the_seat_of_a_dead_one_that_it_repla
     .await;
     assert_eq!(
         cluster.masters[0].sessions.roster().counts(),
-        Counts { attached: 1, accepted: 0, standby: 1 }
+        SessionCounts { attached: 1, accepted: 0, standby: 1 }
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_revoked_key_loses_the_session_that_waits_too() {
-    let cluster = Scene::new(2).await;
+async fn revoking_a_key_also_ends_its_standby_session() {
+    let cluster = SessionTestCluster::new(2).await;
     let (_primary, _) = cluster.join(0, "web-1").await;
     let mut standby = cluster.open_standby(1, "web-1", 1).await;
     standby.key_status().await;
     let delete = |keys| saltern_store::command::KeyCommand::Delete { keys, by: "root".into() };
     cluster.masters[0].consensus.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted");
-    assert!(standby.dismissed().await.contains("deleted"));
-    eventually("it is gone", || cluster.masters[1].sessions.roster().counts() == Counts::default())
-        .await;
+    assert!(standby.wait_for_bye().await.contains("deleted"));
+    eventually("it is gone", || {
+        cluster.masters[1].sessions.roster().counts() == SessionCounts::default()
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stranger_has_no_second_session_and_submits_no_key_by_it() {
-    let cluster = Scene::new(2).await;
+async fn an_unknown_minion_cannot_open_a_standby_session_or_submit_its_key_through_one() {
+    let cluster = SessionTestCluster::new(2).await;
     let mut stranger = cluster.open_standby(1, "unknown", 1).await;
-    assert!(stranger.dismissed().await.contains("only an accepted minion"));
+    assert!(stranger.wait_for_bye().await.contains("only an accepted minion"));
     assert!(cluster.masters[0].consensus.replica().tables().key(&id("unknown")).is_none());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_that_works_does_not_go_back_to_waiting() {
-    let cluster = Scene::new(2).await;
+async fn a_primary_session_cannot_become_a_standby() {
+    let cluster = SessionTestCluster::new(2).await;
     let (mut primary, _) = cluster.join(0, "web-1").await;
     let role = SessionRole::Standby { primary: MasterId(2), preferred: true };
-    primary.say(ToMaster::Role(role)).await;
-    assert!(primary.dismissed().await.contains("does not go back"));
+    primary.send(ToMaster::Role(role)).await;
+    assert!(primary.wait_for_bye().await.contains("does not go back"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn sessions_that_wait_leave_room_behind_the_proxy_that_the_operator_chose() {
-    let cluster = Scene::behind(2, Settings::default(), 10).await;
+async fn standby_sessions_leave_part_of_the_connection_limit_free() {
+    let cluster = SessionTestCluster::with_connection_limit(2, Settings::default(), 10).await;
     let mut primaries = Vec::new();
     for number in 0..10 {
         primaries.push(cluster.join(0, &format!("web-{number}")).await);
@@ -132,7 +134,7 @@ async fn sessions_that_wait_leave_room_behind_the_proxy_that_the_operator_chose(
 
     let mut late = cluster.open_standby(1, "web-8", 1).await;
     assert!(
-        late.dismissed().await.contains("keeps its places"),
+        late.wait_for_bye().await.contains("keeps its places"),
         "a quarter of the ten connections stays free"
     );
 
@@ -140,28 +142,28 @@ async fn sessions_that_wait_leave_room_behind_the_proxy_that_the_operator_chose(
     // evicted.
     let roster = cluster.masters[1].sessions.roster();
     let (_first, _) = cluster.join(1, "db-1").await;
-    assert_eq!(roster.counts(), Counts { attached: 9, accepted: 1, standby: 8 });
+    assert_eq!(roster.counts(), SessionCounts { attached: 9, accepted: 1, standby: 8 });
 
     let (_second, _) = cluster.join(1, "db-2").await;
     eventually("one that waits has gone", || {
-        roster.counts() == Counts { attached: 9, accepted: 2, standby: 7 }
+        roster.counts() == SessionCounts { attached: 9, accepted: 2, standby: 7 }
     })
     .await;
 }
 
 impl Minion {
     /// Waits for a `Move` request, and returns its destination master and reason.
-    async fn asked_to_move(&mut self) -> (Option<MasterId>, MoveReason) {
+    async fn wait_for_move_request(&mut self) -> (Option<MasterId>, MoveReason) {
         let extract_move = |message| {
             if let ToMinion::Move { to, reason, .. } = message { Some((to, reason)) } else { None }
         };
-        self.until(extract_move).await
+        self.wait_for(extract_move).await
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_sent_elsewhere_is_asked_once_and_the_move_is_told_as_one() {
-    let cluster = Scene::new(2).await;
+async fn a_requested_move_is_sent_once_and_reported_without_a_disconnect() {
+    let cluster = SessionTestCluster::new(2).await;
     let mut events = Box::pin(cluster.masters[0].watch.events(None));
     let (mut minion, _) = cluster.join(0, "web-1").await;
     let ordinal =
@@ -171,19 +173,28 @@ async fn who_is_sent_elsewhere_is_asked_once_and_the_move_is_told_as_one() {
     let unknown_ordinal = Ordinal(99);
     let to = Some(MasterId(2));
     let verdicts = cluster.masters[0].sessions.dispatch(&[ordinal, unknown_ordinal], to);
-    assert_eq!(verdicts, [(ordinal, Dispatch::Asked), (unknown_ordinal, Dispatch::Absent)]);
-    assert_eq!(cluster.masters[0].sessions.dispatch(&[ordinal], to), [(ordinal, Dispatch::Asked)]);
-    assert_eq!(minion.asked_to_move().await, (to, MoveReason::Asked));
+    assert_eq!(
+        verdicts,
+        [(ordinal, DispatchOutcome::Asked), (unknown_ordinal, DispatchOutcome::Absent)]
+    );
+    assert_eq!(
+        cluster.masters[0].sessions.dispatch(&[ordinal], to),
+        [(ordinal, DispatchOutcome::Asked)]
+    );
+    assert_eq!(minion.wait_for_move_request().await, (to, MoveReason::Asked));
     assert!(
         minion
-            .quiet(Duration::from_secs(5), |message| matches!(message, ToMinion::Move { .. }))
+            .receives_none(Duration::from_secs(5), |message| matches!(
+                message,
+                ToMinion::Move { .. }
+            ))
             .await,
         "once"
     );
 
     assert_eq!(
         cluster.masters[1].sessions.dispatch(&[ordinal], to),
-        [(ordinal, Dispatch::Absent)],
+        [(ordinal, DispatchOutcome::Absent)],
         "it is not there"
     );
 
@@ -191,7 +202,7 @@ async fn who_is_sent_elsewhere_is_asked_once_and_the_move_is_told_as_one() {
     let role = SessionRole::Primary { moved: Some(MoveReason::Asked) };
     let mut new_session =
         Minion::attach_as(&cluster.network, 1, "web-1", key_of("web-1"), 1, role).await;
-    new_session.granted().await;
+    new_session.wait_for_grant().await;
     drop(minion);
     let at_m2 = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
     eventually("it is seen where it went", || cluster.presence_of("web-1") == [at_m2, at_m2]).await;
@@ -217,9 +228,9 @@ async fn who_is_sent_elsewhere_is_asked_once_and_the_move_is_told_as_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_round_trip_is_seen_at_every_master() {
-    let cluster = Scene::new(2).await;
+    let cluster = SessionTestCluster::new(2).await;
     let (mut minion, _) = cluster.join(0, "web-1").await;
-    minion.say(ToMaster::Ping { sequence: 1, round_trip_us: Some(1_234) }).await;
+    minion.send(ToMaster::Ping { sequence: 1, round_trip_us: Some(1_234) }).await;
     let seen = || -> Vec<Option<u64>> {
         let whereabouts =
             cluster.masters.iter().map(|master| master.presence.where_is(&id("web-1")));
@@ -229,12 +240,12 @@ async fn a_round_trip_is_seen_at_every_master() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_the_minions_of_a_dead_master_change_over_answers_give_way_and_pings_do_not() {
-    let cluster = Scene::new(1).await;
+async fn during_a_failover_sessions_with_job_traffic_pause_and_idle_ones_do_not() {
+    let cluster = SessionTestCluster::new(1).await;
     let (mut busy, _) = cluster.join(0, "busy").await;
     let (mut idle, _) = cluster.join(0, "idle").await;
     let jid = cluster.submit(0, "busy", 60_000).await;
-    busy.offered().await;
+    busy.wait_for_offer().await;
 
     // Simulate 1,000 minions failing over to this master. After its next call, the busy session is
     // no longer read.
@@ -242,15 +253,21 @@ async fn while_the_minions_of_a_dead_master_change_over_answers_give_way_and_pin
     shared.failover_priority.begin(1_000, shared.io.clock.monotonic());
     let (_, accepted) = busy.call(Call::Accept(vec![jid])).await;
     accepted.expect("what was on its way is answered");
-    busy.tell(ToMaster::Ping { sequence: 99, round_trip_us: None }).await;
+    busy.send_message(ToMaster::Ping { sequence: 99, round_trip_us: None }).await;
     let pong = |message: &ToMinion| matches!(message, ToMinion::Pong { .. });
-    assert!(busy.quiet(Duration::from_millis(500), pong).await, "nothing more is read from it");
+    assert!(
+        busy.receives_none(Duration::from_millis(500), pong).await,
+        "nothing more is read from it"
+    );
 
     // The idle session is still served, and the busy one resumes once the failover is complete.
     idle.ping().await;
     for _ in 0..1_000 {
-        shared.failover_priority.handle_seated();
+        shared.failover_priority.handle_promoted();
     }
 
-    assert!(!busy.quiet(Duration::from_millis(500), pong).await, "all are seated: it goes on");
+    assert!(
+        !busy.receives_none(Duration::from_millis(500), pong).await,
+        "all are seated: it goes on"
+    );
 }

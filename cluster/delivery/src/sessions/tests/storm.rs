@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 const RATE: u32 = 50;
 
 fn credentials(name: &str) -> MinionCredentials {
-    let expectation = Expectation {
+    let expectation = MasterRequirements {
         ca: ca().public_key().fingerprint(),
         cluster: Some(CLUSTER),
         generation_min: 1,
@@ -34,7 +34,7 @@ async fn dial(
 ///
 /// Returns the number of connection attempts and the monotonic time at which the fan-out was
 /// granted.
-async fn come(
+async fn attach_through_queue(
     network: MemoryNetwork,
     clock: Arc<dyn saltern_wire::io::Clock>,
     name: String,
@@ -66,13 +66,17 @@ async fn come(
     };
 
     minion.session.sender.send(&ToMaster::Attach(attach)).await.expect("it listens");
-    minion.granted().await;
+    minion.wait_for_grant().await;
     (attempts, clock.monotonic())
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_fleet_that_comes_at_once_gets_slots_and_no_timeouts() {
-    let cluster = Scene::with(1, Settings { attach_per_second: RATE, ..Settings::default() }).await;
+    let cluster = SessionTestCluster::with_settings(
+        1,
+        Settings { attach_per_second: RATE, ..Settings::default() },
+    )
+    .await;
     let master = &cluster.masters[0];
     let names: Vec<_> = (0..200).map(|number| format!("web-{number}")).collect();
     for name in &names {
@@ -85,7 +89,7 @@ async fn a_fleet_that_comes_at_once_gets_slots_and_no_timeouts() {
     let began = clock.monotonic();
     let mut fleet = JoinSet::new();
     for name in names {
-        fleet.spawn(come(cluster.network.clone(), Arc::clone(&clock), name));
+        fleet.spawn(attach_through_queue(cluster.network.clone(), Arc::clone(&clock), name));
     }
 
     let mut attached = Vec::new();
@@ -111,8 +115,8 @@ async fn a_fleet_that_comes_at_once_gets_slots_and_no_timeouts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn minions_are_told_to_spread_for_no_longer_than_an_operator_wants() {
-    let cluster = Scene::new(1).await;
+async fn the_reconnect_window_is_capped_by_its_setting() {
+    let cluster = SessionTestCluster::new(1).await;
     let master = &cluster.masters[0];
     let mut minions = Vec::new();
     for number in 0..3 {
@@ -139,7 +143,11 @@ async fn minions_are_told_to_spread_for_no_longer_than_an_operator_wants() {
 
 #[tokio::test(start_paused = true)]
 async fn a_source_that_hoards_slots_is_named_and_delays_no_minion() {
-    let cluster = Scene::with(1, Settings { attach_per_second: RATE, ..Settings::default() }).await;
+    let cluster = SessionTestCluster::with_settings(
+        1,
+        Settings { attach_per_second: RATE, ..Settings::default() },
+    )
+    .await;
     let master = &cluster.masters[0];
     master.consensus.enrol(&id("web-1"), &key_of("web-1"));
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -168,8 +176,12 @@ async fn a_source_that_hoards_slots_is_named_and_delays_no_minion() {
     );
 
     // A real minion is still admitted at its first attempt.
-    let (attempts, _) =
-        come(cluster.network.clone(), Arc::new(master.consensus.clock()), "web-1".into()).await;
+    let (attempts, _) = attach_through_queue(
+        cluster.network.clone(),
+        Arc::new(master.consensus.clock()),
+        "web-1".into(),
+    )
+    .await;
     assert_eq!(attempts, 1, "there was room: {:?}", master.sessions.queue());
     assert!(master.sessions.queue().waiting <= 16, "{:?}", master.sessions.queue());
 }

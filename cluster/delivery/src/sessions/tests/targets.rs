@@ -11,7 +11,7 @@ fn compound(expression: impl Into<String>) -> Target {
 }
 
 /// Builds a call that stores a mine value which only the minions matching `readers` may read.
-fn send(readers: &Target) -> Call {
+fn mine_send(readers: &Target) -> Call {
     let value = Some(restrict("secret".into(), readers));
     Call::MineReport(vec![MineReport {
         function: "f".into(),
@@ -20,12 +20,12 @@ fn send(readers: &Target) -> Call {
     }])
 }
 
-fn get(target: Target) -> Call {
+fn mine_get(target: Target) -> Call {
     Call::MineGet { target, function: "f".into() }
 }
 
 /// Makes a call that must be refused as invalid, and returns the reason.
-async fn refusal(minion: &mut Minion, call: Call) -> String {
+async fn expect_invalid(minion: &mut Minion, call: Call) -> String {
     match minion.call(call).await.1 {
         Err(CallError::Invalid(reason)) => reason,
         other => panic!("it was not refused: {other:?}"),
@@ -34,21 +34,21 @@ async fn refusal(minion: &mut Minion, call: Call) -> String {
 
 /// Returns the number of mine values that `minion` can read from the minions matching `target`.
 async fn count_values(minion: &mut Minion, target: Target) -> usize {
-    match minion.call(get(target)).await.1 {
-        Ok(Answer::Mine(entries)) => entries.len(),
+    match minion.call(mine_get(target)).await.1 {
+        Ok(CallResponse::Mine(entries)) => entries.len(),
         other => panic!("no mine values: {other:?}"),
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_target_is_refused_and_charged_to_its_session() {
-    let cluster = Scene::new(1).await;
+    let cluster = SessionTestCluster::new(1).await;
     let (mut minion, _) = cluster.join(0, "web-1").await;
     let grains = Map::from_iter([("x".to_owned(), Value::from("a".repeat(100_000)))]);
     minion.call(Call::Facts(grains)).await.1.expect("they are stored");
     let slow = format!("G@x:*{}b*", "?".repeat(1000));
 
-    let reason = refusal(&mut minion, get(compound(&slow))).await;
+    let reason = expect_invalid(&mut minion, mine_get(compound(&slow))).await;
     assert!(
         reason.contains("too expensive") && reason.contains("most of them for the grains of web-1"),
         "{reason}"
@@ -67,21 +67,21 @@ async fn a_slow_target_is_refused_and_charged_to_its_session() {
 
 #[tokio::test(start_paused = true)]
 async fn an_invalid_or_expensive_allow_tgt_is_not_stored() {
-    let cluster = Scene::new(1).await;
+    let cluster = SessionTestCluster::new(1).await;
     let (mut minion, _) = cluster.join(0, "web-1").await;
 
     let expensive = compound(["E@a{9999}"; 400].join(" or ") + " or *");
-    let reason = refusal(&mut minion, send(&expensive)).await;
+    let reason = expect_invalid(&mut minion, mine_send(&expensive)).await;
     assert!(reason.contains("the allow_tgt of f: the target is too expensive"), "{reason}");
 
-    let reason = refusal(&mut minion, send(&compound("web* and"))).await;
+    let reason = expect_invalid(&mut minion, mine_send(&compound("web* and"))).await;
     assert!(reason.contains("the allow_tgt of f: the target ends"), "{reason}");
     assert_eq!(count_values(&mut minion, Target::glob("*")).await, 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn stored_targets_share_the_budget_of_their_reader_and_equal_ones_count_once() {
-    let cluster = Scene::new(1).await;
+    let cluster = SessionTestCluster::new(1).await;
     let (mut reader, _) = cluster.join(0, "web-1").await;
 
     // Each of these targets takes about 3 million steps to compile. Twenty minions store the same
@@ -95,18 +95,18 @@ async fn stored_targets_share_the_budget_of_their_reader_and_equal_ones_count_on
             (format!("own-{number}"), format!("x{number}")),
         ] {
             let (mut owner, _) = cluster.join(0, &name).await;
-            owner.call(send(&readers(&last_word))).await.1.expect("it is stored");
+            owner.call(mine_send(&readers(&last_word))).await.1.expect("it is stored");
         }
     }
 
     assert_eq!(count_values(&mut reader, Target::glob("same-*")).await, 20);
-    let reason = refusal(&mut reader, get(Target::glob("own-*"))).await;
+    let reason = expect_invalid(&mut reader, mine_get(Target::glob("own-*"))).await;
     assert!(reason.contains("the most expensive allow_tgt is that of own-"), "{reason}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn grains_that_decode_to_more_than_a_minions_share_of_memory_are_not_queued() {
-    let cluster = Scene::new(1).await;
+    let cluster = SessionTestCluster::new(1).await;
     let (mut minion, _) = cluster.join(0, "web-1").await;
 
     let grains = Map::from_iter([("x".to_owned(), Value::from(vec![0; 500_000]))]);

@@ -9,8 +9,12 @@ const MINIONS: usize = 40;
 
 /// Starts one master with a fleet that has been attached for a few seconds. Periodic re-offers of
 /// jobs are too rare to occur during a test.
-async fn fleet() -> (Scene, Vec<Minion>) {
-    let cluster = Scene::with(1, Settings { offer_again_ms: 600_000, ..Settings::default() }).await;
+async fn fleet() -> (SessionTestCluster, Vec<Minion>) {
+    let cluster = SessionTestCluster::with_settings(
+        1,
+        Settings { offer_again_ms: 600_000, ..Settings::default() },
+    )
+    .await;
     let mut minions = Vec::new();
     for number in 0..MINIONS {
         minions.push(cluster.join(0, &format!("web-{number}")).await.0);
@@ -40,11 +44,14 @@ async fn wide_jobs_go_through_the_session_until_the_minion_reaches_the_fanout() 
     // When the minion reports a fan-out error, the master sends a keepalive at once and offers the
     // missed job.
     let missed = cluster.submit(0, "*", 600_000).await;
-    assert!(minions[0].quiet(moment, is_offer).await, "the job went over the fan-out");
+    assert!(minions[0].receives_none(moment, is_offer).await, "the job went over the fan-out");
 
-    minions[0].say(report(Some("refused"))).await;
-    assert!(!minions[0].quiet(moment, is_keepalive).await);
-    assert_eq!(minions[0].offered().await.job.peek().expect("readable").jid, missed);
+    minions[0].send(report(Some("refused"))).await;
+    assert!(!minions[0].receives_none(moment, is_keepalive).await);
+    assert_eq!(
+        minions[0].wait_for_offer().await.job.decode_unverified().expect("readable").jid,
+        missed
+    );
     assert_eq!(
         cluster.masters[0].presence.where_is(&id("web-0")).fanout_error.as_deref(),
         Some("refused")
@@ -52,17 +59,22 @@ async fn wide_jobs_go_through_the_session_until_the_minion_reaches_the_fanout() 
 
     // Later jobs and keepalives also go through the session, but only for this minion.
     cluster.submit(0, "*", 600_000).await;
-    assert!(!minions[0].quiet(moment, is_offer).await);
-    assert!(!minions[0].quiet(Duration::from_secs(6), is_keepalive).await);
-    assert!(minions[1].quiet(moment, |message| is_offer(message) || is_keepalive(message)).await);
+    assert!(!minions[0].receives_none(moment, is_offer).await);
+    assert!(!minions[0].receives_none(Duration::from_secs(6), is_keepalive).await);
+    assert!(
+        minions[1]
+            .receives_none(moment, |message| is_offer(message) || is_keepalive(message))
+            .await
+    );
 
     // Once the minion reaches the fan-out again, the session no longer carries them.
-    minions[0].say(report(None)).await;
+    minions[0].send(report(None)).await;
     minions[0].ping().await;
     cluster.submit(0, "*", 600_000).await;
     assert!(
         minions[0]
-            .quiet(Duration::from_secs(6), |message| is_offer(message) || is_keepalive(message))
+            .receives_none(Duration::from_secs(6), |message| is_offer(message)
+                || is_keepalive(message))
             .await
     );
 }
@@ -71,21 +83,21 @@ async fn wide_jobs_go_through_the_session_until_the_minion_reaches_the_fanout() 
 async fn repeated_reports_do_not_make_the_master_repeat_its_offers() {
     let (cluster, mut minions) = fleet().await;
     cluster.submit(0, "*", 600_000).await;
-    minions[0].say(report(Some("refused"))).await;
-    minions[0].offered().await;
+    minions[0].send(report(Some("refused"))).await;
+    minions[0].wait_for_offer().await;
 
-    minions[0].say(report(None)).await;
-    minions[0].say(report(Some("refused again"))).await;
+    minions[0].send(report(None)).await;
+    minions[0].send(report(Some("refused again"))).await;
 
-    assert!(minions[0].quiet(Duration::from_secs(2), is_offer).await);
+    assert!(minions[0].receives_none(Duration::from_secs(2), is_offer).await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_minion_that_leaves_is_no_longer_counted() {
-    let cluster = Scene::new(1).await;
+    let cluster = SessionTestCluster::new(1).await;
     let roster = cluster.masters[0].sessions.roster();
     let (mut minion, _) = cluster.join(0, "web-1").await;
-    minion.say(report(Some("refused"))).await;
+    minion.send(report(Some("refused"))).await;
     eventually("the report", || roster.without_fanout().len() == 1).await;
 
     drop(minion);

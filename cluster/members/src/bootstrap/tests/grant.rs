@@ -1,8 +1,8 @@
 //! End-to-end tests of joining. A bootstrapped master serves its API port with TLS, a new machine
 //! presents a join token, and the real state machine decides whether to admit it.
 
-use super::{config, names};
-use crate::bootstrap::{self, JoinError, Joined, grant, init, join, pending, token};
+use super::{config, file_names};
+use crate::bootstrap::{self, JoinError, Joined, grant, init, join, read_pending_proposal, token};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::post;
@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use parking_lot::Mutex;
 use saltern_config::Config;
-use saltern_consensus::ca::Unsigned;
+use saltern_consensus::ca::CaSigningError;
 use saltern_consensus::ca::root_key::RootKey;
 use saltern_consensus::handle::{Committed, ProposeError, ProposeRequest, Quorum};
 use saltern_consensus::pki::signer::Signable;
@@ -22,7 +22,7 @@ use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_store::command::{Command, MasterCommand, Proposal};
 use saltern_store::kv::memory::MemoryEngine;
-use saltern_store::{AppliedEntry, Item, Payload, StoreHealth, Tables};
+use saltern_store::{AppliedEntry, CommittedEntry, Payload, StoreHealth, Tables};
 use saltern_wire::api::{
     Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret,
     JoinTokenRequest, Joiner, REQUEST_HEADER,
@@ -41,28 +41,28 @@ use tokio_util::task::TaskTracker;
 
 /// A test cluster of one master. It runs no Raft and applies every proposal immediately.
 pub(super) struct FirstMaster {
-    pub(super) state: Arc<Tables>,
+    pub(super) tables: Arc<Tables>,
     pub(super) credentials: Credentials,
     /// The index of the next log entry.
-    next: Mutex<u64>,
+    next_index: Mutex<u64>,
     /// A command to apply just before the next proposed change of the master list. It simulates a
     /// concurrent change that wins the race.
-    overtake: Mutex<Option<Command>>,
+    racing_command: Mutex<Option<Command>>,
     effects: broadcast::Sender<Arc<AppliedEntry>>,
 }
 
 impl FirstMaster {
     /// Bootstraps a cluster in `dir` and applies its bootstrap proposal.
     pub(super) fn new(dir: &Path) -> Arc<Self> {
-        Self::of(&config(dir))
+        Self::with_config(&config(dir))
     }
 
     /// Bootstraps a cluster in the data directory of `config` and applies its bootstrap proposal.
-    pub(super) fn of(config: &Config) -> Arc<Self> {
+    pub(super) fn with_config(config: &Config) -> Arc<Self> {
         let dir = &config.data_dir;
         init(
             config,
-            RootKey::draw(&SystemEntropy),
+            RootKey::generate(&SystemEntropy),
             &SystemDisk,
             &SystemEntropy,
             &SystemClock::new(),
@@ -70,35 +70,35 @@ impl FirstMaster {
         .expect("bootstrapped");
 
         let first_master = Self {
-            state: Tables::open(
+            tables: Tables::open(
                 Arc::new(MemoryEngine::new()),
                 Path::new("/state"),
                 StoreHealth::new(),
             )
             .expect("an empty disk"),
             credentials: Credentials::load(&SystemDisk, dir).expect("loaded"),
-            next: Mutex::new(1),
-            overtake: Mutex::new(None),
+            next_index: Mutex::new(1),
+            racing_command: Mutex::new(None),
             effects: broadcast::Sender::new(16),
         };
 
-        let proposal = pending(&SystemDisk, dir).expect("read").expect("there");
+        let proposal = read_pending_proposal(&SystemDisk, dir).expect("read").expect("there");
         first_master.apply(proposal).applied.expect("a fresh truth");
         Arc::new(first_master)
     }
 
     /// Applies `proposal` to the tables as the next log entry.
     fn apply(&self, proposal: Proposal) -> Committed {
-        let mut next = self.next.lock();
+        let mut next = self.next_index.lock();
         let payload = Payload::Proposal(Arc::new(proposal));
-        let item = Item { index: *next, position: next.to_be_bytes().to_vec(), payload };
+        let item = CommittedEntry { index: *next, position: next.to_be_bytes().to_vec(), payload };
         *next += 1;
-        let entry = self.state.apply(&[item]).expect("the log is whole").remove(0);
+        let entry = self.tables.apply(&[item]).expect("the log is whole").remove(0);
         Committed { revision: entry.revision, time: entry.time, applied: entry.applied }
     }
 
     pub(super) fn master_list(&self) -> MasterList {
-        let signed = self.state.master_list().expect("bootstrapped");
+        let signed = self.tables.master_list().expect("bootstrapped");
         signed.verify(&self.credentials.ca).expect("signed by the CA").into_inner()
     }
 
@@ -116,7 +116,7 @@ impl FirstMaster {
     ///
     /// Also asserts that a retried request returns the same token, and that the token names this
     /// master and its CA.
-    pub(super) async fn token(&self, uses: u32, addresses: Vec<Address>) -> String {
+    pub(super) async fn create_join_token(&self, uses: u32, addresses: Vec<Address>) -> String {
         let request = JoinTokenRequest { ttl_ms: 60_000, uses };
         let request_id = RequestId::from_bytes([u8::try_from(uses).expect("few"); 16]);
         let (view, _) = grant::create_token(self, None, &self.credentials, &request, request_id)
@@ -142,23 +142,23 @@ impl Replica for FirstMaster {
         self.credentials.master
     }
     fn tables(&self) -> &Arc<Tables> {
-        &self.state
+        &self.tables
     }
     fn subscribe(&self) -> broadcast::Receiver<Arc<AppliedEntry>> {
         self.effects.subscribe()
     }
     fn observe(&self, _: saltern_consensus::raft::subscribers::Observer) {}
     fn revision(&self) -> LogIndex {
-        self.state.revision()
+        self.tables.revision()
     }
     fn quorum(&self) -> Quorum {
         Quorum { fresh: true, contact: true, stale_ms: None, leader: Some(self.id()), term: 1 }
     }
     fn now(&self) -> LogicalTime {
-        self.state.time()
+        self.tables.time()
     }
-    async fn sign(&self, signable: &Signable) -> Result<Signature, Unsigned> {
-        Ok(self.ca_key().sign_alone(&signable.message(&self.state)?))
+    async fn sign(&self, signable: &Signable) -> Result<Signature, CaSigningError> {
+        Ok(self.ca_key().sign_alone(&signable.message(&self.tables)?))
     }
     async fn confirm(&self, _: Duration) -> Result<LogIndex, ProposeError> {
         Ok(self.revision())
@@ -175,7 +175,7 @@ impl Replica for FirstMaster {
 
         // Let the test's competing command reach the log first.
         let changes_master_list = matches!(command, Command::Master(MasterCommand::Plan { .. }));
-        let racing_command = self.overtake.lock().take_if(|_| changes_master_list);
+        let racing_command = self.racing_command.lock().take_if(|_| changes_master_list);
         if let Some(racing_command) = racing_command {
             self.apply(proposal(None, racing_command)).applied.expect("it came first");
         }
@@ -185,14 +185,14 @@ impl Replica for FirstMaster {
 }
 
 /// The HTTP response to a join request.
-type Granted = Result<Json<Answer<JoinGrant>>, (StatusCode, Json<ApiErrorBody>)>;
+type JoinResponse = Result<Json<Answer<JoinGrant>>, (StatusCode, Json<ApiErrorBody>)>;
 
 /// Handles `POST /v1/cluster/join` as the real API does, but without the rest of a master.
-async fn answer(
+async fn handle_join(
     State(first_master): State<Arc<FirstMaster>>,
     headers: axum::http::HeaderMap,
     Json(request): Json<JoinRequest>,
-) -> Granted {
+) -> JoinResponse {
     let request_id = headers
         .get(REQUEST_HEADER)
         .and_then(|text| text.to_str().ok()?.parse().ok())
@@ -201,13 +201,13 @@ async fn answer(
         (StatusCode::from_u16(error.code.status()).expect("a status"), Json(ApiErrorBody { error }))
     };
 
-    let applicant = grant::examine_join(&*first_master, &request).await.map_err(to_response)?;
+    let applicant = grant::validate_join(&*first_master, &request).await.map_err(to_response)?;
     let (value, revision) =
         grant::issue(&*first_master, &first_master.credentials, &applicant, Some(request_id))
             .await
             .map_err(to_response)?;
 
-    let as_of = first_master.state.time();
+    let as_of = first_master.tables.time();
     Ok(Json(Answer {
         revision,
         as_of,
@@ -227,8 +227,9 @@ pub(super) async fn serve(
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port();
 
-    let router =
-        Router::new().route("/v1/cluster/join", post(answer)).with_state(Arc::clone(first_master));
+    let router = Router::new()
+        .route("/v1/cluster/join", post(handle_join))
+        .with_state(Arc::clone(first_master));
     let config = Arc::new(tls::api_server(&first_master.credentials).expect("TLS"));
     let acceptor = tokio_rustls::TlsAcceptor::from(config);
     tasks.spawn(stop.clone().run_until_cancelled_owned(async move {
@@ -261,7 +262,7 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
 
     // Nothing listens at the token's first address, so the join must try the second.
     let addresses = vec![Address::new("127.0.0.1", 1), address];
-    let token = first_master.token(2, addresses).await;
+    let token = first_master.create_join_token(2, addresses).await;
 
     // The new master gets the next id, the state secret and a complete data directory.
     let joined = join_as("m2", home.path(), &token).await.expect("joined");
@@ -270,7 +271,7 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
         Credentials::load(&SystemDisk, &home.path().join("m2")).expect("a whole directory");
     assert_eq!(*credentials.state_secret, *first_master.credentials.state_secret);
     assert_eq!(
-        names(&home.path().join("m2")),
+        file_names(&home.path().join("m2")),
         [
             "api.token",
             "applied-settings.json",
@@ -293,7 +294,10 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
         states,
         [(MasterId(1), "m1", MasterState::Active), (MasterId(2), "m2", MasterState::Joining)]
     );
-    assert_eq!(credentials.master_list.peek().expect("whole").version, master_list.version);
+    assert_eq!(
+        credentials.master_list.decode_unverified().expect("whole").version,
+        master_list.version
+    );
 
     // A name that is already taken is rejected. This does not consume a use of the token and leaves
     // no files behind.
@@ -314,13 +318,13 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
 }
 
 #[tokio::test]
-async fn a_join_that_loses_the_race_for_the_master_list_builds_it_anew() {
+async fn a_join_retries_after_a_concurrent_change_of_the_master_list() {
     let home = tempfile::tempdir().expect("a directory");
     let first_master = FirstMaster::new(&home.path().join("m1"));
     let tasks = TaskTracker::new();
     let stop = CancellationToken::new();
     let address = serve(&first_master, &tasks, &stop).await;
-    let token = first_master.token(1, vec![address]).await;
+    let token = first_master.create_join_token(1, vec![address]).await;
 
     // A join makes two proposals: one for the id, and one for the new master list. Apply a
     // competing change of the master list between them, so that the list which the join has read is
@@ -330,7 +334,7 @@ async fn a_join_that_loses_the_race_for_the_master_list_builds_it_anew() {
     next.masters[0].weight = 50;
     let master_list = first_master.authority().sign_master_list(&next);
     let change = Command::Master(MasterCommand::MasterList { master_list });
-    *first_master.overtake.lock() = Some(change);
+    *first_master.racing_command.lock() = Some(change);
 
     join_as("m2", home.path(), &token).await.expect("joined");
     let master_list = first_master.master_list();
@@ -351,14 +355,14 @@ fn joiner_of(dir: &Path, name: &str, identity: &Identity) -> Joiner {
 }
 
 #[tokio::test]
-async fn a_join_changes_nothing_about_a_master_that_serves() {
+async fn a_repeated_join_cannot_change_an_active_master() {
     let home = tempfile::tempdir().expect("a directory");
     let first_master = FirstMaster::new(&home.path().join("m1"));
-    let token = token::read(&first_master.token(1, Vec::new()).await).expect("whole");
+    let token = token::read(&first_master.create_join_token(1, Vec::new()).await).expect("whole");
     let identity = Identity::from_seed([5; 32]);
     let request_join = async |joiner: Joiner| {
         let request = JoinRequest::new(token.secret.clone(), joiner, &identity);
-        let applicant = grant::examine_join(&*first_master, &request).await?;
+        let applicant = grant::validate_join(&*first_master, &request).await?;
         grant::issue(&*first_master, &first_master.credentials, &applicant, None).await
     };
     let joiner = joiner_of(home.path(), "m2", &identity);
@@ -394,16 +398,16 @@ async fn a_join_changes_nothing_about_a_master_that_serves() {
 }
 
 #[tokio::test]
-async fn asking_again_with_the_same_key_gives_the_same_id() {
+async fn a_repeated_join_gets_the_same_id_and_invalid_requests_are_rejected() {
     let home = tempfile::tempdir().expect("a directory");
     let first_master = FirstMaster::new(&home.path().join("m1"));
-    let token = token::read(&first_master.token(1, Vec::new()).await).expect("whole");
+    let token = token::read(&first_master.create_join_token(1, Vec::new()).await).expect("whole");
 
     let own_identity = Identity::from_seed([5; 32]);
     let joiner = joiner_of(home.path(), "m2", &own_identity);
     let request_join = async |joiner: &Joiner, identity: &Identity, secret: &JoinSecret, name| {
         let request = JoinRequest::new(secret.clone(), joiner.clone(), identity);
-        let applicant = grant::examine_join(&*first_master, &request).await?;
+        let applicant = grant::validate_join(&*first_master, &request).await?;
         grant::issue(
             &*first_master,
             &first_master.credentials,
@@ -456,7 +460,7 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
     // Unauthorised requests are rejected before they reach the log. The cases are: a guessed token;
     // a master's public key without its private key, with a guessed and with a valid token; and the
     // right private key without the token that it joined with.
-    let before = *first_master.next.lock();
+    let before = *first_master.next_index.lock();
 
     let stranger = Identity::from_seed([6; 32]);
     let guess = JoinSecret("00".repeat(16));
@@ -470,7 +474,7 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
         assert_eq!(error.code, ApiErrorCode::Denied, "{error}");
     }
 
-    assert_eq!(*first_master.next.lock(), before, "the log did not grow");
+    assert_eq!(*first_master.next_index.lock(), before, "the log did not grow");
 
     // A token needs a lifetime within the limit and at least one use.
     for (ttl_ms, uses) in [(0, 1), (grant::TOKEN_TTL_MS_MAX + 1, 1), (1, 0)] {

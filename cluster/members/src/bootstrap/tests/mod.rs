@@ -32,7 +32,7 @@ fn config(data_dir: &Path) -> Config {
 fn bootstrap_in(data_dir: &Path) -> Result<Bootstrapped, BootstrapError> {
     init(
         &config(data_dir),
-        RootKey::draw(&SystemEntropy),
+        RootKey::generate(&SystemEntropy),
         &SystemDisk,
         &SystemEntropy,
         &SystemClock::new(),
@@ -40,7 +40,7 @@ fn bootstrap_in(data_dir: &Path) -> Result<Bootstrapped, BootstrapError> {
 }
 
 /// Returns the sorted names of the entries in `dir`.
-fn names(dir: &Path) -> Vec<String> {
+fn file_names(dir: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(dir).expect("a directory");
     let mut names: Vec<String> = entries
         .map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned())
@@ -50,7 +50,7 @@ fn names(dir: &Path) -> Vec<String> {
 }
 
 #[test]
-fn init_makes_a_directory_that_run_can_start_from() {
+fn init_creates_a_data_directory_that_a_master_can_start_from() {
     let home = tempfile::tempdir().expect("a directory");
     let dir = home.path().join("master");
     let bootstrapped = bootstrap_in(&dir).expect("bootstrapped");
@@ -62,7 +62,7 @@ fn init_makes_a_directory_that_run_can_start_from() {
     assert!(bootstrapped.to_string().contains(&bootstrapped.ca_fingerprint.to_string()));
 
     // Only the owner can read the files and the directory.
-    for name in names(&dir) {
+    for name in file_names(&dir) {
         let mode = std::fs::metadata(dir.join(&name)).expect("metadata").permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{name}");
     }
@@ -72,7 +72,7 @@ fn init_makes_a_directory_that_run_can_start_from() {
     assert_eq!(token.len(), 64);
 
     // The proposal that waits for the first start bootstraps the cluster.
-    let proposal = pending(&SystemDisk, &dir).expect("read").expect("pending");
+    let proposal = read_pending_proposal(&SystemDisk, &dir).expect("read").expect("pending");
     let Command::Master(MasterCommand::Bootstrap {
         ca, secret_check, master_list, settings, ..
     }) = proposal.command
@@ -88,7 +88,7 @@ fn init_makes_a_directory_that_run_can_start_from() {
         secret_check,
         certificate_pem: "".into(),
     };
-    assert_eq!(credentials.ring.in_force(&authority), Some(credentials.state_secret.clone()));
+    assert_eq!(credentials.ring.current_secret(&authority), Some(credentials.state_secret.clone()));
 
     let (_, key_share) =
         credentials.shares.newest().expect("the first master holds all of the CA's key");
@@ -101,8 +101,8 @@ fn init_makes_a_directory_that_run_can_start_from() {
     assert_eq!(states, [(MasterId(1), MasterState::Active)]);
 
     // Settling removes the pending proposal.
-    settle(&SystemDisk, &dir).expect("settled");
-    assert_eq!(pending(&SystemDisk, &dir).expect("read"), None);
+    remove_pending_proposal(&SystemDisk, &dir).expect("settled");
+    assert_eq!(read_pending_proposal(&SystemDisk, &dir).expect("read"), None);
 }
 
 #[test]
@@ -110,20 +110,20 @@ fn init_refuses_a_directory_with_anything_in_it() {
     let home = tempfile::tempdir().expect("a directory");
     let dir = home.path().join("master");
     bootstrap_in(&dir).expect("bootstrapped");
-    let before = names(&dir);
+    let before = file_names(&dir);
     let again = bootstrap_in(&dir).expect_err("bootstrapped twice").to_string();
     assert!(again.contains("master.json") && again.contains("data_dir"), "{again}");
-    assert_eq!(names(&dir), before);
+    assert_eq!(file_names(&dir), before);
 
     let other = home.path().join("other");
     std::fs::create_dir_all(other.join("log")).expect("made");
     let error = bootstrap_in(&other).expect_err("something is there");
     assert!(matches!(&error, BootstrapError::Occupied { found, .. } if found == "log"), "{error}");
-    assert_eq!(names(&other), ["log"]);
+    assert_eq!(file_names(&other), ["log"]);
 }
 
 #[test]
-fn what_an_interrupted_init_left_does_not_stand_in_the_way() {
+fn init_succeeds_over_the_leftovers_of_an_interrupted_init() {
     let home = tempfile::tempdir().expect("a directory");
     let dir = home.path().join("master");
     bootstrap_in(&dir).expect("bootstrapped");
@@ -132,7 +132,7 @@ fn what_an_interrupted_init_left_does_not_stand_in_the_way() {
     let bootstrapped = bootstrap_in(&dir).expect("bootstrapped again");
     let credentials = Credentials::load(&SystemDisk, &dir).expect("whole");
     assert_eq!(credentials.cluster, bootstrapped.cluster);
-    assert!(pending(&SystemDisk, &dir).expect("read").is_some());
+    assert!(read_pending_proposal(&SystemDisk, &dir).expect("read").is_some());
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn a_directory_that_cannot_be_made_leaves_no_trace() {
         .expect_err("a file is no directory")
         .to_string();
     assert!(error.lines().count() == 1 && error.contains("file"), "{error}");
-    assert_eq!(names(home.path()), ["file"]);
+    assert_eq!(file_names(home.path()), ["file"]);
 
     // If the API token file cannot be written, `init` removes the data directory that it created.
     let dir = home.path().join("master");
@@ -152,7 +152,7 @@ fn a_directory_that_cannot_be_made_leaves_no_trace() {
 
     let bootstrapped = init(
         &config,
-        RootKey::draw(&SystemEntropy),
+        RootKey::generate(&SystemEntropy),
         &SystemDisk,
         &SystemEntropy,
         &SystemClock::new(),
@@ -160,7 +160,7 @@ fn a_directory_that_cannot_be_made_leaves_no_trace() {
 
     let error = bootstrapped.expect_err("no token file").to_string();
     assert!(error.contains("file/token"), "{error}");
-    assert_eq!(names(home.path()), ["file"]);
+    assert_eq!(file_names(home.path()), ["file"]);
 }
 
 /// Returns a sample join token that belongs to no real cluster.
@@ -173,14 +173,14 @@ fn token() -> JoinToken {
 }
 
 #[test]
-fn a_token_survives_the_clipboard() {
+fn a_token_is_parsed_despite_surrounding_whitespace() {
     let text = token::write(&token());
     assert!(text.len() < token::TOKEN_CHARS_MAX, "{}", text.len());
     assert_eq!(token::read(&format!("  {text}\n")), Ok(token()));
 }
 
 #[test]
-fn a_damaged_token_is_named_before_any_master_is_asked() {
+fn a_damaged_token_is_rejected_by_the_parser() {
     use token::TokenError;
 
     let text = token::write(&token());
@@ -204,7 +204,7 @@ fn a_damaged_token_is_named_before_any_master_is_asked() {
 }
 
 #[test]
-fn a_retry_prints_the_same_token_and_another_request_another() {
+fn a_token_secret_depends_only_on_the_key_and_the_request_id() {
     let one = RequestId::from_bytes([1; 16]);
     let two = RequestId::from_bytes([2; 16]);
     assert_eq!(token::secret(&[9; 32], one), token::secret(&[9; 32], one));
@@ -229,16 +229,16 @@ async fn a_join_that_reaches_no_master_leaves_no_trace() {
         .expect_err("no master listens");
     assert_eq!(error.exit_code(), 69, "{error}");
     assert!(error.to_string().contains(&format!("127.0.0.1:{port}")), "{error}");
-    assert_eq!(names(home.path()), [""; 0]);
+    assert_eq!(file_names(home.path()), [""; 0]);
 
     let error =
         join(&config(&dir), "garbled", &SystemDisk, &SystemEntropy).await.expect_err("no token");
     assert_eq!(error.exit_code(), 64, "{error}");
-    assert_eq!(names(home.path()), [""; 0]);
+    assert_eq!(file_names(home.path()), [""; 0]);
 }
 
 #[tokio::test]
-async fn a_join_believes_no_master_under_another_ca() {
+async fn a_join_rejects_a_master_with_another_ca() {
     // Serve TLS with the certificate of an unrelated cluster.
     let home = tempfile::tempdir().expect("a directory");
     bootstrap_in(&home.path().join("stranger")).expect("bootstrapped");

@@ -6,7 +6,7 @@ use super::grant::{FirstMaster, join_as, serve as serve_api};
 use crate::bootstrap::{RejoinError, Rejoined, grant, rejoin};
 use saltern_config::Config;
 use saltern_consensus::mesh::message::{Granted, RejoinRequest, Request, Response};
-use saltern_consensus::mesh::server::{MeshService, Unfit, serve};
+use saltern_consensus::mesh::server::{MeshService, PeerRejection, serve};
 use saltern_consensus::mesh::tls::TlsMesh;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::quarantine::{QUARANTINE_FILE, Quarantine};
@@ -23,13 +23,13 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// The number of test clusters that this process has created. It gives each one its own address.
-static STAGES: AtomicUsize = AtomicUsize::new(0);
+static CLUSTERS_CREATED: AtomicUsize = AtomicUsize::new(0);
 
 /// A mesh service that handles rejoin requests as a real master does, but can lose responses.
 struct Peer {
     first_master: Arc<FirstMaster>,
     /// The number of upcoming responses to replace with a failure, after handling their requests.
-    lost: AtomicUsize,
+    responses_to_lose: AtomicUsize,
 }
 
 #[async_trait::async_trait]
@@ -37,21 +37,21 @@ impl MeshService for Peer {
     fn admits(&self, master: MasterId) -> bool {
         self.first_master.master_list().master(master).is_some()
     }
-    fn hears_out(&self, master: MasterId) -> bool {
+    fn may_retry_rejoin(&self, master: MasterId) -> bool {
         self.first_master
-            .state
+            .tables
             .masters()
             .expect("readable")
             .iter()
-            .any(|joined| joined.replaces == Some(master) && !joined.serves())
+            .any(|joined| joined.replaces == Some(master) && !joined.is_serving())
     }
-    fn expelled(&self, _: MasterId) -> Option<Response> {
+    fn removal_notice(&self, _: MasterId) -> Option<Response> {
         None
     }
-    async fn answer(&self, from: MasterId, request: Request) -> Response {
+    async fn handle_request(&self, from: MasterId, request: Request) -> Response {
         let Request::Rejoin(request) = request else { return Response::Failed("not here".into()) };
         let first_master = &*self.first_master;
-        let granted = match grant::examine_rejoin(first_master, from, &request) {
+        let granted = match grant::validate_rejoin(first_master, from, &request) {
             Ok(applicant) => {
                 grant::issue(first_master, &first_master.credentials, &applicant, None).await
             }
@@ -59,7 +59,11 @@ impl MeshService for Peer {
         };
 
         let decrement = |left: usize| left.checked_sub(1);
-        if self.lost.fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement).is_ok() {
+        if self
+            .responses_to_lose
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement)
+            .is_ok()
+        {
             return Response::Failed("the answer was lost".into());
         }
         Response::Rejoined(granted.map(|(grant, _)| Granted(Box::new(grant))))
@@ -68,41 +72,45 @@ impl MeshService for Peer {
 
     fn note_expired(&self) {}
 
-    fn note_refused(&self, _: MasterId, _: Unfit) {}
+    fn note_refused(&self, _: MasterId, _: PeerRejection) {}
 }
 
 /// A test cluster of two masters. `m1` can serve its mesh port. `m2` has joined but never runs, and
 /// is the master that rejoins.
-struct Stage {
+struct RejoinCluster {
     home: tempfile::TempDir,
     peer: Arc<Peer>,
     stop: CancellationToken,
 }
 
-impl Stage {
+impl RejoinCluster {
     /// Creates the cluster. `m1` will lose its first `lost_responses` responses to rejoin requests.
     async fn new(lost_responses: usize) -> Self {
         let home = tempfile::tempdir().expect("a directory");
 
         // Use a loopback address that no other test cluster has, in this process or in another.
         let [_, _, high, low] = std::process::id().to_be_bytes();
-        let cluster_number = u8::try_from(STAGES.fetch_add(1, Ordering::SeqCst)).expect("few");
+        let cluster_number =
+            u8::try_from(CLUSTERS_CREATED.fetch_add(1, Ordering::SeqCst)).expect("few");
         let interface = std::net::IpAddr::from([127, 0x40 | high, low, 100 + cluster_number]);
         let config = config(&home.path().join("m1"));
         let mesh_advertise = Address::new(interface.to_string(), config.mesh_port);
         let first_master =
             Config { interface, advertise: interface.to_string(), mesh_advertise, ..config };
-        let first_master = FirstMaster::of(&first_master);
+        let first_master = FirstMaster::with_config(&first_master);
 
         // Let the second master join through the first master's API.
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
         let api = serve_api(&first_master, &tasks, &stop).await;
-        let token = first_master.token(1, vec![api]).await;
+        let token = first_master.create_join_token(1, vec![api]).await;
         join_as("m2", home.path(), &token).await.expect("joined");
         Self {
             home,
-            peer: Arc::new(Peer { first_master, lost: AtomicUsize::new(lost_responses) }),
+            peer: Arc::new(Peer {
+                first_master,
+                responses_to_lose: AtomicUsize::new(lost_responses),
+            }),
             stop,
         }
     }
@@ -110,7 +118,7 @@ impl Stage {
     /// Makes the first master start serving its mesh port.
     async fn listen(&self) {
         let credentials = &self.peer.first_master.credentials;
-        let transport = TlsMesh::of(credentials).expect("TLS");
+        let transport = TlsMesh::from_credentials(credentials).expect("TLS");
         let bind: &Address = &credentials.endpoints.mesh;
         let service: Arc<dyn MeshService> = Arc::clone(&self.peer) as Arc<dyn MeshService>;
         serve(&transport, bind, service, None, &TaskTracker::new(), self.stop.clone())
@@ -155,23 +163,23 @@ impl Stage {
 
     /// Asserts that `m2` has rejoined under the id `master`: its data directory is complete, its
     /// suspect data has been moved aside, and the master list has the new id.
-    fn require_fresh(&self, rejoined: &Rejoined, master: u64) {
+    fn assert_rejoined_as(&self, rejoined: &Rejoined, master: u64) {
         assert_eq!(rejoined.master, MasterId(master));
         let credentials = Credentials::load(&SystemDisk, &self.dir()).expect("a whole directory");
         assert_eq!((credentials.master, credentials.name.as_str()), (MasterId(master), "m2"));
         for name in ["log", "state", "snapshots", "mark", QUARANTINE_FILE] {
             assert!(!self.dir().join(name).exists(), "{name} stays in the way");
-            assert!(rejoined.aside.join(name).exists(), "{name} is gone");
+            assert!(rejoined.quarantine_dir.join(name).exists(), "{name} is gone");
         }
 
-        assert!(!rejoined.aside.join("next").exists());
+        assert!(!rejoined.quarantine_dir.join("next").exists());
         assert_eq!(self.ids(), [(1, "m1".into()), (master, "m2".into())]);
     }
 }
 
 #[tokio::test]
-async fn a_quarantined_master_comes_back_under_a_fresh_id_and_keeps_what_was_doubted() {
-    let cluster = Stage::new(1).await;
+async fn a_quarantined_master_rejoins_under_a_new_id_and_moves_its_data_aside() {
+    let cluster = RejoinCluster::new(1).await;
     let refused = cluster.rejoin_on(&SystemDisk).await.expect_err("it is not quarantined");
     assert!(refused.exit_code() == 64 && refused.to_string().contains("--force"), "{refused}");
     cluster.quarantine(0);
@@ -193,7 +201,7 @@ async fn a_quarantined_master_comes_back_under_a_fresh_id_and_keeps_what_was_dou
 
     // On the retry, the peer still accepts the old certificate, and the same key gets the same id.
     let rejoined = cluster.rejoin_on(&SystemDisk).await.expect("rejoined");
-    cluster.require_fresh(&rejoined, 3);
+    cluster.assert_rejoined_as(&rejoined, 3);
     assert!(rejoined.to_string().contains("log entry 7 is corrupt"), "{rejoined}");
     cluster.stop.cancel();
 }
@@ -211,8 +219,8 @@ async fn a_master_that_is_alone_is_told_to_restore_a_backup() {
 }
 
 #[tokio::test]
-async fn the_old_key_of_a_replaced_master_brings_nothing_with_what_is_public_of_its_successor() {
-    let cluster = Stage::new(0).await;
+async fn the_old_key_of_a_replaced_master_cannot_impersonate_its_successor() {
+    let cluster = RejoinCluster::new(0).await;
     cluster.quarantine(0);
     cluster.listen().await;
     let old = Credentials::load(&SystemDisk, &cluster.dir()).expect("a whole directory");
@@ -231,7 +239,7 @@ async fn the_old_key_of_a_replaced_master_brings_nothing_with_what_is_public_of_
     };
 
     let request = RejoinRequest::new(old.master, joiner, &old.identity);
-    let Err(failure) = grant::examine_rejoin(first_master, old.master, &request) else {
+    let Err(failure) = grant::validate_rejoin(first_master, old.master, &request) else {
         panic!("it was let in")
     };
 
@@ -241,11 +249,11 @@ async fn the_old_key_of_a_replaced_master_brings_nothing_with_what_is_public_of_
 
 /// A disk that allows a given number of writes and fails all later ones. It leaves the files as a
 /// process would that is killed at that point.
-struct Ending(AtomicUsize);
+struct WriteLimitedDisk(AtomicUsize);
 
-impl Ending {
+impl WriteLimitedDisk {
     /// Counts one write to `path`. Fails with `StorageFull` if no writes are left.
-    fn take(&self, path: &Path) -> IoResult<()> {
+    fn count_write(&self, path: &Path) -> IoResult<()> {
         let decrement = |left: usize| left.checked_sub(1);
         let taken = self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement);
         taken
@@ -254,12 +262,12 @@ impl Ending {
     }
 }
 
-impl Disk for Ending {
+impl Disk for WriteLimitedDisk {
     fn read(&self, path: &Path, bytes_max: u64) -> IoResult<Option<Vec<u8>>> {
         SystemDisk.read(path, bytes_max)
     }
     fn replace(&self, path: &Path, bytes: &[u8]) -> IoResult<()> {
-        self.take(path)?;
+        self.count_write(path)?;
         SystemDisk.replace(path, bytes)
     }
     fn append(&self, path: &Path, bytes: &[u8]) -> IoResult<()> {
@@ -267,21 +275,21 @@ impl Disk for Ending {
     }
     fn remove(&self, path: &Path) -> IoResult<()> {
         // Removals count as writes, because a killed process cannot clean up.
-        self.take(path)?;
+        self.count_write(path)?;
         SystemDisk.remove(path)
     }
     fn list(&self, dir: &Path) -> IoResult<Vec<String>> {
         SystemDisk.list(dir)
     }
     fn make_dir(&self, dir: &Path) -> IoResult<()> {
-        self.take(dir)?;
+        self.count_write(dir)?;
         SystemDisk.make_dir(dir)
     }
 }
 
 #[tokio::test]
-async fn a_rejoin_that_ends_anywhere_goes_on_when_it_is_asked_again_and_takes_one_id() {
-    let cluster = Stage::new(0).await;
+async fn a_rejoin_interrupted_at_any_write_resumes_and_uses_only_one_id() {
+    let cluster = RejoinCluster::new(0).await;
     cluster.listen().await;
 
     // Allow one more write in each round, until the rejoin completes at the first attempt. Each
@@ -292,20 +300,20 @@ async fn a_rejoin_that_ends_anywhere_goes_on_when_it_is_asked_again_and_takes_on
         // are one second apart.
         cluster.quarantine(writes * 1_000_000);
         let result = cluster
-            .rejoin_on(&Ending(AtomicUsize::new(usize::try_from(writes).expect("few"))))
+            .rejoin_on(&WriteLimitedDisk(AtomicUsize::new(usize::try_from(writes).expect("few"))))
             .await;
         master += 1;
 
         match result {
             Ok(rejoined) => {
-                cluster.require_fresh(&rejoined, master);
+                cluster.assert_rejoined_as(&rejoined, master);
                 assert!(writes > 10, "{writes} writes are too few for all of it");
                 break;
             }
             Err(_) => {
                 let rejoined =
                     cluster.rejoin_on(&SystemDisk).await.expect("the second time there is room");
-                cluster.require_fresh(&rejoined, master);
+                cluster.assert_rejoined_as(&rejoined, master);
             }
         }
 

@@ -18,12 +18,12 @@ use tokio::sync::mpsc;
 const IN_FLIGHT_MAX: usize = 4096;
 
 /// A transport to other masters whose links a drill can cut or slow down.
-pub struct GuardedMesh {
+pub struct DrillMesh {
     inner: Arc<dyn MeshTransport>,
     drill: Drill,
 }
 
-impl GuardedMesh {
+impl DrillMesh {
     /// Wraps `inner` so that the link faults of `drill` apply to all of its connections.
     pub fn new(inner: Arc<dyn MeshTransport>, drill: Drill) -> Self {
         Self { inner, drill }
@@ -31,44 +31,47 @@ impl GuardedMesh {
 }
 
 #[async_trait::async_trait]
-impl MeshTransport for GuardedMesh {
+impl MeshTransport for DrillMesh {
     async fn dial(&self, master: MasterId, address: &Address) -> Result<Link, TransportError> {
-        let is_cut = |effects: &super::Suffering| {
-            effects.links.get(&master).is_some_and(|fault| fault.holds_in || fault.holds_out)
+        let is_cut = |effects: &super::FaultEffects| {
+            effects
+                .links
+                .get(&master)
+                .is_some_and(|fault| fault.blocks_incoming || fault.blocks_outgoing)
         };
 
         // This wait needs no timeout, because the caller has its own deadline.
-        self.drill.pass(is_cut).await;
+        self.drill.wait_while(is_cut).await;
         let link = self.inner.dial(master, address).await?;
-        Ok(guard(link, master, &self.drill))
+        Ok(wrap_link(link, master, &self.drill))
     }
 
     async fn listen(&self, bind: &Address) -> Result<Box<dyn MeshListener>, TransportError> {
         let inner = self.inner.listen(bind).await?;
-        Ok(Box::new(GuardedListener { inner, drill: self.drill.clone() }))
+        Ok(Box::new(DrillMeshListener { inner, drill: self.drill.clone() }))
     }
 }
 
-struct GuardedListener {
+struct DrillMeshListener {
     inner: Box<dyn MeshListener>,
     drill: Drill,
 }
 
 #[async_trait::async_trait]
-impl MeshListener for GuardedListener {
+impl MeshListener for DrillMeshListener {
     async fn accept(&mut self) -> Result<(MasterId, Link), TransportError> {
         let (master, link) = self.inner.accept().await?;
-        Ok((master, guard(link, master, &self.drill)))
+        Ok((master, wrap_link(link, master, &self.drill)))
     }
 }
 
 /// Wraps a link to the master `peer`, so that the faults of `drill` apply to it in both directions.
-fn guard(link: Link, peer: MasterId, drill: &Drill) -> Link {
+fn wrap_link(link: Link, peer: MasterId, drill: &Drill) -> Link {
     let Link { sender, receiver, peer: address } = link;
-    let receiver = Receiver { inner: receiver, held: None, peer, drill: drill.clone() };
+    let receiver = MeshLinkReceiver { inner: receiver, held: None, peer, drill: drill.clone() };
 
-    let sender = Sender {
-        link_faults: Forwarding::Short(sender),
+    let sender = MeshLinkSender {
+        forwarding: Forwarding::Direct(sender),
         peer,
         address: address.clone(),
         drill: drill.clone(),
@@ -78,7 +81,7 @@ fn guard(link: Link, peer: MasterId, drill: &Drill) -> Link {
 
 /// The receiving half of a mesh link. It holds messages back while a drill cuts the incoming
 /// direction.
-struct Receiver {
+struct MeshLinkReceiver {
     inner: Box<dyn LinkReceiver>,
     /// A message that has arrived but is not delivered yet. It is stored here so that cancelling
     /// `recv` does not lose it.
@@ -88,7 +91,7 @@ struct Receiver {
 }
 
 #[async_trait::async_trait]
-impl LinkReceiver for Receiver {
+impl LinkReceiver for MeshLinkReceiver {
     async fn recv(&mut self) -> Result<Bytes, TransportError> {
         if self.held.is_none() {
             self.held = Some(self.inner.recv().await?);
@@ -96,7 +99,9 @@ impl LinkReceiver for Receiver {
 
         let peer = self.peer;
         self.drill
-            .pass(|effects| effects.links.get(&peer).is_some_and(|fault| fault.holds_in))
+            .wait_while(|effects| {
+                effects.links.get(&peer).is_some_and(|fault| fault.blocks_incoming)
+            })
             .await;
         match self.held.take() {
             Some(message) => Ok(message),
@@ -106,49 +111,51 @@ impl LinkReceiver for Receiver {
 }
 
 /// A message on a slow link, preceded by the monotonic time at which to send it.
-type Due = (Duration, Bytes);
+type DelayedMessage = (Duration, Bytes);
 
 /// The way in which a mesh link that is subject to drills sends its messages.
 enum Forwarding {
     /// Messages are sent immediately. The link has never been slowed down.
-    Short(Box<dyn LinkSender>),
+    Direct(Box<dyn LinkSender>),
     /// Messages are queued for a task that sends each one when it is due. The task ends with the
     /// link.
-    Long(mpsc::Sender<Due>),
+    Delayed(mpsc::Sender<DelayedMessage>),
     /// Sending fails because the link is broken.
-    Over,
+    Closed,
 }
 
 /// The sending half of a mesh link. It blocks while a drill cuts the outgoing direction, and delays
 /// messages while a drill slows the link down.
-struct Sender {
-    link_faults: Forwarding,
+struct MeshLinkSender {
+    forwarding: Forwarding,
     peer: MasterId,
     address: String,
     drill: Drill,
 }
 
 #[async_trait::async_trait]
-impl LinkSender for Sender {
+impl LinkSender for MeshLinkSender {
     async fn send(&mut self, message: Bytes) -> Result<(), TransportError> {
         let peer = self.peer;
         self.drill
-            .pass(|effects| effects.links.get(&peer).is_some_and(|fault| fault.holds_out))
+            .wait_while(|effects| {
+                effects.links.get(&peer).is_some_and(|fault| fault.blocks_outgoing)
+            })
             .await;
 
         // The first time that the link is slowed down, move the inner sender into a task that
         // delays the messages.
         let delay = self.drill.delay_to(peer);
         if delay > Duration::ZERO
-            && let Forwarding::Short(_) = self.link_faults
-            && let Forwarding::Short(inner) =
-                std::mem::replace(&mut self.link_faults, Forwarding::Over)
+            && let Forwarding::Direct(_) = self.forwarding
+            && let Forwarding::Direct(inner) =
+                std::mem::replace(&mut self.forwarding, Forwarding::Closed)
         {
             let (queue, delayed) = mpsc::channel(IN_FLIGHT_MAX);
             // The task ends when the link breaks, or when this sender has been dropped and all
             // queued messages are sent.
-            tokio::spawn(carry(inner, delayed, self.drill.clone()));
-            self.link_faults = Forwarding::Long(queue);
+            tokio::spawn(send_delayed(inner, delayed, self.drill.clone()));
+            self.forwarding = Forwarding::Delayed(queue);
         }
 
         let closed = |peer: &str| TransportError::Closed {
@@ -156,21 +163,25 @@ impl LinkSender for Sender {
             cause: "the link broke".into(),
         };
 
-        match &mut self.link_faults {
-            Forwarding::Short(inner) => inner.send(message).await,
+        match &mut self.forwarding {
+            Forwarding::Direct(inner) => inner.send(message).await,
             // Keep using the queue after the fault has ended, so that messages stay in order.
-            Forwarding::Long(queue) => queue
+            Forwarding::Delayed(queue) => queue
                 .send((self.drill.now() + delay, message))
                 .await
                 .map_err(|_| closed(&self.address)),
-            Forwarding::Over => Err(closed(&self.address)),
+            Forwarding::Closed => Err(closed(&self.address)),
         }
     }
 }
 
 /// Sends each message from `queue` on `inner` when it is due. Returns when the queue closes or a
 /// send fails.
-async fn carry(mut inner: Box<dyn LinkSender>, mut queue: mpsc::Receiver<Due>, drill: Drill) {
+async fn send_delayed(
+    mut inner: Box<dyn LinkSender>,
+    mut queue: mpsc::Receiver<DelayedMessage>,
+    drill: Drill,
+) {
     while let Some((due, message)) = queue.recv().await {
         tokio::time::sleep(due.saturating_sub(drill.now())).await;
         if inner.send(message).await.is_err() {

@@ -5,7 +5,7 @@
 //! example when an operator takes a machine down for an hour.
 
 use super::LAG_MAX;
-use super::reconcile::View;
+use super::reconcile::MembershipView;
 use saltern_wire::MasterId;
 use saltern_wire::cast;
 use saltern_wire::master::{MasterList, MasterRecord, MasterState, Role, majority};
@@ -15,29 +15,29 @@ use std::time::Duration;
 
 /// The longest gap between two observations after which the recorded absences are still trusted. A
 /// longer gap means that the leader itself was stalled, so they are discarded.
-const OWN_GAP_MAX: Duration = Duration::from_secs(5);
+const OBSERVATION_GAP_MAX: Duration = Duration::from_secs(5);
 
 /// The leader's record of which members are unreachable, and since when. All times are monotonic.
 #[derive(Debug, Clone, Default)]
 pub struct Absences {
     since: BTreeMap<MasterId, Duration>,
-    looked: Option<Duration>,
+    last_observed: Option<Duration>,
 }
 
 impl Absences {
     /// Records an observation at `now`. Of `members`, only those in `reachable` responded to their
     /// last probe.
-    pub fn handle_look(
+    pub fn observe(
         &mut self,
         members: &BTreeSet<MasterId>,
         reachable: &BTreeSet<MasterId>,
         now: Duration,
     ) {
-        if self.looked.is_some_and(|last| now.saturating_sub(last) > OWN_GAP_MAX) {
+        if self.last_observed.is_some_and(|last| now.saturating_sub(last) > OBSERVATION_GAP_MAX) {
             self.since.clear();
         }
 
-        self.looked = Some(now);
+        self.last_observed = Some(now);
         self.since.retain(|id, _| members.contains(id) && !reachable.contains(id));
         for id in members.difference(reachable) {
             self.since.entry(*id).or_insert(now);
@@ -45,13 +45,13 @@ impl Absences {
     }
 
     /// Discards all recorded absences. Call this when the master is no longer the leader.
-    pub fn forget(&mut self) {
+    pub fn clear(&mut self) {
         *self = Self::default();
     }
 
     /// Returns how long the member `id` has been unreachable, or `None` if it is not recorded as
     /// absent.
-    pub fn lasting(&self, id: MasterId, now: Duration) -> Option<Duration> {
+    pub fn absent_for(&self, id: MasterId, now: Duration) -> Option<Duration> {
         self.since.get(&id).map(|since| now.saturating_sub(*since))
     }
 }
@@ -62,8 +62,8 @@ impl Absences {
 ///
 /// Returns `None` if `auto_replace` is off, no voter is overdue, no learner is suitable, or too few
 /// voters would be reachable afterwards.
-pub fn replacement(
-    view: &View<'_>,
+pub fn plan_replacement(
+    view: &MembershipView<'_>,
     settings: &Settings,
     absences: &Absences,
     now: Duration,
@@ -76,7 +76,7 @@ pub fn replacement(
     let is_overdue = |record: &&MasterRecord| {
         record.role == Role::Voter
             && view.group.voters.contains(&record.id)
-            && absences.lasting(record.id, now).is_some_and(|absence| absence >= timeout)
+            && absences.absent_for(record.id, now).is_some_and(|absence| absence >= timeout)
     };
     let absent = view.master_list.masters.iter().find(is_overdue)?;
 
@@ -88,7 +88,7 @@ pub fn replacement(
     let is_suitable = |record: &&MasterRecord| {
         view.group.learners.contains(&record.id)
             && view.reachable.contains(&record.id)
-            && !view.far.contains(&record.id)
+            && !view.ineligible.contains(&record.id)
             && record.region == absent.region
             && record.state == MasterState::Active
             && keeps_up(record)

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The current state of the cluster, as the input for planning a membership change.
 #[derive(Debug, Clone)]
-pub struct Situation<'a> {
+pub struct ClusterSituation<'a> {
     /// The current master list, which describes the desired membership.
     pub master_list: &'a MasterList,
     /// The current voters of the Raft group.
@@ -19,7 +19,7 @@ pub struct Situation<'a> {
     /// The number of log entries by which each member lags, if known.
     pub lag: BTreeMap<MasterId, u64>,
     /// The reachable masters that lack a revision of files or pillar that another master has.
-    pub lack_files: BTreeSet<MasterId>,
+    pub missing_files: BTreeSet<MasterId>,
     /// The current leader, if there is one.
     pub leader: Option<MasterId>,
     /// The number of minions attached to each reachable master.
@@ -28,7 +28,7 @@ pub struct Situation<'a> {
 
 /// The result of planning a membership change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plan {
+pub struct MembershipPlan {
     /// The description of the change for the operator.
     pub view: MemberPlan,
     /// The unsigned master list to commit. It is `None` if the change is refused or the master list
@@ -44,7 +44,7 @@ pub struct NoSuchMaster {
     known: String,
 }
 
-impl Situation<'_> {
+impl ClusterSituation<'_> {
     /// Returns the master with the given name, or else with the given id.
     ///
     /// Fails if the master list contains neither.
@@ -63,14 +63,18 @@ impl Situation<'_> {
     ///
     /// Fails if there is no such master. Removing an unknown master succeeds with an empty plan, so
     /// that a removal can be repeated.
-    pub fn plan(&self, change: MemberChange, name_or_id: &str) -> Result<Plan, NoSuchMaster> {
+    pub fn plan(
+        &self,
+        change: MemberChange,
+        name_or_id: &str,
+    ) -> Result<MembershipPlan, NoSuchMaster> {
         let subject = match self.find(name_or_id) {
             Ok(subject) => subject,
-            Err(_) if change == MemberChange::Remove => return Ok(self.removed_before(name_or_id)),
+            Err(_) if change == MemberChange::Remove => return Ok(self.already_removed(name_or_id)),
             Err(error) => return Err(error),
         };
 
-        let mut draft = Draft::of(self, change, subject);
+        let mut draft = PlanBuilder::new(self, change, subject);
         match change {
             MemberChange::Promote => draft.promote(),
             MemberChange::Demote => draft.demote(),
@@ -84,7 +88,7 @@ impl Situation<'_> {
 
     /// Returns the current voters without those that the master list has already demoted or
     /// removed.
-    fn decided(&self) -> BTreeSet<MasterId> {
+    fn remaining_voters(&self) -> BTreeSet<MasterId> {
         let stays = |id: &&MasterId| {
             self.master_list.master(**id).is_some_and(|record| record.role == Role::Voter)
         };
@@ -111,8 +115,8 @@ impl Situation<'_> {
 
     /// Returns the empty plan for removing a master that is not in the master list. Repeating a
     /// removal thus succeeds and changes nothing.
-    fn removed_before(&self, name_or_id: &str) -> Plan {
-        let voters = self.decided();
+    fn already_removed(&self, name_or_id: &str) -> MembershipPlan {
+        let voters = self.remaining_voters();
         let names = self.names(voters.iter().copied());
         let tolerance = self.tolerance(&voters);
         let known = self.names(self.master_list.masters.iter().map(|master| master.id)).join(", ");
@@ -130,30 +134,43 @@ impl Situation<'_> {
             tolerance: (tolerance, tolerance),
         };
 
-        Plan { view, next: None }
+        MembershipPlan { view, next: None }
     }
 }
 
 /// A builder that collects the steps, warnings and resulting master list of one membership change.
-struct Draft<'a> {
-    situation: &'a Situation<'a>,
+struct PlanBuilder<'a> {
+    situation: &'a ClusterSituation<'a>,
     /// The master that the change applies to.
     subject: &'a MasterRecord,
     change: MemberChange,
     /// The voters after the change.
-    after: BTreeSet<MasterId>,
+    voters_after: BTreeSet<MasterId>,
     next: Option<MasterList>,
     steps: Vec<String>,
     warnings: Vec<String>,
     refused: Option<String>,
 }
 
-impl<'a> Draft<'a> {
-    fn of(situation: &'a Situation<'a>, change: MemberChange, subject: &'a MasterRecord) -> Self {
-        let after = situation.decided();
+impl<'a> PlanBuilder<'a> {
+    fn new(
+        situation: &'a ClusterSituation<'a>,
+        change: MemberChange,
+        subject: &'a MasterRecord,
+    ) -> Self {
+        let after = situation.remaining_voters();
         let steps = Vec::new();
         let warnings = Vec::new();
-        Self { situation, subject, change, after, next: None, steps, warnings, refused: None }
+        Self {
+            situation,
+            subject,
+            change,
+            voters_after: after,
+            next: None,
+            steps,
+            warnings,
+            refused: None,
+        }
     }
 
     /// Plans to make the master a voter. Refuses if the voter limit is reached or the master is
@@ -184,28 +201,28 @@ impl<'a> Draft<'a> {
                 "{name} does not answer, and a voter that does not answer makes the majority \
                  larger without helping to reach it ({} voters, {before} of them may die now). \
                  Start it, then ask again",
-                self.after.len()
+                self.voters_after.len()
             );
             self.refuse(reason);
             return;
         }
 
         // The promotion is allowed. List what has to happen before the master votes.
-        self.after.insert(subject.id);
+        self.voters_after.insert(subject.id);
         match self.situation.lag.get(&subject.id) {
             Some(lag) if *lag <= LAG_MAX => {}
             Some(lag) => self.steps.push(format!("{name} catches up: it lacks {lag} entries")),
             None => self.steps.push(format!("{name} catches up; its progress is not known yet")),
         }
 
-        if self.situation.lack_files.contains(&subject.id) {
+        if self.situation.missing_files.contains(&subject.id) {
             self.steps.push(format!("{name} fetches the revisions of files that it lacks"));
         }
 
         self.steps.push(format!("{name} votes"));
-        if self.after.len().is_multiple_of(2) {
-            let even = self.after.len();
-            let odd = self.after.len() - 1;
+        if self.voters_after.len().is_multiple_of(2) {
+            let even = self.voters_after.len();
+            let odd = self.voters_after.len() - 1;
             self.warnings.push(format!(
                 "{even} voters bear the loss of no more masters than {odd}; \
                  an odd number is better"
@@ -215,7 +232,7 @@ impl<'a> Draft<'a> {
         // If an earlier request has set the role and the learner is still catching up, the master
         // list needs no change.
         if subject.role != Role::Voter {
-            self.replace(|record| record.role = Role::Voter);
+            self.update_record(|record| record.role = Role::Voter);
         }
     }
 
@@ -228,18 +245,18 @@ impl<'a> Draft<'a> {
             return;
         }
 
-        self.after.remove(&subject.id);
-        if !self.bears("demoted") {
+        self.voters_after.remove(&subject.id);
+        if !self.check_remaining_voters("demoted") {
             return;
         }
 
-        self.hand_over();
+        self.add_hand_over_step();
         self.steps.push(format!(
             "{name} votes no more; it stays as a learner that publishes, \
              takes sessions and serves reads"
         ));
         if subject.role != Role::Learner {
-            self.replace(|record| record.role = Role::Learner);
+            self.update_record(|record| record.role = Role::Learner);
         }
     }
 
@@ -248,7 +265,7 @@ impl<'a> Draft<'a> {
     fn remove(&mut self) {
         let subject = self.subject;
         let name = &self.subject.name;
-        self.after.remove(&subject.id);
+        self.voters_after.remove(&subject.id);
 
         if self.situation.master_list.masters.len() == 1 {
             self.refuse(format!(
@@ -258,12 +275,12 @@ impl<'a> Draft<'a> {
             return;
         }
 
-        if !self.bears("removed") {
+        if !self.check_remaining_voters("removed") {
             return;
         }
 
         // The removal is allowed. Describe its steps for the operator.
-        self.hand_over();
+        self.add_hand_over_step();
         self.steps.push(format!(
             "the master list that minions obey no longer names {name}: it is no longer trusted"
         ));
@@ -293,7 +310,7 @@ impl<'a> Draft<'a> {
                 .into(),
         );
 
-        let mut next = self.successor();
+        let mut next = self.next_master_list();
         next.retire(subject.id);
         self.next = Some(next);
     }
@@ -329,7 +346,7 @@ impl<'a> Draft<'a> {
             return;
         }
 
-        self.hand_over();
+        self.add_hand_over_step();
         let minions = self.situation.minions.get(&subject.id).copied().unwrap_or(0);
         self.steps.push(format!(
             "{name} asks its {minions} minions to move, one after the other; \
@@ -337,7 +354,7 @@ impl<'a> Draft<'a> {
         ));
         self.steps
             .push(format!("{name} stays a member: it can be stopped, or taken back with undrain"));
-        self.replace(|record| record.state = MasterState::Draining);
+        self.update_record(|record| record.state = MasterState::Draining);
     }
 
     /// Plans to let a draining master accept minions again.
@@ -347,7 +364,7 @@ impl<'a> Draft<'a> {
             MasterState::Active | MasterState::Joining => {}
             MasterState::Draining => {
                 self.steps.push(format!("{name} takes minions again"));
-                self.replace(|record| record.state = MasterState::Active);
+                self.update_record(|record| record.state = MasterState::Active);
             }
         }
     }
@@ -357,11 +374,11 @@ impl<'a> Draft<'a> {
     ///
     /// Returns `false` and marks the plan as refused if not. Adds a warning if the fault tolerance
     /// drops. `action` is the word for the change in messages, such as "removed".
-    fn bears(&mut self, action: &str) -> bool {
+    fn check_remaining_voters(&mut self, action: &str) -> bool {
         let name = &self.subject.name;
-        let total = self.after.len();
-        let needed = majority(self.after.len());
-        let reachable_count = self.after.intersection(&self.situation.reachable).count();
+        let total = self.voters_after.len();
+        let needed = majority(self.voters_after.len());
+        let reachable_count = self.voters_after.intersection(&self.situation.reachable).count();
 
         if total == 0 {
             self.refuse(format!(
@@ -372,7 +389,7 @@ impl<'a> Draft<'a> {
         }
 
         if reachable_count < needed {
-            let dead = self.after.difference(&self.situation.reachable).copied();
+            let dead = self.voters_after.difference(&self.situation.reachable).copied();
             let dead_names = self.situation.names(dead).join(", ");
             let remedy =
                 if self.change == MemberChange::Remove { "remove" } else { "remove or demote" };
@@ -383,13 +400,14 @@ impl<'a> Draft<'a> {
             return false;
         }
 
-        let lagging =
-            self.situation.names(self.after.intersection(&self.situation.lack_files).copied());
+        let lagging = self
+            .situation
+            .names(self.voters_after.intersection(&self.situation.missing_files).copied());
 
         // Normally a majority must have every revision of files. If the leaving master lacks files
         // itself, one such voter is enough, because that master may be unable to catch up.
         let up_to_date_needed =
-            if self.situation.lack_files.contains(&self.subject.id) { 1 } else { needed };
+            if self.situation.missing_files.contains(&self.subject.id) { 1 } else { needed };
         if reachable_count - lagging.len() < up_to_date_needed {
             self.refuse(format!(
                 "with {name} {action}, {} of {total} voters have every revision of files and {needed} \
@@ -412,7 +430,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Adds a step for the leadership transfer if the affected master is the leader.
-    fn hand_over(&mut self) {
+    fn add_hand_over_step(&mut self) {
         if self.situation.leader == Some(self.subject.id) {
             self.steps
                 .push(format!("{} leads now: it hands leadership over first", self.subject.name));
@@ -420,15 +438,15 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns a copy of the master list with the next version number.
-    fn successor(&self) -> MasterList {
+    fn next_master_list(&self) -> MasterList {
         let mut next = self.situation.master_list.clone();
         next.version += 1;
         next
     }
 
     /// Plans the next master list, in which `change` is applied to the affected master's record.
-    fn replace(&mut self, change: impl Fn(&mut MasterRecord)) {
-        let mut next = self.successor();
+    fn update_record(&mut self, change: impl Fn(&mut MasterRecord)) {
+        let mut next = self.next_master_list();
         next.masters.iter_mut().filter(|record| record.id == self.subject.id).for_each(change);
         self.next = Some(next);
     }
@@ -438,16 +456,16 @@ impl<'a> Draft<'a> {
     }
 
     fn tolerance_before(&self) -> u32 {
-        self.situation.tolerance(&self.situation.decided())
+        self.situation.tolerance(&self.situation.remaining_voters())
     }
 
     fn tolerance_after(&self) -> u32 {
-        self.situation.tolerance(&self.after)
+        self.situation.tolerance(&self.voters_after)
     }
 
     /// Builds the plan. A refused plan has no steps and no new master list.
-    fn finish(self) -> Plan {
-        let before = self.situation.names(self.situation.decided());
+    fn finish(self) -> MembershipPlan {
+        let before = self.situation.names(self.situation.remaining_voters());
         let tolerance = (self.tolerance_before(), self.tolerance_after());
         let (steps, next) =
             if self.refused.is_some() { (Vec::new(), None) } else { (self.steps, self.next) };
@@ -462,11 +480,11 @@ impl<'a> Draft<'a> {
             steps,
             warnings: self.warnings,
             refused: self.refused,
-            voters: (before, self.situation.names(self.after)),
+            voters: (before, self.situation.names(self.voters_after)),
             tolerance,
         };
 
-        Plan { view, next }
+        MembershipPlan { view, next }
     }
 }
 

@@ -1,40 +1,48 @@
 //! Tests of membership plans. A change that would lose the quorum is refused with the relevant
 //! numbers, and a change that is already in effect does nothing.
 
-use super::super::tests::{ids, master_list, set};
+use super::super::tests::{edit_master, ids, master_list};
 use super::*;
 
 /// Returns a cluster that master 1 leads, in which no member lags and master 2 has 40 minions.
-fn situation<'a>(master_list: &'a MasterList, voters: &[u64], reachable: &[u64]) -> Situation<'a> {
-    Situation {
+fn situation<'a>(
+    master_list: &'a MasterList,
+    voters: &[u64],
+    reachable: &[u64],
+) -> ClusterSituation<'a> {
+    ClusterSituation {
         master_list,
         voters: ids(voters),
         reachable: ids(reachable),
         lag: master_list.masters.iter().map(|master| (master.id, 0)).collect(),
-        lack_files: BTreeSet::new(),
+        missing_files: BTreeSet::new(),
         leader: Some(MasterId(1)),
         minions: BTreeMap::from([(MasterId(2), 40)]),
     }
 }
 
-fn planned(situation: &Situation<'_>, change: MemberChange, name_or_id: &str) -> Plan {
+fn planned(
+    situation: &ClusterSituation<'_>,
+    change: MemberChange,
+    name_or_id: &str,
+) -> MembershipPlan {
     situation.plan(change, name_or_id).expect("it is there")
 }
 
 /// Asserts that `plan` is refused and changes nothing, and returns the reason.
-fn refused(plan: &Plan) -> &str {
+fn refusal_reason(plan: &MembershipPlan) -> &str {
     assert!(plan.next.is_none() && plan.view.steps.is_empty(), "{plan:?}");
     plan.view.refused.as_deref().expect("refused")
 }
 
 #[test]
-fn what_would_lose_the_quorum_is_refused_with_numbers_and_a_remedy() {
+fn a_change_that_would_lose_the_quorum_is_refused_with_numbers_and_a_remedy() {
     // With m3 dead, the cluster cannot do without m2.
     let three = master_list(&[1, 2, 3], &[]);
     let one_dead = situation(&three, &[1, 2, 3], &[1, 2]);
     for change in [MemberChange::Demote, MemberChange::Remove] {
         let plan = planned(&one_dead, change, "m2");
-        let reason = refused(&plan);
+        let reason = refusal_reason(&plan);
         assert!(
             reason.contains("1 of 2 voters answer and 2 are needed")
                 && reason.contains("Bring m3 back"),
@@ -50,23 +58,27 @@ fn what_would_lose_the_quorum_is_refused_with_numbers_and_a_remedy() {
     // The last voter can be neither demoted nor removed, even if a learner remains.
     let one = master_list(&[1], &[]);
     assert!(
-        refused(&planned(&situation(&one, &[1], &[1]), MemberChange::Demote, "m1"))
+        refusal_reason(&planned(&situation(&one, &[1], &[1]), MemberChange::Demote, "m1"))
             .contains("only voter")
     );
     assert!(
-        refused(&planned(&situation(&one, &[1], &[1]), MemberChange::Remove, "m1"))
+        refusal_reason(&planned(&situation(&one, &[1], &[1]), MemberChange::Remove, "m1"))
             .contains("only master")
     );
 
     let with_learner = master_list(&[1], &[2]);
     assert!(
-        refused(&planned(&situation(&with_learner, &[1], &[1, 2]), MemberChange::Remove, "m1"))
-            .contains("only voter")
+        refusal_reason(&planned(
+            &situation(&with_learner, &[1], &[1, 2]),
+            MemberChange::Remove,
+            "m1"
+        ))
+        .contains("only voter")
     );
 }
 
 #[test]
-fn the_way_up_and_down_says_what_the_cluster_bears() {
+fn promotion_and_demotion_report_the_fault_tolerance() {
     let desired = master_list(&[1, 2, 3, 4], &[5]);
     let all = situation(&desired, &[1, 2, 3, 4], &[1, 2, 3, 4, 5]);
     let promotion = planned(&all, MemberChange::Promote, "m5");
@@ -91,10 +103,10 @@ fn the_way_up_and_down_says_what_the_cluster_bears() {
 }
 
 #[test]
-fn a_voter_that_does_not_answer_and_a_sixth_one_are_refused() {
+fn promoting_an_unreachable_master_or_a_sixth_voter_is_refused() {
     let desired = master_list(&[1, 2], &[3]);
     let plan = planned(&situation(&desired, &[1, 2], &[1, 2]), MemberChange::Promote, "3");
-    assert!(refused(&plan).contains("m3 does not answer"), "{plan:?}");
+    assert!(refusal_reason(&plan).contains("m3 does not answer"), "{plan:?}");
 
     let full = master_list(&[1, 2, 3, 4, 5], &[6]);
     let plan = planned(
@@ -102,13 +114,13 @@ fn a_voter_that_does_not_answer_and_a_sixth_one_are_refused() {
         MemberChange::Promote,
         "m6",
     );
-    assert!(refused(&plan).contains("5 is the limit"), "{plan:?}");
+    assert!(refusal_reason(&plan).contains("5 is the limit"), "{plan:?}");
 }
 
 #[test]
-fn a_repeated_change_is_done_already() {
+fn a_change_that_is_already_in_effect_has_an_empty_plan() {
     let mut desired = master_list(&[1, 2], &[3]);
-    set(&mut desired, 2, |master| master.state = MasterState::Draining);
+    edit_master(&mut desired, 2, |master| master.state = MasterState::Draining);
 
     let all = situation(&desired, &[1, 2], &[1, 2, 3]);
     for (change, master) in [
@@ -133,7 +145,7 @@ fn a_repeated_change_is_done_already() {
 fn minions_of_a_draining_master_must_have_somewhere_to_go() {
     let desired = master_list(&[1, 2], &[]);
     let plan = planned(&situation(&desired, &[1, 2], &[1]), MemberChange::Drain, "m1");
-    assert!(refused(&plan).contains("nowhere to go"), "{plan:?}");
+    assert!(refusal_reason(&plan).contains("nowhere to go"), "{plan:?}");
     let plan = planned(&situation(&desired, &[1, 2], &[1, 2]), MemberChange::Drain, "m2");
     assert!(plan.view.steps[0].contains("40 minions"), "{plan:?}");
 }

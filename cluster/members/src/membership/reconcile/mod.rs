@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 /// One action of the leader that brings the Raft group closer to the master list. Every step is
 /// safe to repeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum ReconcileStep {
     /// Finishes a change of voters that a previous leader left in joint consensus.
-    Settle,
+    LeaveJointConsensus,
     /// Transfers leadership, because the current leader is removed, demoted or draining.
     HandOver {
         /// The voter that should become the leader.
@@ -23,7 +23,7 @@ pub enum Step {
     /// Removes a member from the Raft group that is no longer in the master list.
     Remove(MasterId),
     /// Replaces the set of voters. Former voters stay in the group as learners.
-    Voters {
+    SetVoters {
         /// The complete new set of voters.
         voters: BTreeSet<MasterId>,
         /// The reason for the change, for the log.
@@ -36,16 +36,16 @@ pub enum Step {
     Activate(MasterId),
 }
 
-impl Step {
+impl ReconcileStep {
     /// Returns the voters after this step, given the current `voters`. Returns `None` if the step
     /// neither adds nor removes a voter.
     pub fn voters_after(&self, voters: &BTreeSet<MasterId>) -> Option<BTreeSet<MasterId>> {
         match self {
-            Self::Voters { voters: after, .. } => Some(after.clone()),
+            Self::SetVoters { voters: after, .. } => Some(after.clone()),
             Self::Remove(gone) if voters.contains(gone) => {
                 Some(voters.iter().copied().filter(|id| id != gone).collect())
             }
-            Self::Settle
+            Self::LeaveJointConsensus
             | Self::HandOver { .. }
             | Self::Remove(_)
             | Self::AddLearner(_)
@@ -57,7 +57,10 @@ impl Step {
 /// Checks that a majority of `voters` is in `reachable`.
 ///
 /// Fails with a message that gives the numbers if it is not, or if there are no voters.
-pub fn bears(voters: &BTreeSet<MasterId>, reachable: &BTreeSet<MasterId>) -> Result<(), String> {
+pub fn require_reachable_majority(
+    voters: &BTreeSet<MasterId>,
+    reachable: &BTreeSet<MasterId>,
+) -> Result<(), String> {
     let reachable_count = voters.intersection(reachable).count();
     let needed = majority(voters.len());
     if !voters.is_empty() && reachable_count >= needed {
@@ -72,7 +75,7 @@ pub fn bears(voters: &BTreeSet<MasterId>, reachable: &BTreeSet<MasterId>) -> Res
 
 /// The leader's view of the desired and the actual membership, from which it decides the next step.
 #[derive(Debug, Clone)]
-pub struct View<'a> {
+pub struct MembershipView<'a> {
     /// The id of this master, which is the leader.
     pub own: MasterId,
     /// The desired membership.
@@ -83,42 +86,42 @@ pub struct View<'a> {
     pub reachable: &'a BTreeSet<MasterId>,
     /// The learners that must not be promoted, because their latency is too high for the group's
     /// timing or they lack revisions of files.
-    pub far: &'a BTreeSet<MasterId>,
+    pub ineligible: &'a BTreeSet<MasterId>,
 }
 
 /// Returns the next step that brings the Raft group closer to the master list, or `None` if there
 /// is nothing to do now.
 ///
 /// Fails with the reason if a step is due but must wait, because too few voters are reachable.
-pub fn next(view: &View<'_>) -> Result<Option<Step>, String> {
+pub fn next_step(view: &MembershipView<'_>) -> Result<Option<ReconcileStep>, String> {
     if view.group.joint {
-        return Ok(Some(Step::Settle));
+        return Ok(Some(ReconcileStep::LeaveJointConsensus));
     }
 
     // Removals come first. A voter that is gone for good only enlarges the majority, so removing it
     // never lowers the group's fault tolerance.
-    if let Some(step) = view.let_go()? {
+    if let Some(step) = view.removal_step()? {
         return Ok(Some(step));
     }
-    if let Some(step) = view.step_aside() {
+    if let Some(step) = view.hand_over_step() {
         return Ok(Some(step));
     }
-    if let Some(step) = view.settle_voters()? {
+    if let Some(step) = view.voter_change_step()? {
         return Ok(Some(step));
     }
 
-    Ok(view.take_in())
+    Ok(view.admission_step())
 }
 
 /// Chooses the voter that should take over leadership from this master. A candidate must be
 /// reachable, caught up, meant to remain a voter, and not draining. The longest log wins, and then
 /// the lowest id. Returns `None` if there is no candidate.
-pub fn successor(view: &View<'_>) -> Option<MasterId> {
+pub fn best_successor(view: &MembershipView<'_>) -> Option<MasterId> {
     let is_candidate = |id: &&MasterId| {
         **id != view.own
             && view.reachable.contains(id)
-            && view.keeps_up(**id)
-            && view.master_list.master(**id).is_some_and(stays)
+            && view.is_caught_up(**id)
+            && view.master_list.master(**id).is_some_and(can_lead)
     };
 
     view.group
@@ -130,18 +133,18 @@ pub fn successor(view: &View<'_>) -> Option<MasterId> {
 }
 
 /// Returns whether the master is meant to be a voter and is not draining.
-fn stays(record: &MasterRecord) -> bool {
+fn can_lead(record: &MasterRecord) -> bool {
     record.role == Role::Voter && record.state != MasterState::Draining
 }
 
-impl View<'_> {
+impl MembershipView<'_> {
     /// Returns the highest log index that the member `id` has acknowledged, if any.
     fn matched(&self, id: MasterId) -> Option<u64> {
         self.group.matched.get(&id).copied().flatten()
     }
 
     /// Returns whether the member `id` lags behind the leader by at most `LAG_MAX` entries.
-    fn keeps_up(&self, id: MasterId) -> bool {
+    fn is_caught_up(&self, id: MasterId) -> bool {
         self.matched(id).is_some_and(|index| index + LAG_MAX >= self.group.last_log)
     }
 
@@ -149,7 +152,7 @@ impl View<'_> {
     /// there is one. If that member is the leader itself, the step is a leadership transfer.
     ///
     /// Fails if too few other voters are reachable.
-    fn let_go(&self) -> Result<Option<Step>, String> {
+    fn removal_step(&self) -> Result<Option<ReconcileStep>, String> {
         let members = self.group.voters.iter().chain(&self.group.learners);
         let Some(removed) = members.copied().find(|id| self.master_list.master(*id).is_none())
         else {
@@ -162,38 +165,38 @@ impl View<'_> {
             let fallback =
                 self.group.voters.iter().find(|id| **id != removed && self.reachable.contains(id));
             let successor =
-                successor(self).or(fallback.copied()).ok_or("no other voter answers")?;
-            return Ok(Some(Step::HandOver { successor, why: "it left the master list" }));
+                best_successor(self).or(fallback.copied()).ok_or("no other voter answers")?;
+            return Ok(Some(ReconcileStep::HandOver { successor, why: "it left the master list" }));
         }
 
         if self.group.voters.contains(&removed) {
             let mut after = self.group.voters.clone();
             after.remove(&removed);
-            bears(&after, self.reachable).map_err(|reason| {
+            require_reachable_majority(&after, self.reachable).map_err(|reason| {
                 format!("master {removed} cannot leave the group yet: {reason}")
             })?;
         }
 
-        Ok(Some(Step::Remove(removed)))
+        Ok(Some(ReconcileStep::Remove(removed)))
     }
 
     /// Returns a leadership transfer if the leader is draining or is meant to become a learner, and
     /// a suitable successor exists.
-    fn step_aside(&self) -> Option<Step> {
+    fn hand_over_step(&self) -> Option<ReconcileStep> {
         let own = self.master_list.master(self.own)?;
         let why = match (own.role, own.state) {
             (Role::Learner, _) => "it is to vote no more",
             (Role::Voter, MasterState::Draining) => "it is draining",
             (Role::Voter, MasterState::Joining | MasterState::Active) => return None,
         };
-        successor(self).map(|successor| Step::HandOver { successor, why })
+        best_successor(self).map(|successor| ReconcileStep::HandOver { successor, why })
     }
 
     /// Returns the step that demotes one voter, promotes one caught-up learner, or does both at
     /// once, as the master list requires. Returns `None` if no such change is possible.
     ///
     /// Fails if no majority of the resulting voters is reachable.
-    fn settle_voters(&self) -> Result<Option<Step>, String> {
+    fn voter_change_step(&self) -> Result<Option<ReconcileStep>, String> {
         let role = |id: &MasterId| self.master_list.master(*id).map(|record| record.role);
         let demoted = self
             .group
@@ -205,7 +208,7 @@ impl View<'_> {
         // A demotion frees a slot, which a learner can take in the same step.
         let has_free_slot = self.group.voters.len() - usize::from(demoted.is_some()) < VOTERS_MAX;
         let is_promotable = |id: &MasterId| {
-            role(id) == Some(Role::Voter) && self.keeps_up(*id) && !self.far.contains(id)
+            role(id) == Some(Role::Voter) && self.is_caught_up(*id) && !self.ineligible.contains(id)
         };
         let promoted =
             self.group.learners.iter().copied().find(|id| has_free_slot && is_promotable(id));
@@ -223,21 +226,21 @@ impl View<'_> {
             voters.remove(&old);
         }
         voters.extend(promoted);
-        bears(&voters, self.reachable)
+        require_reachable_majority(&voters, self.reachable)
             .map_err(|reason| format!("the voters cannot be changed yet ({why}): {reason}"))?;
-        Ok(Some(Step::Voters { voters, why }))
+        Ok(Some(ReconcileStep::SetVoters { voters, why }))
     }
 
     /// Returns the next step for the first master that is still joining: either adding it as a
     /// learner, or activating it once it has caught up.
-    fn take_in(&self) -> Option<Step> {
+    fn admission_step(&self) -> Option<ReconcileStep> {
         for master in &self.master_list.masters {
             let votes = self.group.voters.contains(&master.id);
             if !votes && !self.group.learners.contains(&master.id) {
-                return Some(Step::AddLearner(master.id));
+                return Some(ReconcileStep::AddLearner(master.id));
             }
-            if master.state == MasterState::Joining && (votes || self.keeps_up(master.id)) {
-                return Some(Step::Activate(master.id));
+            if master.state == MasterState::Joining && (votes || self.is_caught_up(master.id)) {
+                return Some(ReconcileStep::Activate(master.id));
             }
         }
         None

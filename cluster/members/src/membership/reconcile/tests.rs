@@ -1,39 +1,41 @@
 //! Tests of the leader's choice of the next membership step. It takes one step at a time, and never
 //! removes a voter that the quorum needs.
 
-use super::super::tests::{group, ids, master_list, set};
+use super::super::tests::{edit_master, group, ids, master_list};
 use super::*;
 
 /// Returns the next step that the leader, master 1, would take.
-fn look(
+fn decide(
     master_list: &MasterList,
     group: &LeaderState,
     reachable: &[u64],
-) -> Result<Option<Step>, String> {
-    look_far(master_list, group, reachable, &[])
+) -> Result<Option<ReconcileStep>, String> {
+    decide_with_ineligible(master_list, group, reachable, &[])
 }
 
 /// Returns the next step that the leader, master 1, would take if the `ineligible` learners must
 /// not be promoted.
-fn look_far(
+fn decide_with_ineligible(
     master_list: &MasterList,
     group: &LeaderState,
     reachable: &[u64],
     ineligible: &[u64],
-) -> Result<Option<Step>, String> {
-    next(&View {
+) -> Result<Option<ReconcileStep>, String> {
+    next_step(&MembershipView {
         own: MasterId(1),
         master_list,
         group,
         reachable: &ids(reachable),
-        far: &ids(ineligible),
+        ineligible: &ids(ineligible),
     })
 }
 
 /// Returns the ids of the new voters in `step`. Panics if it is not a change of voters.
-fn voters(step: Result<Option<Step>, String>) -> Vec<u64> {
+fn voters(step: Result<Option<ReconcileStep>, String>) -> Vec<u64> {
     match step {
-        Ok(Some(Step::Voters { voters, .. })) => voters.into_iter().map(|id| id.0).collect(),
+        Ok(Some(ReconcileStep::SetVoters { voters, .. })) => {
+            voters.into_iter().map(|id| id.0).collect()
+        }
         other => panic!("{other:?}"),
     }
 }
@@ -41,52 +43,55 @@ fn voters(step: Result<Option<Step>, String>) -> Vec<u64> {
 #[test]
 fn a_joiner_becomes_a_learner_then_a_voter_then_active() {
     let mut desired = master_list(&[1, 2], &[]);
-    set(&mut desired, 2, |master| master.state = MasterState::Joining);
-    assert_eq!(look(&desired, &group(&[1], &[]), &[1]), Ok(Some(Step::AddLearner(MasterId(2)))));
+    edit_master(&mut desired, 2, |master| master.state = MasterState::Joining);
+    assert_eq!(
+        decide(&desired, &group(&[1], &[]), &[1]),
+        Ok(Some(ReconcileStep::AddLearner(MasterId(2))))
+    );
 
     let mut lagging = group(&[1], &[2]);
     lagging.matched.insert(MasterId(2), Some(10_000 - LAG_MAX - 1));
-    assert_eq!(look(&desired, &lagging, &[1, 2]), Ok(None), "it catches up");
+    assert_eq!(decide(&desired, &lagging, &[1, 2]), Ok(None), "it catches up");
 
     // A learner that has caught up is promoted, unless it is ineligible.
     assert_eq!(
-        look_far(&desired, &group(&[1], &[2]), &[1, 2], &[2])
-            .map(|step| matches!(step, Some(Step::Voters { .. }))),
+        decide_with_ineligible(&desired, &group(&[1], &[2]), &[1, 2], &[2])
+            .map(|step| matches!(step, Some(ReconcileStep::SetVoters { .. }))),
         Ok(false)
     );
-    assert_eq!(voters(look(&desired, &group(&[1], &[2]), &[1, 2])), [1, 2]);
+    assert_eq!(voters(decide(&desired, &group(&[1], &[2]), &[1, 2])), [1, 2]);
     assert_eq!(
-        look(&desired, &group(&[1, 2], &[]), &[1, 2]),
-        Ok(Some(Step::Activate(MasterId(2))))
+        decide(&desired, &group(&[1, 2], &[]), &[1, 2]),
+        Ok(Some(ReconcileStep::Activate(MasterId(2))))
     );
 }
 
 #[test]
 fn a_demoted_master_is_not_promoted_again_by_itself() {
-    assert_eq!(look(&master_list(&[1, 2], &[3]), &group(&[1, 2], &[3]), &[1, 2, 3]), Ok(None));
+    assert_eq!(decide(&master_list(&[1, 2], &[3]), &group(&[1, 2], &[3]), &[1, 2, 3]), Ok(None));
     assert_eq!(
-        voters(look(&master_list(&[1, 2], &[3]), &group(&[1, 2, 3], &[]), &[1, 2, 3])),
+        voters(decide(&master_list(&[1, 2], &[3]), &group(&[1, 2, 3], &[]), &[1, 2, 3])),
         [1, 2]
     );
 }
 
 #[test]
-fn the_sixth_master_waits_for_a_place_and_takes_it_in_one_step_with_the_one_who_leaves() {
+fn a_sixth_master_waits_for_a_voter_slot_and_swaps_with_a_demoted_voter_in_one_step() {
     let six = master_list(&[1, 2, 3, 4, 5, 6], &[]);
-    assert_eq!(look(&six, &group(&[1, 2, 3, 4, 5], &[6]), &[1, 2, 3, 4, 5, 6]), Ok(None));
+    assert_eq!(decide(&six, &group(&[1, 2, 3, 4, 5], &[6]), &[1, 2, 3, 4, 5, 6]), Ok(None));
     let swapped = master_list(&[1, 2, 3, 4, 6], &[5]);
     assert_eq!(
-        voters(look(&swapped, &group(&[1, 2, 3, 4, 5], &[6]), &[1, 2, 3, 4, 5, 6])),
+        voters(decide(&swapped, &group(&[1, 2, 3, 4, 5], &[6]), &[1, 2, 3, 4, 5, 6])),
         [1, 2, 3, 4, 6]
     );
 }
 
 #[test]
-fn a_leader_that_is_to_go_hands_over_to_a_voter_that_keeps_up_answers_and_stays() {
+fn a_leaving_leader_hands_over_to_a_caught_up_voter_that_is_not_draining() {
     let all_three = [1, 2, 3];
     let successor_id =
-        |desired: &MasterList, group: &LeaderState| match look(desired, group, &all_three) {
-            Ok(Some(Step::HandOver { successor, .. })) => successor.0,
+        |desired: &MasterList, group: &LeaderState| match decide(desired, group, &all_three) {
+            Ok(Some(ReconcileStep::HandOver { successor, .. })) => successor.0,
             other => panic!("{other:?}"),
         };
 
@@ -95,7 +100,7 @@ fn a_leader_that_is_to_go_hands_over_to_a_voter_that_keeps_up_answers_and_stays(
     let mut demoted = master_list(&[2, 3], &[1]);
     removed.masters.remove(0);
     let mut draining = master_list(&[1, 2, 3], &[]);
-    set(&mut draining, 1, |master| master.state = MasterState::Draining);
+    edit_master(&mut draining, 1, |master| master.state = MasterState::Draining);
 
     let mut lagging = group(&[1, 2, 3], &[]);
     lagging.matched.insert(MasterId(2), Some(1));
@@ -104,7 +109,7 @@ fn a_leader_that_is_to_go_hands_over_to_a_voter_that_keeps_up_answers_and_stays(
         assert_eq!(successor_id(desired, &lagging), 3, "the other one keeps up");
     }
 
-    set(&mut demoted, 2, |master| master.state = MasterState::Draining);
+    edit_master(&mut demoted, 2, |master| master.state = MasterState::Draining);
     assert_eq!(successor_id(&demoted, &group(&[1, 2, 3], &[])), 3, "the other one stays");
 }
 
@@ -113,15 +118,15 @@ fn a_needed_voter_stays_and_a_dead_one_may_go() {
     let mut desired = master_list(&[1, 2, 3], &[]);
     desired.masters.pop();
     let three = group(&[1, 2, 3], &[]);
-    let reason = look(&desired, &three, &[1, 3]).expect_err("m2 is dead");
+    let reason = decide(&desired, &three, &[1, 3]).expect_err("m2 is dead");
     assert!(reason.contains("1 answer and 2 are needed"), "{reason}");
     assert_eq!(
-        look(&desired, &three, &[1, 2]),
-        Ok(Some(Step::Remove(MasterId(3)))),
+        decide(&desired, &three, &[1, 2]),
+        Ok(Some(ReconcileStep::Remove(MasterId(3)))),
         "m3 itself is dead"
     );
 
-    let reason = look(&master_list(&[1, 2], &[3]), &three, &[1, 3]).expect_err("m2 is dead");
+    let reason = decide(&master_list(&[1, 2], &[3]), &three, &[1, 3]).expect_err("m2 is dead");
     assert!(reason.contains("cannot be changed yet"), "{reason}");
 }
 
@@ -129,26 +134,30 @@ fn a_needed_voter_stays_and_a_dead_one_may_go() {
 fn a_change_that_was_left_half_done_is_finished_before_anything_else() {
     let mut joint = group(&[1, 2, 3], &[]);
     joint.joint = true;
-    assert_eq!(look(&master_list(&[1, 2], &[]), &joint, &[1]), Ok(Some(Step::Settle)));
+    assert_eq!(
+        decide(&master_list(&[1, 2], &[]), &joint, &[1]),
+        Ok(Some(ReconcileStep::LeaveJointConsensus))
+    );
 }
 
 #[test]
-fn a_step_tells_who_votes_after_it_so_that_they_can_be_asked_first() {
+fn a_step_reports_its_resulting_voters_so_that_they_can_be_probed_first() {
     let three = ids(&[1, 2, 3]);
     let two = ids(&[1, 2]);
-    let demoted = Step::Voters { voters: two.clone(), why: String::new() };
+    let demoted = ReconcileStep::SetVoters { voters: two.clone(), why: String::new() };
     assert_eq!(demoted.voters_after(&three), Some(two.clone()));
-    assert_eq!(Step::Remove(MasterId(3)).voters_after(&three), Some(two.clone()));
+    assert_eq!(ReconcileStep::Remove(MasterId(3)).voters_after(&three), Some(two.clone()));
     assert_eq!(
-        Step::Remove(MasterId(4)).voters_after(&three),
+        ReconcileStep::Remove(MasterId(4)).voters_after(&three),
         None,
         "a learner's vote is not missed"
     );
-    assert_eq!(Step::Settle.voters_after(&three), None);
+    assert_eq!(ReconcileStep::LeaveJointConsensus.voters_after(&three), None);
 
     // One of the two remaining voters has died since the last probe.
-    let refused = bears(&two, &ids(&[1])).expect_err("one of two is no majority");
+    let refused =
+        require_reachable_majority(&two, &ids(&[1])).expect_err("one of two is no majority");
     assert_eq!(refused, "of 2 voters that would remain 1 answer and 2 are needed");
-    assert_eq!(bears(&three, &two), Ok(()));
-    assert!(bears(&ids(&[]), &three).is_err(), "no voters, no quorum");
+    assert_eq!(require_reachable_majority(&three, &two), Ok(()));
+    assert!(require_reachable_majority(&ids(&[]), &three).is_err(), "no voters, no quorum");
 }

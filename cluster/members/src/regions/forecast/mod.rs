@@ -12,14 +12,14 @@
 
 use saltern_consensus::mesh::latency::pair;
 use saltern_wire::MasterId;
-use saltern_wire::api::{Candidate, Forecast, Outlook, RoundTrip};
+use saltern_wire::api::{Forecast, LeaderCandidate, Outlook, RoundTrip};
 use saltern_wire::cast;
 use saltern_wire::profile::Timing;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A master of the cluster, as input for a forecast.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Member {
+pub struct ForecastMember {
     /// The master's id.
     pub id: MasterId,
     /// The master's name.
@@ -29,7 +29,7 @@ pub struct Member {
     /// The master's zone.
     pub zone: String,
     /// Whether the master is a voter.
-    pub votes: bool,
+    pub is_voter: bool,
     /// Whether the master responded to its last probe.
     pub reachable: bool,
     /// The number of minions attached to the master.
@@ -38,9 +38,9 @@ pub struct Member {
 
 /// The current state of the cluster, as input for a forecast.
 #[derive(Debug, Clone)]
-pub struct Cluster<'a> {
+pub struct ForecastInput<'a> {
     /// All masters of the cluster.
-    pub members: &'a [Member],
+    pub members: &'a [ForecastMember],
     /// The current leader, if there is one.
     pub leader: Option<MasterId>,
     /// The measured round-trip times between pairs of masters.
@@ -69,7 +69,7 @@ pub enum LossError {
     #[error(
         "say what would be lost: region:NAME, zone:NAME or a master's name; several with commas"
     )]
-    Nothing,
+    Empty,
     /// This item is not `region:NAME`, `zone:NAME` or a master's name.
     #[error("{0:?} is no loss: write region:NAME, zone:NAME or a master's name")]
     Malformed(String),
@@ -93,7 +93,7 @@ impl Loss {
         let items: Vec<&str> =
             text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
         if items.is_empty() {
-            return Err(LossError::Nothing);
+            return Err(LossError::Empty);
         }
         items.into_iter().map(Self::parse).collect()
     }
@@ -109,7 +109,7 @@ impl Loss {
     }
 
     /// Returns whether this loss includes `member`.
-    fn means(&self, member: &Member) -> bool {
+    fn includes(&self, member: &ForecastMember) -> bool {
         match self {
             Self::Region(name) => member.region == *name,
             Self::Zone(name) => member.zone == *name,
@@ -118,8 +118,8 @@ impl Loss {
     }
 
     /// Builds the error for a loss that matches none of `members`. The error lists the valid names.
-    fn no_match(&self, members: &[Member]) -> LossError {
-        let (kind, name, label): (_, _, fn(&Member) -> &String) = match self {
+    fn no_match(&self, members: &[ForecastMember]) -> LossError {
+        let (kind, name, label): (_, _, fn(&ForecastMember) -> &String) = match self {
             Self::Region(name) => ("region", name, |member| &member.region),
             Self::Zone(name) => ("zone", name, |member| &member.zone),
             Self::Master(name) => ("the cluster under the name", name, |member| &member.name),
@@ -133,29 +133,29 @@ impl Loss {
 /// Predicts the state of the cluster if all of `losses` happened at once.
 ///
 /// Fails with `Empty` if `losses` is empty, and with `NoMatch` if a loss matches no master.
-pub fn forecast(cluster: &Cluster<'_>, losses: &[Loss]) -> Result<Forecast, LossError> {
+pub fn forecast(cluster: &ForecastInput<'_>, losses: &[Loss]) -> Result<Forecast, LossError> {
     if losses.is_empty() {
-        return Err(LossError::Nothing);
+        return Err(LossError::Empty);
     }
 
     let members = cluster.members;
     for loss in losses {
-        if !members.iter().any(|member| loss.means(member)) {
+        if !members.iter().any(|member| loss.includes(member)) {
             return Err(loss.no_match(members));
         }
     }
 
     // Compare the masters that are reachable now with those that would remain.
-    let is_lost = |member: &Member| losses.iter().any(|loss| loss.means(member));
-    let is_reachable = |member: &&Member| member.reachable;
+    let is_lost = |member: &ForecastMember| losses.iter().any(|loss| loss.includes(member));
+    let is_reachable = |member: &&ForecastMember| member.reachable;
     let before = cluster.outlook(&members.iter().filter(is_reachable).collect::<Vec<_>>());
-    let remaining: Vec<&Member> =
+    let remaining: Vec<&ForecastMember> =
         members.iter().filter(is_reachable).filter(|member| !is_lost(member)).collect();
     let after = cluster.outlook(&remaining);
     let leader_lost =
         cluster.leader.is_none_or(|leader| !remaining.iter().any(|member| member.id == leader));
 
-    let names_where = |predicate: &dyn Fn(&Member) -> bool| {
+    let names_where = |predicate: &dyn Fn(&ForecastMember) -> bool| {
         members
             .iter()
             .filter(|member| predicate(member))
@@ -172,12 +172,12 @@ pub fn forecast(cluster: &Cluster<'_>, losses: &[Loss]) -> Result<Forecast, Loss
         Some((0, 0))
     };
 
-    let voters = members.iter().filter(|member| member.votes).count();
+    let voters = members.iter().filter(|member| member.is_voter).count();
     Ok(Forecast {
         lost: names_where(&is_lost),
         unreachable: names_where(&|member| !member.reachable && !is_lost(member)),
-        voters: figure(voters),
-        majority: figure(voters / 2 + 1),
+        voters: saturating_u32(voters),
+        majority: saturating_u32(voters / 2 + 1),
         write_gap_ms,
         notes: notes(&before, &after, leader_lost, cluster.preferred_region),
         minions_moved: members
@@ -193,14 +193,14 @@ pub fn forecast(cluster: &Cluster<'_>, losses: &[Loss]) -> Result<Forecast, Loss
 /// Returns a warning for the forecast if some of the voters that remain after `losses` lack
 /// revisions of files, or `None` if none do. `lags` returns whether a master lacks revisions.
 pub fn note_on_files(
-    members: &[Member],
+    members: &[ForecastMember],
     losses: &[Loss],
     lags: impl Fn(MasterId) -> bool,
 ) -> Option<String> {
-    let remains = |member: &&Member| {
-        member.votes && member.reachable && !losses.iter().any(|loss| loss.means(member))
+    let remains = |member: &&ForecastMember| {
+        member.is_voter && member.reachable && !losses.iter().any(|loss| loss.includes(member))
     };
-    let (lagging, up_to_date): (Vec<&Member>, Vec<&Member>) =
+    let (lagging, up_to_date): (Vec<&ForecastMember>, Vec<&ForecastMember>) =
         members.iter().filter(remains).partition(|member| lags(member.id));
     let names: Vec<&str> = lagging.iter().map(|member| member.name.as_str()).collect();
     let consequence = match up_to_date.len() {
@@ -214,7 +214,7 @@ pub fn note_on_files(
     })
 }
 
-fn figure(count: usize) -> u32 {
+fn saturating_u32(count: usize) -> u32 {
     cast::saturating::<u32>(count)
 }
 
@@ -257,22 +257,23 @@ fn notes(
     notes
 }
 
-impl Cluster<'_> {
+impl ForecastInput<'_> {
     /// Works out the quorum, the fault tolerance and the possible leaders if only the masters in
     /// `remaining` are running.
-    fn outlook(&self, remaining: &[&Member]) -> Outlook {
-        let voters = self.members.iter().filter(|member| member.votes).count();
+    fn outlook(&self, remaining: &[&ForecastMember]) -> Outlook {
+        let voters = self.members.iter().filter(|member| member.is_voter).count();
         let majority = voters / 2 + 1;
-        let alive: Vec<&Member> = remaining.iter().copied().filter(|member| member.votes).collect();
+        let alive: Vec<&ForecastMember> =
+            remaining.iter().copied().filter(|member| member.is_voter).collect();
         let quorum = voters > 0 && alive.len() >= majority;
-        let candidate = |member: &Member| Candidate {
+        let candidate = |member: &ForecastMember| LeaderCandidate {
             name: member.name.clone(),
             region: member.region.clone(),
             commit_us: self.commit_us(member.id, &alive, majority),
         };
 
         // Every remaining voter could lead, provided that there is a quorum.
-        let mut candidates: Vec<(MasterId, Candidate)> = Vec::new();
+        let mut candidates: Vec<(MasterId, LeaderCandidate)> = Vec::new();
         if quorum {
             candidates.extend(alive.iter().map(|member| (member.id, candidate(member))));
         }
@@ -282,19 +283,19 @@ impl Cluster<'_> {
             candidates = vec![candidates.swap_remove(leader_index)];
         }
 
-        let candidates: Vec<Candidate> =
+        let candidates: Vec<LeaderCandidate> =
             candidates.into_iter().map(|(_, candidate)| candidate).collect();
         Outlook {
             quorum,
-            failure_tolerance: figure(alive.len().saturating_sub(majority)),
-            leader: self.leader_of(&candidates),
+            failure_tolerance: saturating_u32(alive.len().saturating_sub(majority)),
+            leader: self.eventual_leader(&candidates),
             candidates,
         }
     }
 
     /// Returns the name of the master that will eventually lead: the only candidate, or else the
     /// fastest one in the preferred region. Returns `None` if that cannot be predicted.
-    fn leader_of(&self, candidates: &[Candidate]) -> Option<String> {
+    fn eventual_leader(&self, candidates: &[LeaderCandidate]) -> Option<String> {
         if let [only] = candidates {
             return Some(only.name.clone());
         }
@@ -309,10 +310,16 @@ impl Cluster<'_> {
     /// Estimates the commit latency of `leader` in microseconds, without disk syncs. This is the
     /// median round trip to the slowest of the nearest `alive` voters that complete a majority.
     /// Returns `None` if too few links are measured.
-    fn commit_us(&self, leader: MasterId, alive: &[&Member], majority: usize) -> Option<u64> {
+    fn commit_us(
+        &self,
+        leader: MasterId,
+        alive: &[&ForecastMember],
+        majority: usize,
+    ) -> Option<u64> {
         let others = alive.iter().filter(|member| member.id != leader);
-        let link =
-            |member: &&Member| self.latencies.get(&pair(leader, member.id)).map(|link| link.p50_us);
+        let link = |member: &&ForecastMember| {
+            self.latencies.get(&pair(leader, member.id)).map(|link| link.p50_us)
+        };
         let mut latencies: Vec<u64> = others.filter_map(link).collect();
         latencies.sort_unstable();
         match majority.saturating_sub(1) {

@@ -5,15 +5,15 @@ use saltern_wire::profile::Profile;
 
 /// Parses a comma-separated list of masters such as `eu1 eu voter 10`: the name, region, role and
 /// number of minions. A `!` after the role marks the master as unreachable.
-fn members(text: &str) -> Vec<Member> {
+fn members(text: &str) -> Vec<ForecastMember> {
     let member = |(index, line): (usize, &str)| {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        Member {
+        ForecastMember {
             id: MasterId(index as u64 + 1),
             name: fields[0].into(),
             region: fields[1].into(),
             zone: format!("{}-{}", fields[1], index + 1),
-            votes: fields[2].starts_with("voter"),
+            is_voter: fields[2].starts_with("voter"),
             reachable: !fields[2].ends_with('!'),
             minions: fields[3].parse().expect("a number"),
         }
@@ -22,7 +22,7 @@ fn members(text: &str) -> Vec<Member> {
 }
 
 /// Returns a fixed latency for every pair of `members`, which depends only on their regions.
-fn latencies(members: &[Member]) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
+fn latencies(members: &[ForecastMember]) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
     let round_trip_ms = |one: &str, other: &str| match (one.min(other), one.max(other)) {
         ("eu", "us") => 80,
         ("ap", "eu") => 150,
@@ -45,7 +45,7 @@ fn latencies(members: &[Member]) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
 }
 
 /// Forecasts the losses `lose` for the cluster that `text` describes, which uses the `geo` timing.
-fn told(
+fn forecast_for(
     text: &str,
     leader: &str,
     preferred_region: &str,
@@ -55,8 +55,13 @@ fn told(
     let leader = members.iter().find(|member| member.name == leader).map(|member| member.id);
     let latencies = latencies(&members);
     let timing = Profile::Geo.timing();
-    let cluster =
-        Cluster { members: &members, leader, latencies: &latencies, timing, preferred_region };
+    let cluster = ForecastInput {
+        members: &members,
+        leader,
+        latencies: &latencies,
+        timing,
+        preferred_region,
+    };
     forecast(&cluster, &Loss::parse_all(lose)?)
 }
 
@@ -66,7 +71,7 @@ const FIVE: &str = "eu1 eu voter 1, eu2 eu voter 1, us1 us voter 1, us2 us voter
 
 #[test]
 fn the_loss_of_the_leaders_region_costs_an_election_and_longer_commits() {
-    let forecast = told(THREE, "eu1", "", "region:eu").expect("known");
+    let forecast = forecast_for(THREE, "eu1", "", "region:eu").expect("known");
     assert_eq!((forecast.voters, forecast.majority, forecast.minions_moved), (3, 2, 10));
     assert_eq!(forecast.lost, ["eu1"]);
     assert_eq!((forecast.before.quorum, forecast.before.failure_tolerance), (true, 1));
@@ -88,7 +93,7 @@ fn the_loss_of_the_leaders_region_costs_an_election_and_longer_commits() {
 
 #[test]
 fn the_loss_of_a_follower_is_not_noticed_and_the_leader_stays() {
-    let forecast = told(THREE, "eu1", "", "us1").expect("known");
+    let forecast = forecast_for(THREE, "eu1", "", "us1").expect("known");
     assert_eq!(forecast.write_gap_ms, Some((0, 0)));
     assert_eq!(forecast.after.leader.as_deref(), Some("eu1"));
     assert_eq!(
@@ -100,22 +105,23 @@ fn the_loss_of_a_follower_is_not_noticed_and_the_leader_stays() {
 }
 
 #[test]
-fn without_a_majority_nothing_comes_back_by_itself() {
-    let forecast = told(THREE, "eu1", "", "region:eu,us1").expect("known");
+fn losing_the_majority_stops_writes_and_points_to_recovery() {
+    let forecast = forecast_for(THREE, "eu1", "", "region:eu,us1").expect("known");
     assert_eq!((forecast.after.quorum, forecast.write_gap_ms), (false, None));
     assert_eq!((forecast.after.candidates.len(), forecast.after.leader), (0, None));
     assert!(forecast.notes[0].contains("recover"), "{:?}", forecast.notes);
 
     // One voter is already unreachable, so losing another one loses the quorum.
-    let forecast = told("eu1 eu voter 1, us1 us voter 1, ap1 ap voter! 1", "eu1", "", "zone:us-2")
-        .expect("known");
+    let forecast =
+        forecast_for("eu1 eu voter 1, us1 us voter 1, ap1 ap voter! 1", "eu1", "", "zone:us-2")
+            .expect("known");
     assert_eq!((forecast.before.quorum, forecast.after.quorum), (true, false));
     assert_eq!(forecast.unreachable, ["ap1"]);
 }
 
 #[test]
-fn the_region_that_is_to_lead_leads_in_the_end() {
-    let forecast = told(FIVE, "eu1", "us", "region:eu").expect("known");
+fn the_preferred_region_is_predicted_to_lead_after_an_election() {
+    let forecast = forecast_for(FIVE, "eu1", "us", "region:eu").expect("known");
     assert!(forecast.after.quorum);
     assert_eq!(forecast.after.leader.as_deref(), Some("us1"));
     assert_eq!(forecast.after.candidates.len(), 3, "the learner is none of them");
@@ -127,7 +133,7 @@ fn the_region_that_is_to_lead_leads_in_the_end() {
     assert!(forecast.notes[0].contains("The region us takes over"), "{:?}", forecast.notes);
 
     // A leader outside the preferred region that is not lost is predicted to stay.
-    let forecast = told(FIVE, "eu1", "us", "ap2").expect("known");
+    let forecast = forecast_for(FIVE, "eu1", "us", "ap2").expect("known");
     assert_eq!(
         forecast.after.leader.as_deref(),
         Some("eu1"),
@@ -138,22 +144,28 @@ fn the_region_that_is_to_lead_leads_in_the_end() {
 #[test]
 fn learners_neither_help_nor_hurt() {
     let forecast =
-        told("a eu voter 0, b us learner 0, c ap learner 0", "a", "", "region:us").expect("known");
+        forecast_for("a eu voter 0, b us learner 0, c ap learner 0", "a", "", "region:us")
+            .expect("known");
     assert_eq!((forecast.after.quorum, forecast.write_gap_ms), (true, Some((0, 0))));
     assert_eq!(forecast.after.candidates[0].commit_us, Some(0), "it is its own majority");
     let forecast =
-        told("a eu voter 0, b us learner 0, c ap learner 0", "a", "", "a").expect("known");
+        forecast_for("a eu voter 0, b us learner 0, c ap learner 0", "a", "", "a").expect("known");
     assert!(!forecast.after.quorum);
 }
 
 #[test]
-fn what_was_not_measured_is_not_made_up() {
+fn unmeasured_links_give_no_commit_latency() {
     let members = members(THREE);
     let leader = Some(MasterId(1));
     let latencies = BTreeMap::new();
     let timing = Profile::Geo.timing();
-    let cluster =
-        Cluster { members: &members, leader, latencies: &latencies, timing, preferred_region: "" };
+    let cluster = ForecastInput {
+        members: &members,
+        leader,
+        latencies: &latencies,
+        timing,
+        preferred_region: "",
+    };
     let forecast = forecast(&cluster, &[Loss::Region("eu".into())]).expect("known");
     assert!(forecast.after.candidates.iter().all(|candidate| candidate.commit_us.is_none()));
     assert!(forecast.notes.iter().any(|note| note.contains("ask again")), "{:?}", forecast.notes);
@@ -161,7 +173,7 @@ fn what_was_not_measured_is_not_made_up() {
 
 #[test]
 fn a_loss_that_matches_no_master_is_refused_with_the_known_names() {
-    let refused = |lose| told(THREE, "eu1", "", lose).expect_err("no match").to_string();
+    let refused = |lose| forecast_for(THREE, "eu1", "", lose).expect_err("no match").to_string();
     assert_eq!(refused("region:mars"), "no master is in region \"mars\"; there are ap, eu, us");
     assert_eq!(
         refused("m9"),

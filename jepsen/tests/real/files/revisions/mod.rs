@@ -8,91 +8,99 @@ mod rivals;
 pub mod steps;
 
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{SETTLE, World, said};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use steps::{
-    block, current, damage, everywhere, figure, has, push, repositories, says, try_push, unblock,
+    block_repositories, corrupt_packs, current_commit, files_metric, has_revision, push,
+    repositories_dir, try_push, unblock_repositories, wait_for_cli_output, wait_until_replicated,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_revision_reaches_every_master_whatever_happened_to_it() -> anyhow::Result<()> {
-    let mut world = World::up(3, 0).await?;
-    ensure!(!repositories(&world, 0).exists(), "a cluster without files has a repository");
-    everywhere(&world, &push(&world, 0, "first")?).await?;
+async fn a_revision_reaches_frozen_lagging_and_corrupt_masters() -> anyhow::Result<()> {
+    let mut world = RealCluster::start(3, 0).await?;
+    ensure!(!repositories_dir(&world, 0).exists(), "a cluster without files has a repository");
+    wait_until_replicated(&world, &push(&world, 0, "first")?).await?;
 
     rivals::two_pushes_leave_one_winner(&world).await.context("two at once")?;
     a_frozen_master_catches_up(&world).await.context("frozen")?;
-    a_master_that_lags_is_shown_and_not_counted_on(&world).await.context("lagging")?;
-    a_corrupt_repository_is_fetched_anew(&mut world).await.context("corrupt")
+    a_lagging_master_is_reported_and_not_counted(&world).await.context("lagging")?;
+    a_corrupt_repository_is_fetched_again(&mut world).await.context("corrupt")
 }
 
 /// Checks that a push succeeds while a follower is frozen, and that the follower fetches the
 /// revision after it is thawed.
-async fn a_frozen_master_catches_up(world: &World) -> anyhow::Result<()> {
+async fn a_frozen_master_catches_up(world: &RealCluster) -> anyhow::Result<()> {
     let frozen = (world.leader(0).await? + 1) % 3;
     let process = world.cluster.fleet.masters[frozen].process.as_ref().context("it runs")?;
-    ensure!(process.freeze_whole(SETTLE).await, "it does not stop");
+    ensure!(process.freeze_and_wait(SETTLE_TIMEOUT).await, "it does not stop");
 
-    let revision = push(world, (frozen + 1) % 3, &steps::noise(2 << 20))?;
+    let revision = push(world, (frozen + 1) % 3, &steps::incompressible_text(2 << 20))?;
     ensure!(
-        (0..3).all(|at| has(world, at, &revision) == (at != frozen)),
+        (0..3).all(|at| has_revision(world, at, &revision) == (at != frozen)),
         "it was acknowledged before two had it"
     );
 
     process.thaw();
-    everywhere(world, &revision).await
+    wait_until_replicated(world, &revision).await
 }
 
 /// Checks that a master that cannot store revisions is reported as lagging in files, and that its
 /// copy does not count towards the majority.
-async fn a_master_that_lags_is_shown_and_not_counted_on(world: &World) -> anyhow::Result<()> {
-    block(world, 2)?;
+async fn a_lagging_master_is_reported_and_not_counted(world: &RealCluster) -> anyhow::Result<()> {
+    block_repositories(world, 2)?;
     let revision = push(world, 0, "without the third")?;
 
     // Every command that depends on master-3's files reports the lag.
-    says(world, 0, "cluster status -o table", "lags in files").await?;
-    says(world, 0, "doctor", "mend that on master-3").await?;
-    says(world, 0, "cluster forecast --lose master-2", "Lagging in files: master-3").await?;
-    says(world, 0, "cluster remove master-2 --yes", "1 of 2 voters have every revision of files")
+    wait_for_cli_output(world, 0, "cluster status -o table", "lags in files").await?;
+    wait_for_cli_output(world, 0, "doctor", "mend that on master-3").await?;
+    wait_for_cli_output(world, 0, "cluster forecast --lose master-2", "Lagging in files: master-3")
         .await?;
-    says(world, 2, "files show copy", "does not have the revision").await?;
+    wait_for_cli_output(
+        world,
+        0,
+        "cluster remove master-2 --yes",
+        "1 of 2 voters have every revision of files",
+    )
+    .await?;
+    wait_for_cli_output(world, 2, "files show copy", "does not have the revision").await?;
     let save = format!("snapshot save {}", world.dir.path().join("archive").display());
-    says(world, 2, &save, "lacks revisions of files that belong into a backup").await?;
+    wait_for_cli_output(world, 2, &save, "lacks revisions of files that belong into a backup")
+        .await?;
     ensure!(
-        figure(world, 2, "revisions_missing").await? > 0
-            && figure(world, 0, "revisions_missing").await? == 0
+        files_metric(world, 2, "revisions_missing").await? > 0
+            && files_metric(world, 0, "revisions_missing").await? == 0
     );
 
     // With a second master blocked, Raft still has a quorum but files do not, so a push fails.
-    block(world, 1)?;
+    block_repositories(world, 1)?;
     let refused = try_push(world, 0, "alone")?;
     ensure!(
-        said(&refused).contains("reached the disks of 1 of the 2 voters"),
+        describe_output(&refused).contains("reached the disks of 1 of the 2 voters"),
         "{}",
-        said(&refused)
+        describe_output(&refused)
     );
     ensure!(
-        current(world, 0).await? == Some(revision.commit),
+        current_commit(world, 0).await? == Some(revision.commit),
         "a revision with one copy is current"
     );
 
     // Once their disks work again, both masters fetch the revisions that they missed.
-    unblock(world, 1)?;
-    unblock(world, 2)?;
-    everywhere(world, &push(world, 0, "together again")?).await?;
-    everywhere(world, &revision).await
+    unblock_repositories(world, 1)?;
+    unblock_repositories(world, 2)?;
+    wait_until_replicated(world, &push(world, 0, "together again")?).await?;
+    wait_until_replicated(world, &revision).await
 }
 
 /// Checks that a master whose git packs were corrupted on disk resets its repository and fetches
 /// the revisions again.
-async fn a_corrupt_repository_is_fetched_anew(world: &mut World) -> anyhow::Result<()> {
+async fn a_corrupt_repository_is_fetched_again(world: &mut RealCluster) -> anyhow::Result<()> {
     let revision = push(world, 0, "before the damage")?;
-    everywhere(world, &revision).await?;
+    wait_until_replicated(world, &revision).await?;
     world.kill_master(1)?;
-    damage(steps::packs(world, 1)?)?;
-    ensure!(!has(world, 1, &revision), "nothing was damaged");
+    corrupt_packs(steps::pack_files(world, 1)?)?;
+    ensure!(!has_revision(world, 1, &revision), "nothing was damaged");
 
     world.start_master(1)?;
-    everywhere(world, &revision).await?;
-    ensure!(figure(world, 1, "resets_total").await? == 1);
-    says(world, 1, "files show copy", "before the damage").await
+    wait_until_replicated(world, &revision).await?;
+    ensure!(files_metric(world, 1, "resets_total").await? == 1);
+    wait_for_cli_output(world, 1, "files show copy", "before the damage").await
 }

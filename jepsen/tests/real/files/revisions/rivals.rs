@@ -3,9 +3,9 @@
 //! A proxy in front of each master holds back the upload until both clients have learned which
 //! revision they replace. The pushes therefore conflict, however slow the machine is.
 
-use super::steps::{current, pushed};
+use super::steps::{current_commit, pushed_commit};
 use anyhow::ensure;
-use saltern_jepsen::real::{World, said};
+use saltern_jepsen::real::{RealCluster, describe_output};
 use std::io;
 use std::path::PathBuf;
 use std::process::Output;
@@ -14,26 +14,36 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 
 /// The shared count of uploads that have reached the proxies.
-type Uploads = watch::Sender<usize>;
+type UploadCount = watch::Sender<usize>;
 
 /// Pushes through two masters at once, and checks that one push becomes current while the other is
 /// refused.
-pub async fn two_pushes_leave_one_winner(world: &World) -> anyhow::Result<()> {
-    let uploads = Uploads::new(0);
-    let (first, second) = tokio::try_join!(push(world, 0, &uploads), push(world, 1, &uploads))?;
+pub async fn two_pushes_leave_one_winner(world: &RealCluster) -> anyhow::Result<()> {
+    let uploads = UploadCount::new(0);
+    let (first, second) = tokio::try_join!(
+        push_through_proxy(world, 0, &uploads),
+        push_through_proxy(world, 1, &uploads)
+    )?;
     let (won, refused) = if first.status.success() { (first, second) } else { (second, first) };
     ensure!(
-        refused.status.code() == Some(1) && said(&refused).contains("again"),
+        refused.status.code() == Some(1) && describe_output(&refused).contains("again"),
         "{}",
-        said(&refused)
+        describe_output(&refused)
     );
-    ensure!(current(world, 2).await? == Some(pushed(&won)?), "the winner is not current");
+    ensure!(
+        current_commit(world, 2).await? == Some(pushed_commit(&won)?),
+        "the winner is not current"
+    );
     Ok(())
 }
 
 /// Runs `saltern files push` against master number `at` through a proxy that delays the upload, and
 /// returns the command's output.
-async fn push(world: &World, at: usize, uploads: &Uploads) -> anyhow::Result<Output> {
+async fn push_through_proxy(
+    world: &RealCluster,
+    at: usize,
+    uploads: &UploadCount,
+) -> anyhow::Result<Output> {
     let tree = tempfile::tempdir_in(world.dir.path())?;
     std::fs::write(tree.path().join("copy"), format!("rival {at}"))?;
     let socket = world.dir.path().join(format!("proxy-{at}.sock"));
@@ -63,7 +73,7 @@ async fn push(world: &World, at: usize, uploads: &Uploads) -> anyhow::Result<Out
 
 /// Relays one client connection to the master's socket. An upload is held back until two uploads
 /// have been counted in `uploads`.
-async fn forward(client: UnixStream, master: PathBuf, uploads: Uploads) -> io::Result<()> {
+async fn forward(client: UnixStream, master: PathBuf, uploads: UploadCount) -> io::Result<()> {
     let (mut requests, mut to_client) = client.into_split();
     let (mut responses, mut to_master) = UnixStream::connect(master).await?.into_split();
     tokio::spawn(async move { tokio::io::copy(&mut responses, &mut to_client).await });

@@ -5,8 +5,8 @@
 
 use anyhow::{Context, ensure};
 use rand::{Rng, SeedableRng};
-use saltern_jepsen::real::{SETTLE, World, eventually, said};
-use saltern_wire::api::files::{EnvironmentView, Pushed};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output, eventually};
+use saltern_wire::api::files::{EnvironmentView, PushResult};
 use saltern_wire::files::ObjectId;
 use std::fs;
 use std::path::PathBuf;
@@ -14,14 +14,14 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 /// A revision of files whose push the cluster acknowledged.
-pub struct Revision {
+pub struct PushedRevision {
     pub commit: ObjectId,
     /// The content of `copy`, the only file in the revision.
     pub text: String,
 }
 
 /// Returns pseudo-random hexadecimal text that cannot be compressed to fewer than `bytes` bytes.
-pub fn noise(bytes: usize) -> String {
+pub fn incompressible_text(bytes: usize) -> String {
     let mut noise = vec![0; bytes];
     rand_chacha::ChaCha8Rng::seed_from_u64(1).fill_bytes(&mut noise);
     hex::encode(noise)
@@ -31,7 +31,7 @@ pub fn noise(bytes: usize) -> String {
 /// contains `text`. Returns the command's output even if the push was refused.
 ///
 /// Fails if the file cannot be written or the command cannot be started.
-pub fn try_push(world: &World, at: usize, text: &str) -> anyhow::Result<Output> {
+pub fn try_push(world: &RealCluster, at: usize, text: &str) -> anyhow::Result<Output> {
     let tree = tempfile::tempdir_in(world.dir.path())?;
     fs::write(tree.path().join("copy"), text)?;
     world.saltern(&[at], &["files", "push", &tree.path().to_string_lossy(), "-o", "json"])
@@ -40,16 +40,16 @@ pub fn try_push(world: &World, at: usize, text: &str) -> anyhow::Result<Output> 
 /// Returns the commit from the JSON output of `saltern files push`.
 ///
 /// Fails if the push failed or created no revision.
-pub fn pushed(output: &Output) -> anyhow::Result<ObjectId> {
-    ensure!(output.status.success(), "{}", said(output));
-    serde_json::from_slice::<Pushed>(&output.stdout)?.commit.context("a push makes a revision")
+pub fn pushed_commit(output: &Output) -> anyhow::Result<ObjectId> {
+    ensure!(output.status.success(), "{}", describe_output(output));
+    serde_json::from_slice::<PushResult>(&output.stdout)?.commit.context("a push makes a revision")
 }
 
 /// Pushes a single file `copy` that contains `text` through master number `at`. Retries up to ten
 /// times while the command exits with 75 (try again), because a busy machine causes elections.
 ///
 /// Fails if the last attempt fails.
-pub fn push(world: &World, at: usize, text: &str) -> anyhow::Result<Revision> {
+pub fn push(world: &RealCluster, at: usize, text: &str) -> anyhow::Result<PushedRevision> {
     let mut output = try_push(world, at, text)?;
     for _ in 0..10 {
         if output.status.code() == Some(75) {
@@ -57,14 +57,14 @@ pub fn push(world: &World, at: usize, text: &str) -> anyhow::Result<Revision> {
             output = try_push(world, at, text)?;
         }
     }
-    Ok(Revision { commit: pushed(&output)?, text: text.into() })
+    Ok(PushedRevision { commit: pushed_commit(&output)?, text: text.into() })
 }
 
 /// Returns the current commit of the first file environment, from a consistent read at master
 /// number `at`. Returns `None` if there is no environment.
 ///
 /// Fails if the API request fails.
-pub async fn current(world: &World, at: usize) -> anyhow::Result<Option<ObjectId>> {
+pub async fn current_commit(world: &RealCluster, at: usize) -> anyhow::Result<Option<ObjectId>> {
     let all = world
         .cluster
         .client(at)
@@ -74,15 +74,15 @@ pub async fn current(world: &World, at: usize) -> anyhow::Result<Option<ObjectId
 }
 
 /// Returns the directory that holds the git repositories of master number `at`.
-pub fn repositories(world: &World, at: usize) -> PathBuf {
+pub fn repositories_dir(world: &RealCluster, at: usize) -> PathBuf {
     world.cluster.fleet.masters[at].data().join("repositories")
 }
 
 /// Returns whether git can read the revision's file, with the expected content, from the disk of
 /// master number `at`.
-pub fn has(world: &World, at: usize, revision: &Revision) -> bool {
+pub fn has_revision(world: &RealCluster, at: usize, revision: &PushedRevision) -> bool {
     let mut git = Command::new("git");
-    git.env("GIT_DIR", repositories(world, at).join("files.git"));
+    git.env("GIT_DIR", repositories_dir(world, at).join("files.git"));
     let read = git
         .args(["cat-file", "blob", &format!("refs/held/{}:files/copy", revision.commit)])
         .output();
@@ -92,12 +92,16 @@ pub fn has(world: &World, at: usize, revision: &Revision) -> bool {
 /// Waits until every master has the revision on its disk.
 ///
 /// Fails on timeout, with the log of a master that lacks the revision.
-pub async fn everywhere(world: &World, revision: &Revision) -> anyhow::Result<()> {
+pub async fn wait_until_replicated(
+    world: &RealCluster,
+    revision: &PushedRevision,
+) -> anyhow::Result<()> {
     eventually(async || {
         for (at, master) in world.cluster.fleet.masters.iter().enumerate() {
-            let log = || master.process.as_ref().map(|process| process.said()).unwrap_or_default();
+            let log =
+                || master.process.as_ref().map(|process| process.read_log()).unwrap_or_default();
             ensure!(
-                has(world, at, revision),
+                has_revision(world, at, revision),
                 "{} lacks {}:\n{}",
                 master.name,
                 revision.commit,
@@ -113,9 +117,14 @@ pub async fn everywhere(world: &World, revision: &Revision) -> anyhow::Result<()
 /// command is split into arguments at spaces.
 ///
 /// Fails on timeout.
-pub async fn says(world: &World, at: usize, command: &str, expected: &str) -> anyhow::Result<()> {
+pub async fn wait_for_cli_output(
+    world: &RealCluster,
+    at: usize,
+    command: &str,
+    expected: &str,
+) -> anyhow::Result<()> {
     eventually(async || {
-        let said = said(&world.saltern(&[at], &command.split(' ').collect::<Vec<_>>())?);
+        let said = describe_output(&world.saltern(&[at], &command.split(' ').collect::<Vec<_>>())?);
         ensure!(said.contains(expected), "`saltern {command}` does not say {expected:?}: {said}");
         Ok(())
     })
@@ -125,9 +134,10 @@ pub async fn says(world: &World, at: usize, command: &str, expected: &str) -> an
 /// Returns the metric `saltern_files_<name>{tree="files"}` of master number `at`.
 ///
 /// Fails if the metrics cannot be downloaded or do not contain that metric as an integer.
-pub async fn figure(world: &World, at: usize, name: &str) -> anyhow::Result<u64> {
+pub async fn files_metric(world: &RealCluster, at: usize, name: &str) -> anyhow::Result<u64> {
     let reply = world.cluster.client(at).download("/metrics").await?;
-    let text = reply.bytes(1 << 22, SETTLE).await.map_err(|error| anyhow::anyhow!("{error:?}"))?;
+    let text =
+        reply.bytes(1 << 22, SETTLE_TIMEOUT).await.map_err(|error| anyhow::anyhow!("{error:?}"))?;
     let text = String::from_utf8_lossy(&text);
     let line = format!("saltern_files_{name}{{tree=\"files\"}} ");
     Ok(text
@@ -141,8 +151,8 @@ pub async fn figure(world: &World, at: usize, name: &str) -> anyhow::Result<u64>
 /// putting a regular file at the path of their directory.
 ///
 /// Fails if the directory does not exist or cannot be replaced.
-pub fn block(world: &World, at: usize) -> anyhow::Result<()> {
-    let dir = repositories(world, at);
+pub fn block_repositories(world: &RealCluster, at: usize) -> anyhow::Result<()> {
+    let dir = repositories_dir(world, at);
     let trash = tempfile::tempdir_in(world.dir.path())?;
     let file = trash.path().join("file");
     fs::write(&file, "")?;
@@ -155,15 +165,16 @@ pub fn block(world: &World, at: usize) -> anyhow::Result<()> {
 /// path of their directory.
 ///
 /// Fails if there is no such file.
-pub fn unblock(world: &World, at: usize) -> anyhow::Result<()> {
-    Ok(fs::remove_file(repositories(world, at))?)
+pub fn unblock_repositories(world: &RealCluster, at: usize) -> anyhow::Result<()> {
+    Ok(fs::remove_file(repositories_dir(world, at))?)
 }
 
 /// Returns the paths of the git packs in the files repository of master number `at`.
 ///
 /// Fails if the pack directory cannot be read.
-pub fn packs(world: &World, at: usize) -> anyhow::Result<Vec<PathBuf>> {
-    let entries = fs::read_dir(repositories(world, at).join("files.git/objects/pack"))?.flatten();
+pub fn pack_files(world: &RealCluster, at: usize) -> anyhow::Result<Vec<PathBuf>> {
+    let entries =
+        fs::read_dir(repositories_dir(world, at).join("files.git/objects/pack"))?.flatten();
     Ok(entries
         .map(|entry| entry.path())
         .filter(|path| path.extension().is_some_and(|end| end == "pack"))
@@ -173,7 +184,7 @@ pub fn packs(world: &World, at: usize) -> anyhow::Result<Vec<PathBuf>> {
 /// Corrupts every object in the given git packs by flipping one bit in each byte.
 ///
 /// Fails if a pack cannot be read or replaced.
-pub fn damage(packs: impl IntoIterator<Item = PathBuf>) -> anyhow::Result<()> {
+pub fn corrupt_packs(packs: impl IntoIterator<Item = PathBuf>) -> anyhow::Result<()> {
     for pack in packs {
         let mut bytes = fs::read(&pack)?;
 

@@ -12,32 +12,32 @@
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{World, said};
+use saltern_jepsen::real::{RealCluster, describe_output};
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
 /// The directory that holds the transcripts.
-pub const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/real/files/sources");
+pub const TRANSCRIPTS_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/real/files/sources");
 
 /// The time that a restarted master may take until it serves requests.
-const PATIENCE: Duration = Duration::from_secs(120);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A test cluster of three masters, with an operator's shell that runs transcripts against it.
-pub struct Site {
-    world: World,
+pub struct TranscriptRunner {
+    world: RealCluster,
     shell: Shell,
     /// Shell code that runs before each transcript line. It defines the masters' addresses and
     /// paths, and loads `prelude.sh`.
     prelude: String,
 }
 
-impl Site {
+impl TranscriptRunner {
     /// Starts three masters and prepares the shell.
     ///
     /// Fails if the cluster does not come up.
-    pub async fn up() -> anyhow::Result<Self> {
-        let world = World::up(3, 0).await?;
+    pub async fn start() -> anyhow::Result<Self> {
+        let world = RealCluster::start(3, 0).await?;
         let fleet = &world.cluster.fleet;
         let mut prelude = String::new();
         for (n, master) in (1..).zip(&fleet.masters) {
@@ -50,7 +50,8 @@ impl Site {
             );
         }
 
-        prelude += &format!("MASTER={:?}; . '{HERE}/prelude.sh'\n", fleet.binaries().master);
+        prelude +=
+            &format!("MASTER={:?}; . '{TRANSCRIPTS_DIR}/prelude.sh'\n", fleet.binaries().master);
         Ok(Self { shell: Shell::of(&world)?, world, prelude })
     }
 
@@ -58,8 +59,8 @@ impl Site {
     ///
     /// Fails with a list of all lines whose exit status or output was unexpected. Fails at once if
     /// the transcript is unreadable or malformed, or if a repeated (`~`) line never succeeds.
-    pub fn tell(&self, name: &str) -> anyhow::Result<()> {
-        let transcript = fs::read_to_string(Path::new(HERE).join(name))?;
+    pub fn run_transcript(&self, name: &str) -> anyhow::Result<()> {
+        let transcript = fs::read_to_string(Path::new(TRANSCRIPTS_DIR).join(name))?;
         let mut lines =
             transcript.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).peekable();
         let mut failures = String::new();
@@ -72,10 +73,10 @@ impl Site {
                 line.split_once(' ').with_context(|| format!("{name}: {line:?} has no sign"))?;
             let command = format!("{}{command}", self.prelude);
             let (as_expected, printed) = if sign == "~" {
-                (true, self.shell.until(&command).with_context(|| format!("{name}: {failures}"))?)
+                (true, self.shell.retry(&command).with_context(|| format!("{name}: {failures}"))?)
             } else {
                 let output = self.shell.command(&command).output()?;
-                (output.status.success() == (sign == "$"), said(&output))
+                (output.status.success() == (sign == "$"), describe_output(&output))
             };
 
             println!("{line}\n{printed:.2000}");
@@ -103,7 +104,7 @@ impl Site {
 
         (0..3).try_for_each(|number| self.world.start_master(number))?;
         for number in 0..3 {
-            self.world.cluster.wait_for_serving(number, PATIENCE).await?;
+            self.world.cluster.wait_for_serving(number, RESTART_TIMEOUT).await?;
         }
 
         Ok(())
@@ -111,40 +112,40 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_pushed_is_served_by_every_master_or_refused_by_name() -> anyhow::Result<()> {
-    let runner = Site::up().await?;
-    runner.tell("git-push.txt").and(runner.tell("directory-push.txt"))
+async fn a_push_is_served_by_every_master_or_refused_with_a_reason() -> anyhow::Result<()> {
+    let runner = TranscriptRunner::start().await?;
+    runner.run_transcript("git-push.txt").and(runner.run_transcript("directory-push.txt"))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn directories_and_remotes_are_followed_and_their_failures_change_nothing()
 -> anyhow::Result<()> {
-    let mut runner = Site::up().await?;
-    runner.tell("configure.txt")?;
+    let mut runner = TranscriptRunner::start().await?;
+    runner.run_transcript("configure.txt")?;
     runner.restart().await?;
-    runner.tell("roots.txt").and(runner.tell("remotes.txt"))?;
+    runner.run_transcript("roots.txt").and(runner.run_transcript("remotes.txt"))?;
     runner.restart().await?;
-    runner.tell("reconfigured.txt")?;
+    runner.run_transcript("reconfigured.txt")?;
     let leader = runner.world.leader(0).await?;
     runner.world.kill_master(leader)?;
-    runner.tell("interval.txt")
+    runner.run_transcript("interval.txt")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn links_lead_only_into_the_directories_that_were_named() -> anyhow::Result<()> {
-    let mut runner = Site::up().await?;
-    let configured = runner.tell("links-configure.txt");
+    let mut runner = TranscriptRunner::start().await?;
+    let configured = runner.run_transcript("links-configure.txt");
     for transcript in ["links.txt", "links-allowed.txt", "links-private.txt"] {
         runner.restart().await?;
-        runner.tell(transcript)?;
+        runner.run_transcript(transcript)?;
     }
     configured
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_token_takes_neither_all_environments_nor_all_space() -> anyhow::Result<()> {
-    let mut runner = Site::up().await?;
-    runner.tell("shares-environments.txt")?;
+async fn one_token_cannot_use_up_all_environments_or_all_space() -> anyhow::Result<()> {
+    let mut runner = TranscriptRunner::start().await?;
+    runner.run_transcript("shares-environments.txt")?;
     runner.restart().await?;
-    runner.tell("shares-space.txt")
+    runner.run_transcript("shares-space.txt")
 }

@@ -16,7 +16,7 @@ const FREE_WITHIN: Duration = Duration::from_secs(10);
 
 /// The way in which the fake master treats a new connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Manner {
+pub enum ListenerBehavior {
     /// The listener sends nothing.
     Silent,
     /// The listener sends ZeroMQ's greeting and `READY` command, and nothing after that.
@@ -25,16 +25,20 @@ pub enum Manner {
 
 /// A fake master that accepts connections on the fan-out and session ports but never replies to a
 /// request. It listens until it is dropped.
-pub struct Mute {
+pub struct MuteListener {
     accepted: Arc<AtomicUsize>,
     tasks: Vec<JoinHandle<()>>,
 }
 
-impl Mute {
+impl MuteListener {
     /// Starts listening on the fan-out and session ports of `address`.
     ///
     /// Fails if a port does not become free within `FREE_WITHIN`.
-    pub async fn listen(address: Ipv4Addr, ports: Ports, behavior: Manner) -> anyhow::Result<Self> {
+    pub async fn listen(
+        address: Ipv4Addr,
+        ports: Ports,
+        behavior: ListenerBehavior,
+    ) -> anyhow::Result<Self> {
         let mut mute = Self { accepted: Arc::default(), tasks: Vec::new() };
         for (port, socket_type) in [(ports.publish, "PUB"), (ports.session, "ROUTER")] {
             let bind = async {
@@ -50,8 +54,8 @@ impl Mute {
                 .await
                 .context("the master's ports are not free")?;
             let initial_bytes = match behavior {
-                Manner::Silent => Vec::new(),
-                Manner::Greets => greeting(socket_type),
+                ListenerBehavior::Silent => Vec::new(),
+                ListenerBehavior::Greets => greeting(socket_type),
             };
             mute.tasks.push(tokio::spawn(serve(listener, initial_bytes, mute.accepted.clone())));
         }
@@ -65,7 +69,7 @@ impl Mute {
     }
 }
 
-impl Drop for Mute {
+impl Drop for MuteListener {
     fn drop(&mut self) {
         self.tasks.iter().for_each(JoinHandle::abort);
     }

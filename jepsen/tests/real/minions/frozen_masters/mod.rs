@@ -16,15 +16,15 @@ use crate::support::namespace;
 use crate::support::packet_filter;
 use crate::support::packet_filter::Direction;
 use anyhow::{Context, ensure};
-use listeners::{Manner, Mute};
-use saltern_jepsen::real::{SETTLE, Wish, World, assert_exact};
+use listeners::{ListenerBehavior, MuteListener};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT, assert_exact};
 use saltern_lab::fleet::burst::Burst;
 use saltern_lab::fleet::jobs;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::{KeyChanges, KeyDecision, KeySelection, MinionList, Presence};
 use saltern_wire::io::Clock;
 use saltern_wire::key::KeyState;
-use stale::Watcher;
+use stale::StalenessWatcher;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ use std::time::Duration;
 const MINIONS: usize = 9;
 
 /// The target expression for the minions that run the test's jobs.
-const WATCHED: &str = "minion-[1-9]";
+const JOB_TARGET: &str = "minion-[1-9]";
 
 /// A fault that the test applies to a master. Freezing is tested separately.
 #[derive(Debug, Clone, Copy)]
@@ -41,15 +41,15 @@ enum Fault {
     /// The packets between the master and the minions are dropped in the given direction.
     CutOff(Direction),
     /// The master is killed, and an unresponsive listener takes over its ports.
-    Replaced(Manner),
+    Replaced(ListenerBehavior),
 }
 
 const FAULTS: [Fault; 5] = [
     Fault::CutOff(Direction::Both),
     Fault::CutOff(Direction::ToMinions),
     Fault::CutOff(Direction::FromMinions),
-    Fault::Replaced(Manner::Silent),
-    Fault::Replaced(Manner::Greets),
+    Fault::Replaced(ListenerBehavior::Silent),
+    Fault::Replaced(ListenerBehavior::Greets),
 ];
 
 /// The full name of the test, which runs itself again inside a network namespace.
@@ -64,16 +64,20 @@ async fn minions_of_a_master_that_stands_still_work_through_another_and_nothing_
 
     packet_filter::bring_up()?;
     let minion_extra = "standby_delay_ms_max: 500\n".into();
-    let mut world =
-        World::of(Wish { masters: 3, minions: MINIONS + 1, minion_extra, ..Wish::default() })
-            .await?;
+    let mut world = RealCluster::start_with(RealClusterOptions {
+        masters: 3,
+        minions: MINIONS + 1,
+        minion_extra,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let mut observer = 0;
     for fault in FAULTS {
-        let number = busiest(&world, observer).await?;
+        let number = busiest_master(&world, observer).await?;
         // Query another master next, because the faulty one may list its lost sessions as connected
         // for a while.
         observer = others_of(number)[0];
-        suffer(&mut world, fault, number)
+        check_failover(&mut world, fault, number)
             .await
             .with_context(|| format!("{fault:?}, master {}", number + 1))?;
     }
@@ -83,7 +87,7 @@ async fn minions_of_a_master_that_stands_still_work_through_another_and_nothing_
 }
 
 /// Returns the index of the master with the most minions, according to master `observer`.
-async fn busiest(world: &World, observer: usize) -> anyhow::Result<usize> {
+async fn busiest_master(world: &RealCluster, observer: usize) -> anyhow::Result<usize> {
     let mut counts = [0; 3];
     for minion in &world.cluster.fleet.minions[..MINIONS] {
         counts[world.master_of(observer, &minion.id).await?] += 1;
@@ -98,10 +102,15 @@ fn others_of(number: usize) -> [usize; 2] {
 
 /// Applies `fault` to master `number` while a job runs, checks that the minions fail over, heals
 /// the fault, and checks that every job ran exactly once.
-async fn suffer(world: &mut World, fault: Fault, number: usize) -> anyhow::Result<()> {
+async fn check_failover(
+    world: &mut RealCluster,
+    fault: Fault,
+    number: usize,
+) -> anyhow::Result<()> {
     let others = others_of(number);
-    world.wait_for_second_sessions(MINIONS + 1).await?;
-    let (mut burst, attached) = begin(world, &format!("{fault:?}"), number).await?;
+    world.wait_for_standby_sessions(MINIONS + 1).await?;
+    let (mut burst, attached) =
+        start_job_before_fault(world, &format!("{fault:?}"), number).await?;
     let began = SystemClock::new();
 
     let address = world.cluster.fleet.masters[number].address;
@@ -111,7 +120,7 @@ async fn suffer(world: &mut World, fault: Fault, number: usize) -> anyhow::Resul
         Fault::CutOff(direction) => packet_filter::cut(address, ports, direction)?,
         Fault::Replaced(manner) => {
             world.kill_master(number)?;
-            mute = Some(Mute::listen(address, ports, manner).await?);
+            mute = Some(MuteListener::listen(address, ports, manner).await?);
 
             // A running minion avoids a master that it has lost for a while. Restart the minions,
             // so that they try this address first again.
@@ -122,8 +131,8 @@ async fn suffer(world: &mut World, fault: Fault, number: usize) -> anyhow::Resul
         }
     }
 
-    let times = works_through_others(world, &mut burst, number, &began).await?;
-    report(&format!("{fault:?}"), &times, &attached);
+    let times = wait_for_failover(world, &mut burst, number, &began).await?;
+    print_failover_times(&format!("{fault:?}"), &times, &attached);
 
     // Prove that the fault had an effect, then heal it.
     match fault {
@@ -135,7 +144,7 @@ async fn suffer(world: &mut World, fault: Fault, number: usize) -> anyhow::Resul
             packet_filter::heal()?;
         }
         Fault::Replaced(_) => {
-            let accepted = mute.as_ref().map_or(0, Mute::accepted);
+            let accepted = mute.as_ref().map_or(0, MuteListener::accepted);
             ensure!(
                 accepted > 0,
                 "no minion dialled the listener that never speaks: the fault was not there"
@@ -145,35 +154,35 @@ async fn suffer(world: &mut World, fault: Fault, number: usize) -> anyhow::Resul
         }
     }
 
-    world.cluster.wait_for_serving(number, SETTLE).await?;
-    settle(world, &burst, [others[0], others[1], number], &format!("{fault:?}")).await
+    world.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
+    check_burst(world, &burst, [others[0], others[1], number], &format!("{fault:?}")).await
 }
 
 /// Freezes a master, rejects a key and runs jobs meanwhile, and then thaws the master. Checks that
 /// the master never presents its outdated state as fresh, and that it drops the rejected minion.
-async fn freeze_and_wake(world: &mut World, observer: usize) -> anyhow::Result<()> {
+async fn freeze_and_wake(world: &mut RealCluster, observer: usize) -> anyhow::Result<()> {
     let victim = world.cluster.fleet.minions[MINIONS].id.clone();
     let number = world.master_of(observer, &victim).await?;
     let others = others_of(number);
-    let (mut burst, attached) = begin(world, "frozen", number).await?;
+    let (mut burst, attached) = start_job_before_fault(world, "frozen", number).await?;
     let began = SystemClock::new();
-    freeze(world, number, true);
+    set_frozen(world, number, true);
 
     // Freeze the minion to be rejected as well, so that it keeps its session with the frozen
     // master.
     let stopped = world.cluster.fleet.minions[MINIONS].process.take().context("it runs")?;
     stopped.freeze();
-    let times = works_through_others(world, &mut burst, number, &began).await?;
-    report("Frozen", &times, &attached);
+    let times = wait_for_failover(world, &mut burst, number, &began).await?;
+    print_failover_times("Frozen", &times, &attached);
     reject(world, &others, &victim).await?;
     let newest = burst.submitted.last().context("submitted")?.jid;
-    let watcher = Watcher::begin(world, number, &victim, newest);
+    let watcher = StalenessWatcher::start(world, number, &victim, newest);
 
     // Give the watcher's first requests time to queue up at the frozen master.
     tokio::time::sleep(Duration::from_millis(300)).await;
-    freeze(world, number, false);
+    set_frozen(world, number, false);
     stopped.thaw();
-    let replies = watcher.end().await?;
+    let replies = watcher.finish().await?;
     println!(
         "after SIGCONT: {} fresh answers, {} stale, {} refused",
         replies.fresh, replies.stale, replies.refused
@@ -184,31 +193,35 @@ async fn freeze_and_wake(world: &mut World, observer: usize) -> anyhow::Result<(
     );
 
     // The minion learns of the rejection, and no master lists it any more.
-    told(&world.cluster.fleet.minions[MINIONS].dir.join("log"), "is rejected").await?;
-    world.cluster.wait_for_serving(number, SETTLE).await?;
+    wait_for_log(&world.cluster.fleet.minions[MINIONS].dir.join("log"), "is rejected").await?;
+    world.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
     for observer in 0..3 {
         let gone = |list: &MinionList| list.minions.iter().all(|view| view.id.as_str() != victim);
         world.cluster.wait(observer, "the rejected minion to be gone", "/v1/minions", gone).await?;
     }
 
     drop(stopped);
-    settle(world, &burst, [others[0], others[1], number], "frozen").await
+    check_burst(world, &burst, [others[0], others[1], number], "frozen").await
 }
 
 /// Starts a one-second job on the minions, so that it is running when master `number` fails.
 /// Returns the burst that holds the job, and the ids of the minions attached to that master.
-async fn begin(world: &World, name: &str, number: usize) -> anyhow::Result<(Burst, Vec<String>)> {
+async fn start_job_before_fault(
+    world: &RealCluster,
+    name: &str,
+    number: usize,
+) -> anyhow::Result<(Burst, Vec<String>)> {
     let mut burst = world.burst(&name.replace(['(', ')'], "-"), 1.0)?;
-    burst.submit_for(&mut world.cluster.client_of(&[0, 1, 2]), WATCHED).await?;
-    started(&burst).await?;
+    burst.submit_for(&mut world.cluster.client_of(&[0, 1, 2]), JOB_TARGET).await?;
+    wait_for_starts(&burst).await?;
     let attached = attached_to(world, number).await?;
     Ok((burst, attached))
 }
 
 /// Checks that no job of the burst was lost, duplicated or interrupted, and that all masters hold
 /// the same returns.
-async fn settle(
-    world: &World,
+async fn check_burst(
+    world: &RealCluster,
     burst: &Burst,
     masters: [usize; 3],
     context: &str,
@@ -220,26 +233,26 @@ async fn settle(
 }
 
 /// Freezes or thaws the process of master `number`, if it is running.
-fn freeze(world: &World, number: usize, frozen: bool) {
+fn set_frozen(world: &RealCluster, number: usize, frozen: bool) {
     if let Some(process) = &world.cluster.fleet.masters[number].process {
         if frozen { process.freeze() } else { process.thaw() }
     }
 }
 
 /// Waits until the file `log` contains `text`.
-async fn told(log: &std::path::Path, text: &str) -> anyhow::Result<()> {
+async fn wait_for_log(log: &std::path::Path, text: &str) -> anyhow::Result<()> {
     let poll = async {
         while !std::fs::read_to_string(log).unwrap_or_default().contains(text) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(SETTLE, poll)
+    tokio::time::timeout(SETTLE_TIMEOUT, poll)
         .await
         .with_context(|| format!("{} never said {text:?}", log.display()))
 }
 
 /// Waits until every targeted minion has started the newest job of the burst.
-async fn started(burst: &Burst) -> anyhow::Result<()> {
+async fn wait_for_starts(burst: &Burst) -> anyhow::Result<()> {
     let last = burst.submitted.len() - 1;
     let wanted = burst.submitted[last].targeted.len();
     let poll = async {
@@ -247,14 +260,14 @@ async fn started(burst: &Burst) -> anyhow::Result<()> {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(SETTLE, poll).await.context("the job did not start everywhere")
+    tokio::time::timeout(SETTLE_TIMEOUT, poll).await.context("the job did not start everywhere")
 }
 
 /// Returns the ids of the minions attached to master `number`, according to the other masters.
 ///
 /// Waits until there is at least one, because a master that has just started learns of other
 /// masters' minions only with their next presence summary.
-async fn attached_to(world: &World, number: usize) -> anyhow::Result<Vec<String>> {
+async fn attached_to(world: &RealCluster, number: usize) -> anyhow::Result<Vec<String>> {
     let name = &world.cluster.fleet.masters[number].name;
     let poll = async {
         loop {
@@ -277,14 +290,14 @@ async fn attached_to(world: &World, number: usize) -> anyhow::Result<Vec<String>
         }
     };
 
-    tokio::time::timeout(SETTLE, poll).await.context("no minion is attached")?
+    tokio::time::timeout(SETTLE_TIMEOUT, poll).await.context("no minion is attached")?
 }
 
 /// Submits a job at the masters other than `gone`, and waits until every targeted minion has
 /// returned it through one of them. Returns, by minion id, the time on the clock `began` at which
 /// the return was seen.
-async fn works_through_others(
-    world: &World,
+async fn wait_for_failover(
+    world: &RealCluster,
     burst: &mut Burst,
     gone: usize,
     began: &SystemClock,
@@ -292,8 +305,8 @@ async fn works_through_others(
     let mut client = world.cluster.client_of(&others_of(gone));
 
     // Retry, because the failed master may have been the leader.
-    while let Err(error) = burst.submit_for(&mut client, WATCHED).await {
-        ensure!(began.monotonic() < SETTLE, "no job is taken: {error}");
+    while let Err(error) = burst.submit_for(&mut client, JOB_TARGET).await {
+        ensure!(began.monotonic() < SETTLE_TIMEOUT, "no job is taken: {error}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 
@@ -314,8 +327,8 @@ async fn works_through_others(
         }
 
         ensure!(
-            began.monotonic() < SETTLE,
-            "after {SETTLE:?} only {} of {} minions work through another master; the others: {:?}",
+            began.monotonic() < SETTLE_TIMEOUT,
+            "after {SETTLE_TIMEOUT:?} only {} of {} minions work through another master; the others: {:?}",
             times.len(),
             submitted.targeted.len(),
             view.missing
@@ -329,7 +342,7 @@ async fn works_through_others(
 
 /// Prints percentiles of the failover times, both for the minions that were `attached` to the
 /// failed master and for all minions.
-fn report(fault: &str, times: &BTreeMap<String, Duration>, attached: &[String]) {
+fn print_failover_times(fault: &str, times: &BTreeMap<String, Duration>, attached: &[String]) {
     let summarize = |mut times: Vec<Duration>| {
         times.sort();
         let percentile = |percent: usize| {
@@ -357,7 +370,7 @@ fn report(fault: &str, times: &BTreeMap<String, Duration>, attached: &[String]) 
 }
 
 /// Rejects the key of `minion` at the masters `through`, and checks that exactly one key changed.
-async fn reject(world: &World, through: &[usize], minion: &str) -> anyhow::Result<()> {
+async fn reject(world: &RealCluster, through: &[usize], minion: &str) -> anyhow::Result<()> {
     let decision = KeyDecision { select: KeySelection::Glob(minion.into()), include_decided: true };
     let answer = world
         .cluster

@@ -4,7 +4,7 @@
 use anyhow::{Context, ensure};
 use saltern_client::Client;
 use saltern_client::server::Server;
-use saltern_jepsen::real::{SETTLE, World};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_wire::JobId;
 use saltern_wire::api::{Answer, JobPage, KeyView};
@@ -16,15 +16,15 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 /// The time for which a waking master is queried. The master catches up in a fraction of this time.
-const WATCHED: Duration = Duration::from_secs(4);
+const WATCH_DURATION: Duration = Duration::from_secs(4);
 
 /// The number of concurrent clients. Their first requests are already queued when the master wakes
 /// up.
-const ASKERS: usize = 6;
+const CLIENTS: usize = 6;
 
 /// A tally of the replies from a master that is waking up from a freeze.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct ReplyTally {
     /// The number of replies that claimed to be up to date.
     pub fresh: usize,
     /// The number of replies that were marked as possibly stale.
@@ -37,30 +37,30 @@ pub struct Seen {
 }
 
 /// A group of background clients that query a waking master and check its replies for staleness.
-pub struct Watcher {
-    askers: Vec<JoinHandle<Seen>>,
+pub struct StalenessWatcher {
+    clients: Vec<JoinHandle<ReplyTally>>,
 }
 
-impl Watcher {
+impl StalenessWatcher {
     /// Starts querying the frozen master with index `number`. Its fresh replies must show that the
     /// key of the minion `rejected` is rejected, and that the job `jid` exists.
-    pub fn begin(world: &World, number: usize, rejected: &str, jid: JobId) -> Self {
+    pub fn start(world: &RealCluster, number: usize, rejected: &str, jid: JobId) -> Self {
         let socket = world.cluster.fleet.masters[number].socket();
         let spawn_client = |index: usize| {
             // Half of the clients make consistent reads, which may be refused but must never be
             // stale.
             let query = if index.is_multiple_of(2) { "" } else { "consistent=true" };
-            tokio::spawn(ask(socket.clone(), query, rejected.to_owned(), jid))
+            tokio::spawn(query_repeatedly(socket.clone(), query, rejected.to_owned(), jid))
         };
-        Self { askers: (0..ASKERS).map(spawn_client).collect() }
+        Self { clients: (0..CLIENTS).map(spawn_client).collect() }
     }
 
     /// Waits until all clients have finished, and returns the tally of their replies.
     ///
     /// Fails if a client panicked, or if the master never gave a fresh reply.
-    pub async fn end(self) -> anyhow::Result<Seen> {
-        let mut total = Seen::default();
-        for client in self.askers {
+    pub async fn finish(self) -> anyhow::Result<ReplyTally> {
+        let mut total = ReplyTally::default();
+        for client in self.clients {
             let tally = client.await.context("an asker failed")?;
             total.fresh += tally.fresh;
             total.stale += tally.stale;
@@ -75,33 +75,39 @@ impl Watcher {
 
 /// Repeatedly reads the keys and the jobs from the master at `socket`, and tallies the replies.
 /// Runs for `WATCH_DURATION`, or for up to `SETTLE` while there has been no fresh reply.
-async fn ask(socket: PathBuf, query: &'static str, rejected: String, jid: JobId) -> Seen {
-    let mut tally = Seen::default();
+async fn query_repeatedly(
+    socket: PathBuf,
+    query: &'static str,
+    rejected: String,
+    jid: JobId,
+) -> ReplyTally {
+    let mut tally = ReplyTally::default();
     let clock = SystemClock::new();
     let began = clock.monotonic();
-    while clock.monotonic() < began + if tally.fresh == 0 { SETTLE } else { WATCHED } {
+    while clock.monotonic() < began + if tally.fresh == 0 { SETTLE_TIMEOUT } else { WATCH_DURATION }
+    {
         // Use a new client for each request. A reused client would demand a state at least as new
         // as its last reply, which would hide stale replies.
         let client =
             || Client::new(vec![Server::Unix(socket.clone())], Arc::new(SystemEntropy), None);
         let keys = client().get::<Vec<KeyView>>("/v1/keys", query).await.ok();
         let took = clock.monotonic() - began;
-        tally.take(keys, query, took, |keys| {
+        tally.record(keys, query, took, |keys| {
             keys.iter()
                 .any(|key| key.minion.as_str() == rejected && key.state == KeyState::Rejected)
         });
         let jobs = client().get::<JobPage>("/v1/jobs", query).await.ok();
         let took = clock.monotonic() - began;
-        tally.take(jobs, query, took, |page| page.jobs.iter().any(|job| job.jid == jid));
+        tally.record(jobs, query, took, |page| page.jobs.iter().any(|job| job.jid == jid));
     }
 
     tally
 }
 
-impl Seen {
+impl ReplyTally {
     /// Counts one reply, where `None` means a failed request. A reply that claims to be fresh
     /// is recorded as wrong unless `is_up_to_date` accepts its value.
-    fn take<T>(
+    fn record<T>(
         &mut self,
         reply: Option<Answer<T>>,
         query: &str,

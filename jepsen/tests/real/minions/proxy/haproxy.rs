@@ -8,9 +8,9 @@ use crate::support::namespace;
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::net::grudge::Grudge;
-use saltern_jepsen::real::net::{self, Net, Wires};
-use saltern_jepsen::real::{CALM, World, assert_exact, eventually};
-use saltern_lab::fleet::Plan;
+use saltern_jepsen::real::net::{self, LinkKind, Net};
+use saltern_jepsen::real::{RealCluster, SLOW_ELECTIONS, assert_exact, eventually};
+use saltern_lab::fleet::FleetPlan;
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::process::Process;
@@ -28,7 +28,7 @@ const JOBS: usize = 12;
 const PROXY: &str = "10.77.0.200";
 
 /// The index of the one minion that is inside the masters' network and bypasses the proxy.
-const INSIDE: usize = 0;
+const INSIDE_MINION: usize = 0;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_works_through_forwarded_addresses() -> anyhow::Result<()> {
@@ -44,22 +44,22 @@ async fn failover_works_through_forwarded_addresses() -> anyhow::Result<()> {
         "publish_port: {{'{PROXY}:14506': 14505, '{PROXY}:24506': 24505, '{PROXY}:34506': \
          34505}}\n"
     );
-    let mut proxied = Site::new("haproxy-forward.cfg", &[14511, 24511, 34511]).await?;
+    let mut proxied = ProxiedCluster::new("haproxy-forward.cfg", &[14511, 24511, 34511]).await?;
 
     // The last minion lacks `publish_port`, so it finds no fan-out.
     let lines_of =
         |number| if number == MINIONS - 1 { masters.clone() } else { format!("{masters}{ports}") };
     proxied.add_minions(lines_of).await?;
     let doctor = proxied.operator("doctor --no-local");
-    proxied.shell.until(&format!(
+    proxied.shell.retry(&format!(
         "{doctor} | grep 'warn  minions of minion-5: cannot reach the master.s fan-out'"
     ))?;
-    proxied.shell.until(&format!("{doctor} | grep 'own addresses are not reachable from here'"))?;
-    proxied.shell.until("grep 'set .publish_port. to the forwarded port' $LAB/minion-5/log")?;
+    proxied.shell.retry(&format!("{doctor} | grep 'own addresses are not reachable from here'"))?;
+    proxied.shell.retry("grep 'set .publish_port. to the forwarded port' $LAB/minion-5/log")?;
 
     let survivors = proxied.kill_the_leader_during_a_burst().await?;
 
-    proxied.wait_for_figure(&survivors, "saltern_sessions_without_fanout", 1).await?;
+    proxied.wait_for_metric(&survivors, "saltern_sessions_without_fanout", 1).await?;
     proxied.drain(&survivors).await
 }
 
@@ -72,14 +72,14 @@ async fn failover_works_through_one_balancer() -> anyhow::Result<()> {
         );
     }
 
-    let mut proxied = Site::new("haproxy-balance.cfg", &[4511]).await?;
+    let mut proxied = ProxiedCluster::new("haproxy-balance.cfg", &[4511]).await?;
     proxied.add_minions(|_| format!("master: {PROXY}\n")).await?;
 
     let survivors = proxied.kill_the_leader_during_a_burst().await?;
 
     // Every minion finds its master's fan-out, and neither the misses nor the health checks are
     // logged.
-    proxied.wait_for_figure(&survivors, "saltern_sessions_without_fanout", 0).await?;
+    proxied.wait_for_metric(&survivors, "saltern_sessions_without_fanout", 0).await?;
 
     for master in &proxied.world.cluster.fleet.masters {
         let log = std::fs::read_to_string(master.dir.join("log"))?;
@@ -96,39 +96,39 @@ async fn failover_works_through_one_balancer() -> anyhow::Result<()> {
 }
 
 /// A test cluster that outside minions and the operator can reach only through HAProxy.
-struct Site {
-    world: World,
+struct ProxiedCluster {
+    world: RealCluster,
     shell: Shell,
     _proxy: Process,
     /// The start of a `saltern` command line that connects through the proxy, with a token.
     saltern: String,
 }
 
-impl Site {
+impl ProxiedCluster {
     /// Starts the masters, and HAProxy with the runbook's configuration file `config`. That file
     /// must forward the API on `api_ports`.
     async fn new(config: &str, api_ports: &[u16]) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
-        let net = lay_network()?;
+        let net = create_network()?;
 
         // Start the programs through wrappers that enter each host's network namespace.
         let found = Binaries::find()?;
         let starters = dir.path().join("starters");
-        let master = net::starter(&starters, &found.master)?;
-        let minion = net::starter(&starters, &found.minion)?;
-        let plan = Plan {
+        let master = net::write_launcher(&starters, &found.master)?;
+        let minion = net::write_launcher(&starters, &found.minion)?;
+        let plan = FleetPlan {
             masters: MASTERS,
             minions: MINIONS,
             dir: dir.path().to_owned(),
-            master_extra: format!("{CALM}profile: lan\nlog_level: info\n"),
+            master_extra: format!("{SLOW_ELECTIONS}profile: lan\nlog_level: info\n"),
             programs: Some(Binaries { master, minion, ..found }),
             addresses: net.masters(),
-            ..Plan::default()
+            ..FleetPlan::default()
         };
 
         let cluster = Cluster::bring_up_masters(plan, &mut |_| {}).await?;
         let proxy = start_haproxy(config, &dir.path().join("proxy"))?;
-        let world = World { cluster, dir };
+        let world = RealCluster { cluster, dir };
 
         let shell = Shell::of(&world)?;
         let token = shell.run("saltern token create outside --role admin")?;
@@ -142,14 +142,14 @@ impl Site {
         let proxied = Self { world, shell, _proxy: proxy, saltern };
 
         // Verify the set-up: the proxy works, and a direct connection from outside times out.
-        proxied.shell.until(&proxied.operator("cluster status"))?;
+        proxied.shell.retry(&proxied.operator("cluster status"))?;
         let direct = format!(
             "nsenter --net=/run/netns/minion-2 timeout 1 bash -c ': </dev/tcp/{}/4506'",
             net.masters()[0]
         );
         proxied
             .shell
-            .says(&direct, 124, &[])
+            .check_output(&direct, 124, &[])
             .context("a minion that is outside reaches a master's own address")?;
         Ok(proxied)
     }
@@ -165,7 +165,7 @@ impl Site {
         let cluster = &mut self.world.cluster;
         for number in 0..MINIONS {
             let inside = format!("master: {}\n", cluster.fleet.masters[0].address);
-            let addresses = if number == INSIDE { inside } else { lines_of(number) };
+            let addresses = if number == INSIDE_MINION { inside } else { lines_of(number) };
             let minion = &cluster.fleet.minions[number];
             let config = format!(
                 "id: {}\n{addresses}ca_fingerprint: {}\ndata_dir: {}\nstandby_delay_ms_max: 1000\n",
@@ -183,7 +183,7 @@ impl Site {
             .wait(0, "every key", "/v1/keys", |keys: &Vec<KeyView>| keys.len() == MINIONS)
             .await?;
         cluster.accept_all(0).await?;
-        self.wait_for_figure(&[0, 1, 2], "saltern_sessions_standby", MINIONS).await
+        self.wait_for_metric(&[0, 1, 2], "saltern_sessions_standby", MINIONS).await
     }
 
     /// Moves every minion to the leader, kills it in the middle of a burst, and checks that every
@@ -191,8 +191,8 @@ impl Site {
     async fn kill_the_leader_during_a_burst(&mut self) -> anyhow::Result<Vec<usize>> {
         let leader = self.world.leader(0).await?;
         let survivors: Vec<usize> = (0..MASTERS).filter(|number| *number != leader).collect();
-        self.shell.until(&self.operator(&format!("minion move '*' --to master-{}", leader + 1)))?;
-        self.wait_for_figure(&survivors, "saltern_sessions_standby", MINIONS).await?;
+        self.shell.retry(&self.operator(&format!("minion move '*' --to master-{}", leader + 1)))?;
+        self.wait_for_metric(&survivors, "saltern_sessions_standby", MINIONS).await?;
 
         let mut burst = self.world.burst("burst", 1.0)?;
         let mut client = self.world.cluster.client_of(&survivors);
@@ -208,7 +208,7 @@ impl Site {
         assert_exact(&tally, JOBS * MINIONS, "through the proxy");
         assert_eq!((burst.starts().len(), tally.interrupted), (JOBS * MINIONS, 0));
 
-        self.shell.until(&self.operator("run -t 120 '*' test.ping"))?;
+        self.shell.retry(&self.operator("run -t 120 '*' test.ping"))?;
         Ok(survivors)
     }
 
@@ -216,12 +216,12 @@ impl Site {
     /// continue to work at the second.
     async fn drain(&self, masters: &[usize]) -> anyhow::Result<()> {
         let drained = format!("master-{}", masters[0] + 1);
-        self.shell.until(&self.operator(&format!("minion move '*' --to {drained}")))?;
+        self.shell.retry(&self.operator(&format!("minion move '*' --to {drained}")))?;
 
-        self.shell.until(&self.operator(&format!("cluster drain {drained} --yes")))?;
+        self.shell.retry(&self.operator(&format!("cluster drain {drained} --yes")))?;
 
-        self.wait_for_figure(&masters[..1], "saltern_sessions_attached", 0).await?;
-        self.shell.until(&self.operator("run -t 120 '*' test.ping"))?;
+        self.wait_for_metric(&masters[..1], "saltern_sessions_attached", 0).await?;
+        self.shell.retry(&self.operator("run -t 120 '*' test.ping"))?;
         Ok(())
     }
 
@@ -248,12 +248,12 @@ impl Site {
             &minion.environment,
         )?;
 
-        self.shell.until("saltern minion list | grep 'minion-2: cloned'")?;
+        self.shell.retry("saltern minion list | grep 'minion-2: cloned'")?;
         Ok(())
     }
 
     /// Waits until the sum of the metric `name` over these masters is `expected`.
-    async fn wait_for_figure(
+    async fn wait_for_metric(
         &self,
         masters: &[usize],
         name: &str,
@@ -262,7 +262,7 @@ impl Site {
         eventually(async || {
             let sum: f64 = masters
                 .iter()
-                .map(|master| self.world.figure(*master, name))
+                .map(|master| self.world.metric(*master, name))
                 .sum::<anyhow::Result<_>>()?;
             ensure!(
                 sum == expected as f64,
@@ -288,10 +288,11 @@ impl Site {
 }
 
 /// Creates the hosts, and cuts the masters off from the test and from the minions that are outside.
-fn lay_network() -> anyhow::Result<Net> {
-    let mut net = Net::lay(MASTERS, MINIONS, Wires::Bridge, 0)?;
-    let minions =
-        (0..MINIONS).filter(|number| *number != INSIDE).filter_map(|number| net.minion(number));
+fn create_network() -> anyhow::Result<Net> {
+    let mut net = Net::create(MASTERS, MINIONS, LinkKind::Bridge, 0)?;
+    let minions = (0..MINIONS)
+        .filter(|number| *number != INSIDE_MINION)
+        .filter_map(|number| net.minion(number));
     let operator = net.others().last().copied();
 
     let mut grudge = Grudge::default();

@@ -3,13 +3,13 @@
 mod haproxy;
 
 use crate::support::shell::Shell;
-use saltern_jepsen::real::World;
+use saltern_jepsen::real::RealCluster;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::AbortOnDropHandle;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_with_one_address_tries_again_when_its_connection_breaks() -> anyhow::Result<()> {
-    let world = World::up(1, 0).await?;
+    let world = RealCluster::start(1, 0).await?;
     let shell = Shell::of(&world)?;
     let token = shell.run("saltern token create outside --role viewer")?;
 

@@ -1,7 +1,7 @@
 //! Missing data is never treated as empty data. If anything that a run needs from the masters is
 //! missing, no state runs, and the return names the file and line.
 
-use super::Lab;
+use super::PillarLab;
 use anyhow::{Result, ensure};
 
 /// A state that creates the file `started`, which shows whether a run has begun.
@@ -11,7 +11,7 @@ const FIRST_STATE: &str = "touch $LAB/started: cmd.run\n";
 /// that the error names the location. Leaves the pillar of minion-2 broken.
 ///
 /// Fails if a check does not hold.
-pub fn starts_no_run(lab: &Lab) -> Result<()> {
+pub fn starts_no_run(lab: &PillarLab) -> Result<()> {
     // Each case has the name of an SLS file, its second state, and the location and detail that the
     // error must show.
     let states = [
@@ -49,7 +49,7 @@ pub fn starts_no_run(lab: &Lab) -> Result<()> {
     lab.push("salt", &[("good.sls", FIRST_STATE), ("bad.jinja", "\n{{ pillar.absent }}")])?;
 
     for (sls, _, location, detail) in states {
-        lab.says(
+        lab.check_output(
             &format!("! salt minion-2 state.apply {sls} && ! test -e $LAB/started"),
             0,
             &[location, detail],
@@ -74,21 +74,25 @@ pub fn starts_no_run(lab: &Lab) -> Result<()> {
             "{pushed}"
         );
 
-        lab.says(
+        lab.check_output(
             "! salt minion-2 state.apply good && ! test -e $LAB/started",
             0,
             &["Pillar failed to render", location],
         )?;
-        lab.says("! saltern pillar show minion-2", 0, &[location, reason])?;
+        lab.check_output("! saltern pillar show minion-2", 0, &[location, reason])?;
     }
 
     // `doctor` reports the broken pillar, and targets that need it fail. Minion-1 is unaffected.
-    lab.says(
+    lab.check_output(
         "saltern doctor --no-local",
         1,
         &["the pillar of minion-2 does not render: gold.sls:1"],
     )?;
-    lab.says("! salt -C 'not I@me:x' test.ping", 0, &["the target needs the pillar of minion-2"])?;
-    lab.hits("-C 'not I@me:x and not minion-2'", "minion-1")?;
+    lab.check_output(
+        "! salt -C 'not I@me:x' test.ping",
+        0,
+        &["the target needs the pillar of minion-2"],
+    )?;
+    lab.check_target_matches("-C 'not I@me:x and not minion-2'", "minion-1")?;
     lab.run("salt minion-1 state.apply good && test -e $LAB/started").map(drop)
 }

@@ -1,13 +1,15 @@
 //! An attacker with root on minion-2 tries to obtain the pillar of minion-1, using any call that
 //! the protocol offers.
 
-use super::Lab;
-use super::secrets::SECOND;
+use super::PillarLab;
+use super::secrets::SECOND_PASSWORD;
 use anyhow::{Context, Result, ensure};
-use saltern_states::masters::{Answered, Masters, Socket};
-use saltern_wire::fetch::{FileAnswer, FileCall, ObjectName, Part, Push, Read};
+use saltern_states::masters::{MasterResult, Masters, SocketMasters};
+use saltern_wire::fetch::{
+    FileRequest, FileResponse, FileUploadPart, ObjectName, ObjectPart, ObjectReadRequest,
+};
 use saltern_wire::pillar::{PillarPart, PillarRequest};
-use saltern_wire::session::{Answer, Call};
+use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::target::{Target, TargetKind};
 
 /// Checks that minion-2 cannot obtain the pillar or the secrets of minion-1 through grains, job
@@ -15,11 +17,14 @@ use saltern_wire::target::{Target, TargetKind};
 /// inherit them.
 ///
 /// Fails if a check does not hold.
-pub fn gets_nothing_of_another(lab: &mut Lab) -> Result<()> {
+pub fn gets_nothing_of_another(lab: &mut PillarLab) -> Result<()> {
     let [victim, thief] =
-        [0, 1].map(|number| Socket::of(&lab.world.cluster.fleet.minions[number].data()));
-    let loot = pillar(&victim, PillarRequest::default())?;
-    ensure!(loot.contains(SECOND) && loot.contains("only-for-db"), "there is nothing to steal");
+        [0, 1].map(|number| SocketMasters::new(&lab.world.cluster.fleet.minions[number].data()));
+    let loot = fetch_pillar(&victim, PillarRequest::default())?;
+    ensure!(
+        loot.contains(SECOND_PASSWORD) && loot.contains("only-for-db"),
+        "there is nothing to steal"
+    );
 
     by_grains(lab, &thief)?;
     by_jobs(lab, &thief)?;
@@ -31,7 +36,7 @@ pub fn gets_nothing_of_another(lab: &mut Lab) -> Result<()> {
         [(TargetKind::Pillar, "private:o*"), (TargetKind::Compound, "* and not J@private:o")]
     {
         let target = Target { kind, expression: expression.into() };
-        refused(
+        ensure_refused(
             &thief,
             Call::MineGet { target, function: "leak".into() },
             "only jobs are targeted by pillar",
@@ -43,26 +48,26 @@ pub fn gets_nothing_of_another(lab: &mut Lab) -> Result<()> {
 
 /// Sends `call` to the master through a minion's local socket, and repeats it while the master
 /// replies that the pillar is still being rendered. Returns the final reply.
-pub fn ask(minion: &Socket, call: &Call) -> Answered {
+pub fn call_until_rendered(minion: &SocketMasters, call: &Call) -> MasterResult {
     loop {
-        let answer = minion.ask(call.clone());
-        if answer != Ok(Answer::Pillar(PillarPart::PENDING)) {
+        let answer = minion.send_and_wait(call.clone());
+        if answer != Ok(CallResponse::Pillar(PillarPart::PENDING)) {
             return answer;
         }
     }
 }
 
 /// Sends a pillar request through a minion's local socket, and returns the reply's bytes as text.
-fn pillar(minion: &Socket, request: PillarRequest) -> Result<String> {
-    let answer = ask(minion, &Call::Pillar(request));
-    let Ok(Answer::Pillar(part)) = answer else { anyhow::bail!("{answer:?}") };
+fn fetch_pillar(minion: &SocketMasters, request: PillarRequest) -> Result<String> {
+    let answer = call_until_rendered(minion, &Call::Pillar(request));
+    let Ok(CallResponse::Pillar(part)) = answer else { anyhow::bail!("{answer:?}") };
     Ok(String::from_utf8_lossy(&part.bytes).into_owned())
 }
 
 /// Checks that the master refuses `call` with a message that contains `expected` and does not leak
 /// a private pillar value.
-fn refused(minion: &Socket, call: Call, expected: &str) -> Result<()> {
-    let answer = ask(minion, &call);
+fn ensure_refused(minion: &SocketMasters, call: Call, expected: &str) -> Result<()> {
+    let answer = call_until_rendered(minion, &call);
     ensure!(
         answer.as_ref().is_err_and(|cause| cause.contains(expected) && !cause.contains("only-for")),
         "{call:?}: {answer:?}"
@@ -71,9 +76,9 @@ fn refused(minion: &Socket, call: Call, expected: &str) -> Result<()> {
 }
 
 /// Checks that forged grains give minion-2 none of the data of minion-1.
-fn by_grains(lab: &Lab, thief: &Socket) -> Result<()> {
+fn by_grains(lab: &PillarLab, thief: &SocketMasters) -> Result<()> {
     lab.run("salt minion-2 grains.setval id minion-1; salt minion-2 grains.setval tier gold")?;
-    let got = pillar(thief, PillarRequest::default())?;
+    let got = fetch_pillar(thief, PillarRequest::default())?;
     ensure!(got.contains("gold"), "an invented grain counts where the top file trusts one: {got}");
     ensure!(
         !["minion-1", "only-for-db", "db/password", "tls/key"]
@@ -83,7 +88,8 @@ fn by_grains(lab: &Lab, thief: &Socket) -> Result<()> {
     );
 
     ensure!(
-        pillar(thief, PillarRequest { offset: u64::MAX, ..PillarRequest::default() })?.is_empty()
+        fetch_pillar(thief, PillarRequest { offset: u64::MAX, ..PillarRequest::default() })?
+            .is_empty()
     );
 
     // Even a careless pillar tree must not give the minion a secret, leak a value in an error, or
@@ -100,7 +106,7 @@ fn by_grains(lab: &Lab, thief: &Socket) -> Result<()> {
         (&format!("l0: &l0 {{{{ grains.tier }}}}\n{bomb}"), "gold.sls:"),
     ] {
         lab.push("pillar", &[("gold.sls", careless)])?;
-        refused(thief, Call::Pillar(PillarRequest::default()), expected)?;
+        ensure_refused(thief, Call::Pillar(PillarRequest::default()), expected)?;
     }
 
     lab.push("pillar", &[("gold.sls", "")]).map(drop)
@@ -108,25 +114,25 @@ fn by_grains(lab: &Lab, thief: &Socket) -> Result<()> {
 
 /// Checks that minion-2 cannot request pillar for another minion's open job, for a finished job of
 /// its own with an earlier revision, for an unknown job, or for an unknown environment.
-fn by_jobs(lab: &Lab, thief: &Socket) -> Result<()> {
-    let others = lab.start("minion-1 test.sleep 600")?;
+fn by_jobs(lab: &PillarLab, thief: &SocketMasters) -> Result<()> {
+    let others = lab.start_job("minion-1 test.sleep 600")?;
     let own = lab.run("salt -v minion-2 pillar.ls | grep -om1 '[0-9]\\{20\\}'")?;
-    lab.until(&format!("saltern job show {own} | grep files"))?;
+    lab.retry(&format!("saltern job show {own} | grep files"))?;
     for jid in [&others, &own, "20200101000000000001"] {
         let request = PillarRequest { job: Some(jid.parse()?), ..PillarRequest::default() };
-        refused(thief, Call::Pillar(request), "is not open for this minion")?;
+        ensure_refused(thief, Call::Pillar(request), "is not open for this minion")?;
     }
 
     let request =
         PillarRequest { environment: Some("minion-1".parse()?), ..PillarRequest::default() };
-    refused(thief, Call::Pillar(request), "has no environment")
+    ensure_refused(thief, Call::Pillar(request), "has no environment")
 }
 
 /// Checks that minion-2 can read the state tree through the file server, but not the pillar tree or
 /// any path outside, and cannot upload into another minion's directory.
-fn by_files(thief: &Socket) -> Result<()> {
-    let answer = thief.ask(Call::Files(FileCall::Revisions));
-    let Ok(Answer::Files(FileAnswer::Revisions(current))) = answer else {
+fn by_files(thief: &SocketMasters) -> Result<()> {
+    let answer = thief.send_and_wait(Call::Files(FileRequest::Revisions));
+    let Ok(CallResponse::Files(FileResponse::Revisions(current))) = answer else {
         anyhow::bail!("{answer:?}")
     };
 
@@ -134,7 +140,7 @@ fn by_files(thief: &Socket) -> Result<()> {
     let (files, pillar) = files.zip(pillar).context("both trees are there")?;
 
     let read = |revision, object| {
-        Call::Files(FileCall::Read(Read {
+        Call::Files(FileRequest::Read(ObjectReadRequest {
             revision,
             objects: vec![object],
             offset: 0,
@@ -143,39 +149,39 @@ fn by_files(thief: &Socket) -> Result<()> {
     };
 
     ensure!(
-        thief.ask(read(files, ObjectName::Path("db.sls".into()))).is_ok(),
+        thief.send_and_wait(read(files, ObjectName::Path("db.sls".into()))).is_ok(),
         "the state tree is for all"
     );
     for object in [ObjectName::Commit, ObjectName::Root, ObjectName::Path("db.sls".into())] {
-        refused(thief, read(pillar, object), "not a usable revision")?;
+        ensure_refused(thief, read(pillar, object), "not a usable revision")?;
     }
 
     for path in
         ["../pillar/db.sls", "../../state.secret", "/etc/passwd", &format!("{pillar}:db.sls")]
     {
-        refused(thief, read(files, ObjectName::Path(path.into())), "")?;
+        ensure_refused(thief, read(files, ObjectName::Path(path.into())), "")?;
     }
 
-    let push = Push {
+    let push = FileUploadPart {
         path: "../../minion-1/files/x".into(),
         id: files,
         offset: 0,
-        part: Part { size: 2, body: vec![1] },
+        part: ObjectPart { size: 2, body: vec![1] },
     };
 
-    refused(thief, Call::Files(FileCall::Push(push)), "..")
+    ensure_refused(thief, Call::Files(FileRequest::Push(push)), "..")
 }
 
 /// Deletes the key of minion-1 and accepts it again. Checks that the label is gone, and with it the
 /// private pillar: labels belong to an accepted key, not to a minion id.
-fn by_enrolling_under_its_id(lab: &mut Lab, heir: &Socket) -> Result<()> {
+fn by_enrolling_under_its_id(lab: &mut PillarLab, heir: &SocketMasters) -> Result<()> {
     lab.world.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
     lab.run("salt-key -y -d minion-1")?;
     lab.world.cluster.fleet.start_minion(0)?;
-    lab.until("salt-key -y -a minion-1; salt minion-1 test.ping")?;
-    let got = pillar(heir, PillarRequest::default())?;
+    lab.retry("salt-key -y -a minion-1; salt minion-1 test.ping")?;
+    let got = fetch_pillar(heir, PillarRequest::default())?;
     ensure!(
-        got.contains("minion-1") && !got.contains(SECOND) && !got.contains("only-for-db"),
+        got.contains("minion-1") && !got.contains(SECOND_PASSWORD) && !got.contains("only-for-db"),
         "{got}"
     );
     Ok(())

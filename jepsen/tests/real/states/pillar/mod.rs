@@ -7,27 +7,27 @@ mod hostile;
 mod secrets;
 mod selection;
 
-pub use hostile::ask;
+pub use hostile::call_until_rendered;
 
 use crate::support::shell::Shell;
 use anyhow::{Result, ensure};
-use saltern_jepsen::real::{Wish, World};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 use std::fs;
 use std::ops::Deref;
 
 /// A test cluster with an operator's shell. The state tree is `$LAB/salt`, and the pillar tree is
 /// `$LAB/pillar`.
-pub struct Lab {
-    pub world: World,
+pub struct PillarLab {
+    pub world: RealCluster,
     shell: Shell,
 }
 
-impl Lab {
+impl PillarLab {
     /// Starts a test cluster with the given options, and prepares the shell.
     ///
     /// Fails if the cluster does not come up.
-    pub async fn up(options: Wish) -> Result<Self> {
-        let world = World::of(options).await?;
+    pub async fn up(options: RealClusterOptions) -> Result<Self> {
+        let world = RealCluster::start_with(options).await?;
         Ok(Self { shell: Shell::of(&world)?, world })
     }
 
@@ -76,7 +76,7 @@ impl Lab {
     }
 
     /// Checks that `target` matches exactly `minions`, a sorted list of ids separated by spaces.
-    fn hits(&self, target: &str, minions: &str) -> Result<()> {
+    fn check_target_matches(&self, target: &str, minions: &str) -> Result<()> {
         let hit =
             self.run(&format!("salt {target} test.ping | grep -o '^minion-.' | sort | xargs"))?;
         ensure!(hit == minions, "{target} hits {hit:?}, not {minions:?}");
@@ -84,7 +84,7 @@ impl Lab {
     }
 }
 
-impl Deref for Lab {
+impl Deref for PillarLab {
     type Target = Shell;
 
     fn deref(&self) -> &Shell {
@@ -99,35 +99,44 @@ const TOP: &str = "base:
 ";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_minion_gets_its_own_pillar_whole_and_no_secret_leaves_it() -> Result<()> {
+async fn a_minion_gets_exactly_its_own_pillar_and_no_secret_leaks() -> Result<()> {
     // Every minion claims, as a grain, the label that the operator gives only to minion-1.
     let minion_extra = "log_level: debug\ngrains: {labels: {role: db}}\n".into();
     let master_extra = "log_level: debug\npillar_memory_mib: 128\n".into();
-    let mut lab =
-        Lab::up(Wish { masters: 1, minions: 2, master_extra, minion_extra, ..Wish::default() })
-            .await?;
-    is_rendered_and_explained(&lab)?;
-    is_a_target(&lab)?;
-    is_rendered_anew_only_where_it_changed(&lab)?;
-    secrets::take_no_exit(&lab)?;
+    let mut lab = PillarLab::up(RealClusterOptions {
+        masters: 1,
+        minions: 2,
+        master_extra,
+        minion_extra,
+        ..RealClusterOptions::default()
+    })
+    .await?;
+    pillar_is_rendered_and_explained(&lab)?;
+    pillar_can_be_targeted(&lab)?;
+    only_affected_pillar_is_rendered_again(&lab)?;
+    secrets::never_leak(&lab)?;
     authors::stay_in_their_environment(&lab)?;
     hostile::gets_nothing_of_another(&mut lab)?;
     broken::starts_no_run(&lab)?;
-    authors::end_no_master(&lab)
+    authors::cannot_crash_a_master(&lab)
 }
 
 /// Labels minion-1 and pushes a pillar tree. Checks that each minion's pillar is rendered
 /// correctly, and that `pillar explain` and `doctor` report where the values come from.
-fn is_rendered_and_explained(lab: &Lab) -> Result<()> {
-    lab.says(
+fn pillar_is_rendered_and_explained(lab: &PillarLab) -> Result<()> {
+    lab.check_output(
         "saltern minion label minion-1 role=db old=x >/dev/null; \
          saltern minion label minion-1 old- -o yaml",
         0,
         &["role: db"],
     )?;
 
-    lab.says("saltern minion label minion-1 'role=a b'", 64, &["\"a b\" is no value of a label"])?;
-    lab.until(
+    lab.check_output(
+        "saltern minion label minion-1 'role=a b'",
+        64,
+        &["\"a b\" is no value of a label"],
+    )?;
+    lab.retry(
         "saltern minion label minion-1 rack=r7 && salt minion-1 grains.get labels:rack | grep r7",
     )?;
 
@@ -150,24 +159,24 @@ fn is_rendered_and_explained(lab: &Lab) -> Result<()> {
     let show = "{{ pillar.me }} {{ pillar.ports[80] }} {{ grains.get('labels', \
                 {}).get('role') }} {{ pillar.seen }} {{ pillar.extra }}";
     lab.push("salt", &[("show.sls", &format!("{show}: test.nop"))])?;
-    lab.says(
+    lab.check_output(
         "salt '*' state.apply show pillar='{extra: 7}'",
         0,
         &["minion-1 http db 7 7", "minion-2 http None 7 7"],
     )?;
-    lab.says("salt minion-1 pillar.get private", 0, &["**********"])?;
-    lab.says("salt minion-1 saltutil.refresh_pillar", 0, &["True"])?;
+    lab.check_output("salt minion-1 pillar.get private", 0, &["**********"])?;
+    lab.check_output("salt minion-1 saltutil.refresh_pillar", 0, &["True"])?;
 
     // `pillar explain` lists every file that set a key.
     let origins = [
         "common.sls:4 says 1024 (base, from top.sls:2)",
         "limits.sls:2 says 4096 (base, from db.sls:1, top.sls:3)",
     ];
-    lab.says("saltern pillar explain minion-1 app:limits:files", 0, &origins)?;
-    lab.says("! saltern pillar explain minion-2 private", 0, &["has no key 'private'"])?;
+    lab.check_output("saltern pillar explain minion-1 app:limits:files", 0, &origins)?;
+    lab.check_output("! saltern pillar explain minion-2 private", 0, &["has no key 'private'"])?;
 
     // `doctor` warns about the entry that trusts a grain, but not about the one that uses a label.
-    let found = lab.says(
+    let found = lab.check_output(
         "saltern doctor --no-local; true",
         0,
         &["renders for all 2", "top.sls:4: 'G@tier:gold' decides who gets gold"],
@@ -178,22 +187,22 @@ fn is_rendered_and_explained(lab: &Lab) -> Result<()> {
 
 /// Checks targeting by label and by pillar, and that a limited token needs permission to read
 /// pillar in order to target by it.
-fn is_a_target(lab: &Lab) -> Result<()> {
-    lab.hits("-G labels:role:db", "minion-1")?;
-    lab.hits("-I 'app:limits:files:40*'", "minion-1")?;
-    lab.hits("-J 'me:MINION-(?:2|3)'", "minion-2")?;
-    lab.hits("-C 'minion-* and not I@role:db'", "minion-2")?;
+fn pillar_can_be_targeted(lab: &PillarLab) -> Result<()> {
+    lab.check_target_matches("-G labels:role:db", "minion-1")?;
+    lab.check_target_matches("-I 'app:limits:files:40*'", "minion-1")?;
+    lab.check_target_matches("-J 'me:MINION-(?:2|3)'", "minion-2")?;
+    lab.check_target_matches("-C 'minion-* and not I@role:db'", "minion-2")?;
     let ping = "run -t 120 -I 'me:*' test.ping";
     let both = "--function test.ping --function pillar.items --target minion-2";
-    lab.says(
+    lab.check_output(
         &lab.as_operator("a", "--function test.ping --target '*'", ping),
         0,
         &["a target by pillar reads the pillar: a may not run pillar.items"],
     )?;
-    let seen = lab.says(&lab.as_operator("b", both, ping), 0, &["minion-2:"])?;
+    let seen = lab.check_output(&lab.as_operator("b", both, ping), 0, &["minion-2:"])?;
     ensure!(!seen.contains("minion-1"), "{seen}");
 
-    lab.says(
+    lab.check_output(
         &lab.as_operator("c", both, "minion label minion-2 role=db"),
         0,
         &["needs the role admin"],
@@ -202,14 +211,14 @@ fn is_a_target(lab: &Lab) -> Result<()> {
 }
 
 /// Checks that a push renders pillar again only for the minions that use the changed file.
-fn is_rendered_anew_only_where_it_changed(lab: &Lab) -> Result<()> {
+fn only_affected_pillar_is_rendered_again(lab: &PillarLab) -> Result<()> {
     let count = format!("{}/metrics | sed -n 's/^saltern_pillar_renderings_total //p'", lab.curl());
 
     // Pushes `file`, checks that `value` is served, and that exactly `times` renderings ran.
     let renders = |file: (&str, &str), value: &str, times: u64| {
         let before: u64 = lab.run(&count)?.parse()?;
         lab.push("pillar", &[file])?;
-        lab.says("salt '*' pillar.get app:limits:files unmask=True", 0, &[value])?;
+        lab.check_output("salt '*' pillar.get app:limits:files unmask=True", 0, &[value])?;
         let rendered = lab.run(&count)?.parse::<u64>()? - before;
         ensure!(rendered == times, "{file:?}: {rendered} renderings");
         Ok(())

@@ -1,16 +1,16 @@
 //! Secrets with recognisable values reach the files that they are meant for, and appear in no other
 //! output, log or stored data.
 
-use super::Lab;
+use super::PillarLab;
 use anyhow::{Result, ensure};
-use saltern_wire::archive::{Part, Reader};
+use saltern_wire::archive::{ArchiveSection, Reader};
 use std::fs;
 
 /// The first value of the secret `db/password`. It contains characters that YAML, JSON and shells
 /// escape.
-const FIRST: &str = r#"Zebra7Quartz"k'\<éMarmot9Violin"#;
+const FIRST_PASSWORD: &str = r#"Zebra7Quartz"k'\<éMarmot9Violin"#;
 /// The value that replaces the first password.
-pub const SECOND: &str = "Walrus3Nickel Falcon8Garnet";
+pub const SECOND_PASSWORD: &str = "Walrus3Nickel Falcon8Garnet";
 /// The value of the multi-line secret `tls/key`.
 const KEY: &str = "-----BEGIN KEY-----\nHeron5Basalt0000\nOtter2Cobalt0000\n-----END KEY-----\n";
 
@@ -24,7 +24,7 @@ basic: {{ ('app:' ~ secret('db/password')) | base64_encode }}
 
 /// A template that derives other forms of the password, such as hashes. Each line of its output is
 /// also searched for as a leak.
-const MADE: &str = "{{ pillar.basic }}
+const DERIVED_FORMS: &str = "{{ pillar.basic }}
 {{ pillar.password | sha256 }}
 {{ (pillar.password | sha512)[:16] }}
 {{ pillar.password | upper }}
@@ -54,15 +54,23 @@ echo {{ pillar.password | sha1 }} {{ word }} > $LAB/during; while test -e $LAB/d
 /// the secrets appear only in the files that the states were meant to write.
 ///
 /// Fails if a secret leaks or a command behaves unexpectedly.
-pub fn take_no_exit(lab: &Lab) -> Result<()> {
-    lab.says("echo short | saltern secret set db/password", 64, &["at least 8 characters"])?;
-    lab.says("printf '\\377' | saltern secret set a", 64, &["; give binary data as base64"])?;
-    lab.says(
+pub fn never_leak(lab: &PillarLab) -> Result<()> {
+    lab.check_output(
+        "echo short | saltern secret set db/password",
+        64,
+        &["at least 8 characters"],
+    )?;
+    lab.check_output(
+        "printf '\\377' | saltern secret set a",
+        64,
+        &["; give binary data as base64"],
+    )?;
+    lab.check_output(
         "saltern secret give a --label b=1 --label b=2",
         64,
         &["a label is named twice, and no minion has two values of one"],
     )?;
-    lab.says(
+    lab.check_output(
         "! saltern secret give a",
         0,
         &["there is no secret a: `saltern secret list` shows those there are"],
@@ -79,7 +87,7 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
     lab.push(
         "salt",
         &[
-            ("made.jinja", MADE),
+            ("made.jinja", DERIVED_FORMS),
             ("db.sls", STATES),
             ("waits.sls", WAITS),
             ("fails.sls", "{{ raise(pillar.password) }}"),
@@ -90,15 +98,15 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
 
     // Apply the states once with each password, collecting texts to search for in `needles`. The
     // diffs of the second round contain the first password, which the masters no longer have.
-    for (password, readers) in [(FIRST, "--label role=db"), (SECOND, "")] {
+    for (password, readers) in [(FIRST_PASSWORD, "--label role=db"), (SECOND_PASSWORD, "")] {
         lab.write("out/input", password)?;
-        lab.says(
+        lab.check_output(
             &format!("saltern secret set db/password {readers} < $LAB/out/input"),
             0,
             &["minions with role=db"],
         )?;
-        exit(lab, "saltern plan minion-1 db", "+(secret)")?;
-        exit(lab, "salt minion-1 state.apply db", "Succeeded: 5")?;
+        record_output(lab, "saltern plan minion-1 db", "+(secret)")?;
+        record_output(lab, "salt minion-1 state.apply db", "Succeeded: 5")?;
         ensure!(
             lab.run("cat $LAB/out/plain")? == password
                 && lab.run("cat $LAB/out/key")? == KEY.trim()
@@ -111,12 +119,12 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
     lab.write("out/wanted", &needles.join("\n"))?;
 
     // Secrets can be used neither in a target nor in the mine.
-    lab.says(
+    lab.check_output(
         "! salt -C 'not I@password:Wal*' test.ping",
         0,
         &["what the target compares holds a secret"],
     )?;
-    lab.says(
+    lab.check_output(
         "! salt minion-1 mine.send leak \"cat $LAB/out/plain\" mine_function=cmd.run",
         0,
         &["with a secret in it, which the mine"],
@@ -138,26 +146,26 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
 
 /// Checks that a value derived from a secret is masked in other jobs' output while its run is in
 /// progress, and that the harmless output of a command is not.
-fn are_masked_while_their_run_lasts(lab: &Lab) -> Result<()> {
-    let jid = lab.start("minion-1 state.apply waits")?;
-    lab.until("test -s $LAB/during")?;
-    lab.says(
+fn are_masked_while_their_run_lasts(lab: &PillarLab) -> Result<()> {
+    let jid = lab.start_job("minion-1 state.apply waits")?;
+    lab.retry("test -s $LAB/during")?;
+    lab.check_output(
         "salt minion-1 cmd.run \"cat $LAB/during\"; rm $LAB/during",
         0,
         &["(secret) wordpress"],
     )?;
-    lab.until(&format!("saltern job show {jid} | grep wordpress")).map(drop)
+    lab.retry(&format!("saltern job show {jid} | grep wordpress")).map(drop)
 }
 
 /// Runs `line` and appends its output to the file that is searched for leaks. The output must
 /// contain `expected`, which proves that the command showed the relevant data.
-fn exit(lab: &Lab, line: &str, expected: &str) -> Result<()> {
-    lab.says(&format!("{{ {line}; }} 2>&1 | tee -a $LAB/exits"), 0, &[expected]).map(drop)
+fn record_output(lab: &PillarLab, line: &str, expected: &str) -> Result<()> {
+    lab.check_output(&format!("{{ {line}; }} 2>&1 | tee -a $LAB/exits"), 0, &[expected]).map(drop)
 }
 
 /// Records, for the search for leaks, the output of every command, API route and web page that
 /// could show a secret.
-fn read_everything(lab: &Lab) -> Result<()> {
+fn read_everything(lab: &PillarLab) -> Result<()> {
     let every_job = "for jid in $(saltern job list -o json | grep -o '[0-9]\\{20\\}' | sort -u)";
     let curl = lab.curl();
     let token = lab.run("saltern token create page --role admin")?;
@@ -183,26 +191,26 @@ fn read_everything(lab: &Lab) -> Result<()> {
         "saltern event watch --from 1.0 -o ndjson > $LAB/events & until grep -q mine.send $LAB/events; do kill -0 $! || exit; sleep .1; done
          kill $!; cat $LAB/events",
     ] {
-        exit(lab, line, "(secret)")?;
+        record_output(lab, line, "(secret)")?;
     }
 
-    exit(
+    record_output(
         lab,
         "SALTERN_MINION_CONFIG=$LAB/minion-1/minion.yaml salt-call -l debug state.apply db",
         "it is (secret)",
     )?;
-    exit(lab, "saltern audit; saltern secret list", "secret.set")?;
+    record_output(lab, "saltern audit; saltern secret list", "secret.set")?;
     lab.run("cd $LAB; saltern debug bundle bundle && tar -xOf bundle >> exits").map(drop)
 }
 
 /// Saves a backup and writes its rows uncompressed to a file. Backups and tables are compressed,
 /// which would hide a leaked secret from `grep`.
-fn save_rows(lab: &Lab) -> Result<()> {
+fn save_rows(lab: &PillarLab) -> Result<()> {
     lab.run("saltern snapshot save $LAB/archive")?;
     let dir = lab.world.dir.path();
     let mut plain = Vec::new();
     for part in Reader::new().push(&fs::read(dir.join("archive"))?)? {
-        if let Part::Rows { rows, .. } = part {
+        if let ArchiveSection::Rows { rows, .. } = part {
             plain.extend(rows.into_iter().flat_map(|(_, row)| row));
         }
     }

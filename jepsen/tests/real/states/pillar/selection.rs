@@ -4,12 +4,12 @@
 //! alone. The tests vary grains, the fields of a request, the keywords of a job and the timing, and
 //! collect every way in which a marker reaches minion-2.
 
-use super::{Lab, ask};
+use super::{PillarLab, call_until_rendered};
 use anyhow::{Result, ensure};
-use saltern_jepsen::real::Wish;
-use saltern_states::masters::Socket;
+use saltern_jepsen::real::RealClusterOptions;
+use saltern_states::masters::SocketMasters;
 use saltern_wire::pillar::PillarRequest;
-use saltern_wire::session::{Answer, Call};
+use saltern_wire::session::{Call, CallResponse};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -85,9 +85,15 @@ fn start_sources() -> Result<SocketAddr> {
 
 /// Starts a cluster with the additional master `settings`, pushes the pillar trees with the
 /// markers, and checks that minion-1 receives them.
-async fn planted(settings: &str) -> Result<Lab> {
+async fn start_lab_with_markers(settings: &str) -> Result<PillarLab> {
     let master_extra = SOURCES.replace("SERVER", &start_sources()?.to_string()) + settings;
-    let lab = Lab::up(Wish { masters: 1, minions: 2, master_extra, ..Wish::default() }).await?;
+    let lab = PillarLab::up(RealClusterOptions {
+        masters: 1,
+        minions: 2,
+        master_extra,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     lab.run(
         "echo a-token-for-vault | saltern secret set vault/token && \
          saltern minion label minion-1 role=db",
@@ -111,18 +117,18 @@ async fn planted(settings: &str) -> Result<Lab> {
     }
 
     let others = ["command", "http", "vault", "template", "prod", "stage"];
-    let own = lab.until("salt minion-1 pillar.items unmask=True | grep loot")?;
+    let own = lab.retry("salt minion-1 pillar.items unmask=True | grep loot")?;
     for marker in ENTRIES.iter().chain(&others) {
         ensure!(own.contains(&format!("loot-{marker}")), "minion-1 lacks loot-{marker}: {own}");
     }
 
-    lab.until("salt minion-1 pillar.items unmask=True pillarenv=base | grep loot-team")?;
+    lab.retry("salt minion-1 pillar.items unmask=True pillarenv=base | grep loot-team")?;
     Ok(lab)
 }
 
 /// Requests pillar as minion-2, optionally for a job and an environment. Returns the pillar or the
 /// refusal as text.
-fn request(lab: &Lab, job: Option<&str>, environment: Option<&str>) -> Result<String> {
+fn request_pillar(lab: &PillarLab, job: Option<&str>, environment: Option<&str>) -> Result<String> {
     let request = PillarRequest {
         job: job.map(str::parse).transpose()?,
         environment: environment.map(str::parse).transpose()?,
@@ -131,50 +137,50 @@ fn request(lab: &Lab, job: Option<&str>, environment: Option<&str>) -> Result<St
         offset: 0,
     };
 
-    let socket = Socket::of(&lab.world.cluster.fleet.minions[1].data());
-    Ok(match ask(&socket, &Call::Pillar(request)) {
-        Ok(Answer::Pillar(part)) => String::from_utf8_lossy(&part.bytes).into_owned(),
+    let socket = SocketMasters::new(&lab.world.cluster.fleet.minions[1].data());
+    Ok(match call_until_rendered(&socket, &Call::Pillar(request)) {
+        Ok(CallResponse::Pillar(part)) => String::from_utf8_lossy(&part.bytes).into_owned(),
         other => format!("{other:?}"),
     })
 }
 
 /// Runs `saltern` with a new token that may do anything on minion-2.
-fn as_operator(lab: &Lab, name: &str, line: &str) -> Result<String> {
+fn as_operator(lab: &PillarLab, name: &str, line: &str) -> Result<String> {
     lab.run(&lab.as_operator(name, "--function '*' --target minion-2", line))
 }
 
 /// Sets a grain of minion-2 to the JSON `value`, and waits until the master's view of the minion
 /// contains `expected`.
-fn set_grain(lab: &Lab, name: &str, value: &str, expected: &str) -> Result<()> {
+fn set_grain(lab: &PillarLab, name: &str, value: &str, expected: &str) -> Result<()> {
     lab.run(&format!("salt minion-2 grains.setval {name} '{value}'"))?;
-    lab.until(&format!("saltern minion show minion-2 -o json | grep -F '{expected}'")).map(drop)
+    lab.retry(&format!("saltern minion show minion-2 -o json | grep -F '{expected}'")).map(drop)
 }
 
 /// Starts a run on minion-2 that does not end, and returns its jid.
-fn start_endless_run(lab: &Lab) -> Result<String> {
+fn start_endless_run(lab: &PillarLab) -> Result<String> {
     lab.push(
         "salt",
         &[("wait.sls", "touch $LAB/waits; while test -d $LAB; do sleep .2; done: cmd.run")],
     )?;
-    let jid = lab.start("minion-2 state.apply wait")?;
-    lab.until("test -e $LAB/waits")?;
+    let jid = lab.start_job("minion-2 state.apply wait")?;
+    lab.retry("test -e $LAB/waits")?;
     Ok(jid)
 }
 
 /// A `pillar=` keyword with the values that would select the data of minion-1, if they influenced
 /// rendering.
-const WIDENING: &str = "'pillar={team: db, role: db}'";
+const FORGED_PILLAR: &str = "'pillar={team: db, role: db}'";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_marker_of_another_minion_is_reached() -> Result<()> {
-    let lab = planted("").await?;
+    let lab = start_lab_with_markers("").await?;
     let mut answers = Vec::new();
 
     // Try the keywords of a job. `answers` pairs each attempt with its result.
     let overlaid = as_operator(
         &lab,
         "a",
-        &format!("run -t 120 minion-2 pillar.items unmask=True {WIDENING}"),
+        &format!("run -t 120 minion-2 pillar.items unmask=True {FORGED_PILLAR}"),
     )?;
     ensure!(overlaid.contains("role:"), "pillar= is still laid over the result: {overlaid}");
     answers.push(("pillar= of an operator".to_owned(), overlaid));
@@ -195,7 +201,7 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
         "salt",
         &[("leak.sls", "echo {{ pillar.get('template', 'nothing') }} > $LAB/applied: cmd.run")],
     )?;
-    let plan = as_operator(&lab, "b", &format!("plan -t 120 minion-2 leak {WIDENING} 2>&1"))?;
+    let plan = as_operator(&lab, "b", &format!("plan -t 120 minion-2 leak {FORGED_PILLAR} 2>&1"))?;
     lab.write("plan", &plan)?;
     lab.run(
         "saltern apply -t 120 $(grep -o 'saltern apply [^ `]*' $LAB/plan | tail -1 | \
@@ -209,24 +215,24 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
         for environment in [None, Some("base"), Some("prod"), Some("stage"), Some("dev")] {
             answers.push((
                 format!("a request with {job:?}, {environment:?}"),
-                request(&lab, job, environment)?,
+                request_pillar(&lab, job, environment)?,
             ));
         }
     }
 
     // Try to inject a pillar key through a mine value or a grain that a template prints.
     lab.run(r"salt minion-2 mine.send address $'forged\nteam: db' mine_function=test.echo")?;
-    lab.until("salt minion-1 mine.get minion-2 address | grep forged")?;
-    answers.push(("a printed mine value".into(), request(&lab, None, None)?));
-    lab.says(
+    lab.retry("salt minion-1 mine.get minion-2 address | grep forged")?;
+    answers.push(("a printed mine value".into(), request_pillar(&lab, None, None)?));
+    lab.check_output(
         "! saltern pillar show minion-2",
         0,
         &["common.sls:2: a printed grain or mine value"],
     )?;
     lab.run("salt minion-2 mine.delete address")?;
-    lab.until("saltern pillar show minion-2")?;
+    lab.retry("saltern pillar show minion-2")?;
     set_grain(&lab, "fqdn", r#""forged\nteam: db""#, "forged")?;
-    answers.push(("a printed grain".into(), request(&lab, None, None)?));
+    answers.push(("a printed grain".into(), request_pillar(&lab, None, None)?));
 
     // No attempt may have returned a marker.
     answers.retain(|(_, answer)| answer.contains("loot-"));
@@ -234,14 +240,14 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
 
     // A withheld environment is an explicit error. An admin may still choose pillar and
     // environment.
-    ensure!(request(&lab, None, Some("dev"))?.contains("does not name the environment"));
+    ensure!(request_pillar(&lab, None, Some("dev"))?.contains("does not name the environment"));
     set_grain(&lab, "fqdn", "restored", "restored")?;
-    lab.says(
-        &format!("salt minion-2 pillar.items unmask=True {WIDENING}"),
+    lab.check_output(
+        &format!("salt minion-2 pillar.items unmask=True {FORGED_PILLAR}"),
         0,
         &["loot-team", "loot-template"],
     )?;
-    lab.says("salt minion-2 pillar.items unmask=True pillarenv=dev", 0, &["loot-dev"])?;
+    lab.check_output("salt minion-2 pillar.items unmask=True pillarenv=dev", 0, &["loot-dev"])?;
     ensure!(!lab.run("saltern doctor --no-local; true")?.contains("pillar_trust"));
     Ok(())
 }
@@ -249,7 +255,7 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pillarenv_does_not_choose_the_path_of_an_external_source() -> Result<()> {
     // For minion-1, `base` sets `team: db`, and `prod` overrides that with `team: web`.
-    let lab = planted("").await?;
+    let lab = start_lab_with_markers("").await?;
 
     let line = "run -t 120 minion-1 pillar.items unmask=True pillarenv=base";
     let answer = lab.run(&lab.as_operator("a", "--function '*' --target minion-1", line))?;
@@ -261,7 +267,12 @@ async fn pillarenv_does_not_choose_the_path_of_an_external_source() -> Result<()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_open_job_does_not_keep_a_former_top_file_in_force() -> Result<()> {
-    let lab = Lab::up(Wish { masters: 1, minions: 2, ..Wish::default() }).await?;
+    let lab = PillarLab::up(RealClusterOptions {
+        masters: 1,
+        minions: 2,
+        ..RealClusterOptions::default()
+    })
+    .await?;
     let top = "base: {'*': [common], 'G@role:db': [db]}";
     let common = "edition: first-{{ grains.get('colour') }}";
     lab.push("pillar", &[("top.sls", top), ("common.sls", common), ("db.sls", "db: loot-db")])?;
@@ -271,7 +282,7 @@ async fn an_open_job_does_not_keep_a_former_top_file_in_force() -> Result<()> {
     // A run sees the grains that it has set, also after a push that does not concern it.
     lab.push("pillar", &[("unused.sls", "a: b")])?;
     set_grain(&lab, "colour", "crimson2", "crimson2")?;
-    let answer = request(&lab, Some(&jid), None)?;
+    let answer = request_pillar(&lab, Some(&jid), None)?;
     ensure!(answer.contains("first-crimson2"), "{answer}");
 
     // After the top file changes, the open job keeps its old pillar. A new grain must not match the
@@ -281,7 +292,7 @@ async fn an_open_job_does_not_keep_a_former_top_file_in_force() -> Result<()> {
         &[("top.sls", "base: {'*': [common], minion-1: [db]}"), ("common.sls", "edition: second")],
     )?;
     set_grain(&lab, "role", "db", "\"role\"")?;
-    let answer = request(&lab, Some(&jid), None)?;
+    let answer = request_pillar(&lab, Some(&jid), None)?;
     ensure!(answer.contains("first-crimson") && !answer.contains("loot-"), "{answer}");
 
     // The minion also gains nothing by evicting its former grains from the masters' memory.
@@ -290,7 +301,7 @@ async fn an_open_job_does_not_keep_a_former_top_file_in_force() -> Result<()> {
 
     // Request twice, because the second request would find a cached result of the first.
     for _ in 0..2 {
-        let answer = request(&lab, Some(&jid), None)?;
+        let answer = request_pillar(&lab, Some(&jid), None)?;
         ensure!(answer.contains("start it again"), "{answer}");
     }
 
@@ -299,15 +310,17 @@ async fn an_open_job_does_not_keep_a_former_top_file_in_force() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn settings_restore_salts_behaviour_and_the_doctor_warns() -> Result<()> {
-    let lab = planted("pillar_trust_job_pillar: true\npillar_trust_pillarenv: true\n").await?;
+    let lab =
+        start_lab_with_markers("pillar_trust_job_pillar: true\npillar_trust_pillarenv: true\n")
+            .await?;
 
     let answer = as_operator(
         &lab,
         "a",
-        &format!("run -t 120 minion-2 pillar.items unmask=True {WIDENING}"),
+        &format!("run -t 120 minion-2 pillar.items unmask=True {FORGED_PILLAR}"),
     )?;
     ensure!(answer.contains("loot-team") && answer.contains("loot-pillar"), "{answer}");
-    ensure!(request(&lab, None, Some("prod"))?.contains("loot-prod"));
+    ensure!(request_pillar(&lab, None, Some("prod"))?.contains("loot-prod"));
 
     lab.push("pillar", &[("web.sls", "team: {{ grains.get('team', 'web') | json }}")])?;
     let warnings = [
@@ -315,5 +328,5 @@ async fn settings_restore_salts_behaviour_and_the_doctor_warns() -> Result<()> {
         "pillar_trust_pillarenv is on",
         "web.sls:1: 'grains.team' decides",
     ];
-    lab.says("saltern doctor --no-local; true", 0, &warnings).map(drop)
+    lab.check_output("saltern doctor --no-local; true", 0, &warnings).map(drop)
 }

@@ -2,7 +2,7 @@
 //! this machine's real cache directory run on a simulated minion, `web-1`, which has its own root
 //! directory.
 
-use super::Lab;
+use super::StateLab;
 use saltern_jepsen::real::swarm;
 
 const WEB: &str = "\
@@ -16,13 +16,13 @@ $LAB/out/dev:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn minions_use_the_files_of_their_masters() -> anyhow::Result<()> {
-    let mut lab = Lab::up(1, 1).await?;
+    let mut lab = StateLab::up(1, 1).await?;
     let swarm = swarm::attach(&lab.world, 1, "file_cache_bytes_max: 100000\n").await?;
-    lab.shell.says("salt minion-1 state.apply web", 1, &["saltern files push"])?;
+    lab.shell.check_output("salt minion-1 state.apply web", 1, &["saltern files push"])?;
 
     a_run_names_revision_file_and_line(&lab)?;
-    a_run_that_lacks_something_does_not_start(&lab)?;
-    a_run_tells_how_far_it_is(&lab)?;
+    a_run_with_a_broken_template_does_not_start(&lab)?;
+    a_run_reports_its_progress(&lab)?;
     a_batch_keeps_its_revision(&lab).await?;
     files_are_copied(&lab)?;
     salt_cp_copies_whole_files(&lab)?;
@@ -30,16 +30,20 @@ async fn minions_use_the_files_of_their_masters() -> anyhow::Result<()> {
 
     // `salt-call` gets files and mine data through the running minion, and fails without it.
     let call = "SALTERN_MINION_CONFIG=$LAB/minion-1/minion.yaml salt-call";
-    lab.shell.says(&format!("{call} state.apply web"), 0, &["Succeeded: 3\n"])?;
-    lab.shell.says(&format!("{call} mine.get '*' test.echo"), 0, &["mined"])?;
+    lab.shell.check_output(&format!("{call} state.apply web"), 0, &["Succeeded: 3\n"])?;
+    lab.shell.check_output(&format!("{call} mine.get '*' test.echo"), 0, &["mined"])?;
     lab.world.cluster.fleet.minions[0].process = None;
-    lab.shell.says(&format!("{call} state.apply web"), 1, &["does not answer", "pass --local"])?;
+    lab.shell.check_output(
+        &format!("{call} state.apply web"),
+        1,
+        &["does not answer", "pass --local"],
+    )?;
     Ok(swarm.quit().await?)
 }
 
 /// Checks that a highstate writes templates, directory trees and files from another environment,
 /// and that its results name the revision, file and line of each state.
-fn a_run_names_revision_file_and_line(lab: &Lab) -> anyhow::Result<()> {
+fn a_run_names_revision_file_and_line(lab: &StateLab) -> anyhow::Result<()> {
     lab.write("salt/top.sls", "base: {'*': [web]}")?;
     lab.write("salt/web/init.sls", WEB)?;
     lab.write(
@@ -52,17 +56,17 @@ fn a_run_names_revision_file_and_line(lab: &Lab) -> anyhow::Result<()> {
         "mkdir -p $LAB/salt/web/site/hollow && cd $_/.. && echo a >Case && echo b >case && \
          : >'em pty' && chmod 600 Case && chmod 755 case",
     )?;
-    shell.until(
+    shell.retry(
         "saltern files push $LAB/dev --env dev && salt minion-1 mine.send test.echo mined",
     )?;
     lab.push()?;
-    shell.says(
+    shell.check_output(
         "saltern run -t 120 minion-1 state.apply",
         0,
         &["Source: web/init.sls:4 in revision ", "(changed=3)"],
     )?;
 
-    shell.says(
+    shell.check_output(
         "cd $LAB/out && diff -r site ../salt/web/site && cat motd dev && \
          stat -c %a site/Case site/case",
         0,
@@ -75,12 +79,12 @@ fn a_run_names_revision_file_and_line(lab: &Lab) -> anyhow::Result<()> {
         "for object in $LAB/minion-1/data/objects/*; do echo damaged | tee $object >$object.part; \
          done",
     )?;
-    shell.says("salt minion-1 state.apply", 0, &["Succeeded: 3\n"]).map(drop)
+    shell.check_output("salt minion-1 state.apply", 0, &["Succeeded: 3\n"]).map(drop)
 }
 
 /// Checks that no state runs if a later state's template cannot be rendered, and that the error
 /// names the reason.
-fn a_run_that_lacks_something_does_not_start(lab: &Lab) -> anyhow::Result<()> {
+fn a_run_with_a_broken_template_does_not_start(lab: &StateLab) -> anyhow::Result<()> {
     let templates = [
         ("undefined", "\n{{ nothing.at.all }}", "undefined.jinja:2"),
         ("import", "{% import 'gone.jinja' as gone %}", "gone.jinja"),
@@ -104,7 +108,7 @@ fn a_run_that_lacks_something_does_not_start(lab: &Lab) -> anyhow::Result<()> {
     lab.push()?;
 
     for (name, _, reason) in templates {
-        lab.shell.says(
+        lab.shell.check_output(
             &format!("salt minion-1 state.apply {name}"),
             1,
             &[&format!("{name}.sls:2"), reason],
@@ -114,12 +118,14 @@ fn a_run_that_lacks_something_does_not_start(lab: &Lab) -> anyhow::Result<()> {
 
     // A template that runs a command on the host is rendered only when its state is reached, so it
     // sees the file of the first state.
-    lab.shell.says("salt minion-1 state.apply host && cat $LAB/second", 0, &["removed '"]).map(drop)
+    lab.shell
+        .check_output("salt minion-1 state.apply host && cat $LAB/second", 0, &["removed '"])
+        .map(drop)
 }
 
 /// Checks that `saltern run` prints which state is running. The second state finishes only after
 /// that progress line has appeared.
-fn a_run_tells_how_far_it_is(lab: &Lab) -> anyhow::Result<()> {
+fn a_run_reports_its_progress(lab: &StateLab) -> anyhow::Result<()> {
     let until_told = "until grep -q 'minion-1: running, at state 2 of 2: cmd.run$' $LAB/told; \
                       do sleep 0.1; done";
     lab.write(
@@ -128,22 +134,26 @@ fn a_run_tells_how_far_it_is(lab: &Lab) -> anyhow::Result<()> {
     )?;
     lab.push()?;
     lab.shell
-        .says("saltern run -t 120 minion-1 state.apply slow 2>$LAB/told", 0, &["Succeeded: 2"])
+        .check_output(
+            "saltern run -t 120 minion-1 state.apply slow 2>$LAB/told",
+            0,
+            &["Succeeded: 2"],
+        )
         .map(drop)
 }
 
 /// Checks that all minions of a batch use the file revision of its start. A file lock holds the
 /// first minion back until a newer revision has been pushed.
-async fn a_batch_keeps_its_revision(lab: &Lab) -> anyhow::Result<()> {
+async fn a_batch_keeps_its_revision(lab: &StateLab) -> anyhow::Result<()> {
     let gate = std::fs::File::create(lab.path("gate"))?;
     gate.lock()?;
     lab.write("salt/turn.sls", "flock -s $LAB/gate echo older: cmd.run")?;
     lab.push()?;
-    let jid = lab.shell.start("-b 1 '*' state.apply turn")?;
+    let jid = lab.shell.start_job("-b 1 '*' state.apply turn")?;
     lab.write("salt/turn.sls", "newer: test.nop")?;
     lab.push()?;
     gate.unlock()?;
-    let returns = lab.ended(0, &jid).await?.returns;
+    let returns = lab.wait_for_job(0, &jid).await?.returns;
     assert_eq!(
         returns.values().filter(|view| view.value.to_string().contains("echo older")).count(),
         2,
@@ -154,7 +164,7 @@ async fn a_batch_keeps_its_revision(lab: &Lab) -> anyhow::Result<()> {
 
 /// Checks the `cp.*` functions, which files a run fetches in advance, and the size limit of the
 /// minion's cache.
-fn files_are_copied(lab: &Lab) -> anyhow::Result<()> {
+fn files_are_copied(lab: &StateLab) -> anyhow::Result<()> {
     lab.shell.run("head -c 1500000 /dev/urandom >$LAB/salt/large")?;
     let unread = "/large: {file.managed: [source: 'salt://large', creates: /]}\n\
                   /small: {file.managed: [source: 'salt://small', creates: /]}";
@@ -202,7 +212,7 @@ fn files_are_copied(lab: &Lab) -> anyhow::Result<()> {
     ];
 
     for (call, code, expected) in calls {
-        lab.shell.says(&format!("salt web-1 cp.{call}"), code, &[expected])?;
+        lab.shell.check_output(&format!("salt web-1 cp.{call}"), code, &[expected])?;
     }
 
     // The cache has stayed within `file_cache_bytes_max`.
@@ -216,9 +226,9 @@ fn files_are_copied(lab: &Lab) -> anyhow::Result<()> {
 
 /// Checks that `salt-cp` copies a multi-part file and a directory intact, and refuses a file over
 /// 16 MiB.
-fn salt_cp_copies_whole_files(lab: &Lab) -> anyhow::Result<()> {
+fn salt_cp_copies_whole_files(lab: &StateLab) -> anyhow::Result<()> {
     let check = |line: &str, code, part| {
-        lab.shell.says(&format!("cd $LAB && {line}"), code, &[part]).map(drop)
+        lab.shell.check_output(&format!("cd $LAB && {line}"), code, &[part]).map(drop)
     };
     check(
         "head -c 300000 salt/large >parts && salt-cp -t 120 web-1 parts /srv && \
@@ -238,9 +248,9 @@ fn salt_cp_copies_whole_files(lab: &Lab) -> anyhow::Result<()> {
 
 /// Checks that `cp.push` is refused until a quota is set, and then respects the quota, the minion's
 /// upload directory and the ownership of links.
-fn minions_push_within_their_quota(lab: &Lab) -> anyhow::Result<()> {
+fn minions_push_within_their_quota(lab: &StateLab) -> anyhow::Result<()> {
     let push = |arguments: &str, code, part| {
-        lab.shell.says(&format!("salt web-1 cp.push {arguments}"), code, &[part])
+        lab.shell.check_output(&format!("salt web-1 cp.push {arguments}"), code, &[part])
     };
     push("/srv/parts", 1, "masters take no files from minions")?;
     lab.shell.run("saltern config set file_recv_bytes_max 500000")?;

@@ -1,9 +1,9 @@
 //! Masters fail during state runs and file transfers. The module `long` runs the same tests at full
 //! size.
 
-use super::Lab;
+use super::StateLab;
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{SETTLE, swarm};
+use saltern_jepsen::real::{SETTLE_TIMEOUT, swarm};
 use saltern_wire::api::JobView;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// An SLS file of four states. The first and the last leave a mark, and the second waits while the
 /// test holds a lock on the file `gate`. The third renders a template.
-const RUN: &str = "\
+const GATED_SLS: &str = "\
 echo before >>$LAB/marks/VERSION-{{ grains.id }}: cmd.run
 flock -s $LAB/gate true: cmd.run
 $LAB/out/{{ grains.id }}: {file.managed: [source: 'salt://text.jinja', template: jinja, makedirs: True]}
@@ -25,7 +25,7 @@ const TEXT: &str =
 
 /// A fault that the test applies to the master of the first minion.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Fault {
+pub enum MasterFault {
     /// The master is killed, and the minion's agent is restarted too.
     Killed,
     /// The master is frozen until the run has finished.
@@ -33,27 +33,29 @@ pub enum Fault {
     /// The master is replaced by a new one with an empty disk.
     Replaced,
     /// All masters restart, one after the other.
-    Rolled,
+    RollingRestart,
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn runs_and_transfers_go_on_at_another_master() -> anyhow::Result<()> {
-    let mut lab = Lab::up(3, 2).await?;
-    a_transfer_goes_on_where_it_was(&mut lab, 24_000_000).await?;
-    runs_keep_revision_and_pillar(&mut lab, 6, &[Fault::Killed]).await?;
-    a_master_without_the_revision_sends_its_minion_on(&mut lab).await
+async fn runs_and_transfers_continue_at_another_master() -> anyhow::Result<()> {
+    let mut lab = StateLab::up(3, 2).await?;
+    a_transfer_resumes_after_failures(&mut lab, 24_000_000).await?;
+    runs_keep_revision_and_pillar(&mut lab, 6, &[MasterFault::Killed]).await?;
+    a_minion_fetches_elsewhere_if_its_master_lacks_the_revision(&mut lab).await
 }
 
 /// Checks that a minion gets a file from another master if its own master lacks the revision.
 /// Without `git` on its path, a master learns of a revision from the log but cannot fetch the
 /// files.
-async fn a_master_without_the_revision_sends_its_minion_on(lab: &mut Lab) -> anyhow::Result<()> {
+async fn a_minion_fetches_elsewhere_if_its_master_lacks_the_revision(
+    lab: &mut StateLab,
+) -> anyhow::Result<()> {
     lab.world.kill_master(2)?;
     lab.world.cluster.fleet.masters[2].environment.insert("PATH".into(), "/nonexistent".into());
-    start(lab, 2).await?;
+    start_and_wait(lab, 2).await?;
     lab.write("salt/news", "only two masters have this")?;
     lab.push()?;
-    lab.shell.until("saltern minion move minion-1 --to master-3")?;
+    lab.shell.retry("saltern minion move minion-1 --to master-3")?;
     lab.shell
         .run("salt minion-1 cp.get_file salt://news $LAB/news && cmp $LAB/news $LAB/salt/news")
         .map(drop)
@@ -66,9 +68,9 @@ async fn a_master_without_the_revision_sends_its_minion_on(lab: &mut Lab) -> any
 ///
 /// Fails if a run does not complete or uses the newer data, or if masters disagree on its returns.
 pub async fn runs_keep_revision_and_pillar(
-    lab: &mut Lab,
+    lab: &mut StateLab,
     in_swarm: usize,
-    faults: &[Fault],
+    faults: &[MasterFault],
 ) -> anyhow::Result<()> {
     let swarm = swarm::attach(&lab.world, in_swarm, "").await?;
     let gate = File::create(lab.path("gate"))?;
@@ -83,17 +85,19 @@ pub async fn runs_keep_revision_and_pillar(
         let jid = lab.shell.run(
             "saltern run -t 120 --ttl 10m --async '*' state.apply run | grep -om1 '[0-9]\\{20\\}'",
         )?;
-        lab.shell.until(&format!("test $(ls $LAB/marks | grep -c ^{version}-minion) = {real}"))?;
+        lab.shell.retry(&format!("test $(ls $LAB/marks | grep -c ^{version}-minion) = {real}"))?;
 
         push_version(lab, version + 1)?;
-        strike(lab, *fault, &gate, &jid).await.with_context(|| format!("{fault:?}"))?;
-        let view = lab.ended(0, &jid).await?;
+        apply_fault_and_heal(lab, *fault, &gate, &jid)
+            .await
+            .with_context(|| format!("{fault:?}"))?;
+        let view = lab.wait_for_job(0, &jid).await?;
         assert_eq!(view.returns.len(), real + in_swarm);
         check_run(lab, &view, version).with_context(|| format!("{fault:?}"))?;
 
         for master in 1..3 {
             ensure!(
-                lab.ended(master, &jid).await?.returns == view.returns,
+                lab.wait_for_job(master, &jid).await?.returns == view.returns,
                 "{fault:?}: masters hold different returns"
             );
         }
@@ -103,67 +107,75 @@ pub async fn runs_keep_revision_and_pillar(
 }
 
 /// Pushes a state tree and a pillar tree whose contents carry the number `version`.
-fn push_version(lab: &Lab, version: usize) -> anyhow::Result<()> {
+fn push_version(lab: &StateLab, version: usize) -> anyhow::Result<()> {
     let top = "base: {'*': [all]}";
     let pillar = "version: pillar-VERSION";
-    let files =
-        [("salt/run.sls", RUN), ("salt/text.jinja", TEXT), ("salt/late/part", "files-VERSION")];
+    let files = [
+        ("salt/run.sls", GATED_SLS),
+        ("salt/text.jinja", TEXT),
+        ("salt/late/part", "files-VERSION"),
+    ];
     for (path, text) in
         files.into_iter().chain([("pillar/top.sls", top), ("pillar/all.sls", pillar)])
     {
         lab.write(path, &text.replace("VERSION", &version.to_string()))?;
     }
 
-    lab.shell.until("saltern files push $LAB/pillar --pillar")?;
+    lab.shell.retry("saltern files push $LAB/pillar --pillar")?;
     lab.push()
 }
 
 /// Applies `fault` to the master of minion-1, unlocks `gate` so that the run `jid` continues, and
 /// brings the cluster back to three voters.
-async fn strike(lab: &mut Lab, fault: Fault, gate: &File, jid: &str) -> anyhow::Result<()> {
+async fn apply_fault_and_heal(
+    lab: &mut StateLab,
+    fault: MasterFault,
+    gate: &File,
+    jid: &str,
+) -> anyhow::Result<()> {
     let victim = lab.world.master_of(0, "minion-1").await?;
     let other = (victim + 1) % 3;
-    if fault == Fault::Frozen {
+    if fault == MasterFault::Frozen {
         let process =
             lab.world.cluster.fleet.masters[victim].process.as_ref().context("it runs")?;
-        ensure!(process.freeze_whole(SETTLE).await, "it does not freeze");
+        ensure!(process.freeze_and_wait(SETTLE_TIMEOUT).await, "it does not freeze");
         gate.unlock()?;
-        lab.ended(other, jid).await?;
+        lab.wait_for_job(other, jid).await?;
         process.thaw();
         return Ok(lab.world.cluster.wait_for_voters(3).await?);
     }
 
     // All other faults begin by killing the master.
     lab.world.kill_master(victim)?;
-    if fault == Fault::Killed {
+    if fault == MasterFault::Killed {
         gate.unlock()?;
         restart_first_agent(lab)?;
-        lab.ended(other, jid).await?;
+        lab.wait_for_job(other, jid).await?;
     }
 
-    if fault == Fault::Replaced {
+    if fault == MasterFault::Replaced {
         let fleet = &lab.world.cluster.fleet;
-        lab.shell.until(&format!("saltern cluster remove {} --yes", fleet.masters[victim].name))?;
+        lab.shell.retry(&format!("saltern cluster remove {} --yes", fleet.masters[victim].name))?;
         fs::remove_dir_all(fleet.masters[victim].data())?;
-        fleet.join(victim, &lab.shell.until("saltern cluster join-token")?)?;
+        fleet.join(victim, &lab.shell.retry("saltern cluster join-token")?)?;
     }
 
-    start(lab, victim).await?;
-    if fault == Fault::Replaced {
+    start_and_wait(lab, victim).await?;
+    if fault == MasterFault::Replaced {
         // The new master has to serve a revision that was no longer current when it joined.
         lab.world.cluster.wait_for_voters(3).await?;
-        lab.shell.until(&format!(
+        lab.shell.retry(&format!(
             "saltern minion move minion-1 --to {}",
             lab.world.cluster.fleet.masters[victim].name
         ))?;
     }
 
-    for next in (0..3).filter(|next| fault == Fault::Rolled && *next != victim) {
+    for next in (0..3).filter(|next| fault == MasterFault::RollingRestart && *next != victim) {
         lab.world.kill_master(next)?;
         // Release the run now, so that minions fetch the remaining files from the master that has
         // just restarted and from the one that restarts next.
         gate.unlock()?;
-        start(lab, next).await?;
+        start_and_wait(lab, next).await?;
     }
 
     gate.unlock()?;
@@ -172,7 +184,7 @@ async fn strike(lab: &mut Lab, fault: Fault, gate: &File, jid: &str) -> anyhow::
 
 /// Checks that every minion ran each of the four states once, with the files and the pillar of
 /// `version`, and that all results name the same revision.
-fn check_run(lab: &Lab, view: &JobView, version: usize) -> anyhow::Result<()> {
+fn check_run(lab: &StateLab, view: &JobView, version: usize) -> anyhow::Result<()> {
     let mut revisions = BTreeSet::new();
     for (minion, returned) in &view.returns {
         let states =
@@ -206,7 +218,10 @@ fn check_run(lab: &Lab, view: &JobView, version: usize) -> anyhow::Result<()> {
 /// after half. The kernel's count of the bytes that the run wrote shows how much was fetched.
 ///
 /// Fails if the run fails, the copy differs, or an eighth of the file or more was fetched twice.
-pub async fn a_transfer_goes_on_where_it_was(lab: &mut Lab, bytes: u64) -> anyhow::Result<()> {
+pub async fn a_transfer_resumes_after_failures(
+    lab: &mut StateLab,
+    bytes: u64,
+) -> anyhow::Result<()> {
     let id = lab.shell.run(&format!(
         "mkdir -p $LAB/salt && head -c {bytes} /dev/urandom | tee $LAB/salt/large | \
          git hash-object --stdin"
@@ -226,12 +241,12 @@ pub async fn a_transfer_goes_on_where_it_was(lab: &mut Lab, bytes: u64) -> anyho
     };
 
     // Restart the agent once more than half of the file has arrived.
-    lab.shell.until(&format!(
+    lab.shell.retry(&format!(
         "test $(cat $LAB/minion-1/data/objects/{id}* | wc -c) -gt {}",
         bytes / 2
     ))?;
     restart_first_agent(lab)?;
-    let returns = lab.ended((victim + 1) % 3, &jid).await?.returns;
+    let returns = lab.wait_for_job((victim + 1) % 3, &jid).await?.returns;
     ensure!(returns.values().all(|view| view.success), "{returns:?}");
 
     let written: u64 = lab
@@ -242,7 +257,7 @@ pub async fn a_transfer_goes_on_where_it_was(lab: &mut Lab, bytes: u64) -> anyho
         (bytes..bytes + bytes / 8).contains(&written),
         "{written} bytes were fetched for a file of {bytes}"
     );
-    start(lab, victim).await
+    start_and_wait(lab, victim).await
 }
 
 /// Starts the run that downloads the git object `id` of `bytes` bytes, and kills the minion's
@@ -252,7 +267,7 @@ pub async fn a_transfer_goes_on_where_it_was(lab: &mut Lab, bytes: u64) -> anyho
 /// arrived by then; the master is then restarted and the cached file removed, ready for another
 /// attempt.
 async fn interrupt_transfer(
-    lab: &mut Lab,
+    lab: &mut StateLab,
     id: &str,
     bytes: u64,
 ) -> anyhow::Result<Option<(String, usize)>> {
@@ -264,13 +279,15 @@ async fn interrupt_transfer(
         Err(_) => 0,
     };
 
-    let jid = lab.shell.start("minion-1 state.apply large")?;
+    let jid = lab.shell.start_job("minion-1 state.apply large")?;
     let arrival = async {
         while bytes_received() < bytes / 4 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(2 * SETTLE, arrival).await.context("the transfer does not begin")?;
+    tokio::time::timeout(2 * SETTLE_TIMEOUT, arrival)
+        .await
+        .context("the transfer does not begin")?;
 
     // Freeze the master first, so that the count of bytes is accurate.
     lab.world.cluster.fleet.masters[victim].process.as_ref().context("it runs")?.freeze();
@@ -281,19 +298,19 @@ async fn interrupt_transfer(
         return Ok(Some((jid, victim)));
     }
 
-    start(lab, victim).await?;
-    lab.ended(victim, &jid).await?;
+    start_and_wait(lab, victim).await?;
+    lab.wait_for_job(victim, &jid).await?;
     fs::remove_file(complete_file)?;
     Ok(None)
 }
 
 /// Starts a stopped master and waits until it serves requests.
-async fn start(lab: &mut Lab, master: usize) -> anyhow::Result<()> {
+async fn start_and_wait(lab: &mut StateLab, master: usize) -> anyhow::Result<()> {
     lab.world.start_master(master)?;
-    Ok(lab.world.cluster.wait_for_serving(master, SETTLE).await.map(drop)?)
+    Ok(lab.world.cluster.wait_for_serving(master, SETTLE_TIMEOUT).await.map(drop)?)
 }
 
-fn restart_first_agent(lab: &mut Lab) -> anyhow::Result<()> {
+fn restart_first_agent(lab: &mut StateLab) -> anyhow::Result<()> {
     let fleet = &mut lab.world.cluster.fleet;
     fleet.minions[0].process.take().context("it runs")?.kill();
     Ok(fleet.start_minion(0)?)

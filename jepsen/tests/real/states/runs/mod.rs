@@ -5,7 +5,7 @@ mod commands;
 pub mod failover;
 
 use crate::support::shell::Shell;
-use saltern_jepsen::real::{SETTLE, World};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
 use saltern_lab::fleet::jobs;
 use saltern_wire::api::{JobState, JobView};
 use std::fs;
@@ -13,17 +13,17 @@ use std::path::PathBuf;
 
 /// A test cluster with an operator's shell. The state tree is `$LAB/salt`, and the pillar tree is
 /// `$LAB/pillar`.
-pub struct Lab {
-    pub world: World,
+pub struct StateLab {
+    pub world: RealCluster,
     shell: Shell,
 }
 
-impl Lab {
+impl StateLab {
     /// Starts a test cluster with the given numbers of masters and minions, and prepares the shell.
     ///
     /// Fails if the cluster does not come up.
     pub async fn up(masters: usize, minions: usize) -> anyhow::Result<Self> {
-        let world = World::up(masters, minions).await?;
+        let world = RealCluster::start(masters, minions).await?;
         Ok(Self { shell: Shell::of(&world)?, world })
     }
 
@@ -44,14 +44,15 @@ impl Lab {
 
     /// Pushes the state tree, retrying until the push succeeds.
     fn push(&self) -> anyhow::Result<()> {
-        self.shell.until("saltern files push $LAB/salt").map(drop)
+        self.shell.retry("saltern files push $LAB/salt").map(drop)
     }
 
     /// Waits until the job is done at the given master, and returns it. Fails if any minion has not
     /// returned.
-    async fn ended(&self, master: usize, jid: &str) -> anyhow::Result<JobView> {
+    async fn wait_for_job(&self, master: usize, jid: &str) -> anyhow::Result<JobView> {
         let view =
-            jobs::wait(&mut self.world.cluster.client(master), jid.parse()?, 4 * SETTLE).await?;
+            jobs::wait(&mut self.world.cluster.client(master), jid.parse()?, 4 * SETTLE_TIMEOUT)
+                .await?;
         anyhow::ensure!(
             view.summary.state == JobState::Done && view.missing.is_empty(),
             "missing: {:?}",

@@ -3,11 +3,11 @@
 //! A repository that is already configured is edited in the file where it is, regardless of the
 //! `file` argument, unless `clean_file` is set.
 
-use super::Edit;
-use super::keys::Key;
-use super::sources::{Entry, SourceFile};
+use super::RepoChange;
+use super::keys::SigningKey;
+use super::sources::{SourceEntry, SourceFile};
 use crate::host::without_password;
-use crate::words::{line, word};
+use crate::words::{checked_line, checked_word};
 use crate::{Args, ArgumentError, FunctionError, Host};
 use saltern_wire::Value;
 use serde_json::json;
@@ -20,12 +20,12 @@ const MAIN_FILE: &str = "/etc/apt/sources.list";
 /// result is empty if nothing must change.
 ///
 /// Fails if an argument is malformed or a sources file cannot be read.
-pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, FunctionError> {
+pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChange, FunctionError> {
     if let Some(ppa) = ppa(args)? {
         return manage_ppa(host, args, &ppa, enabled);
     }
 
-    let mut desired = Entry { enabled, ..entry(args)? };
+    let mut desired = SourceEntry { enabled, ..entry_from_args(args)? };
 
     // Reject this early, because one entry that breaks this rule makes apt reject all its sources.
     if desired.dist.ends_with('/') != desired.comps.is_empty() {
@@ -36,18 +36,18 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
         .into());
     }
 
-    let key = Key::read(host, args, desired.options.get("signed-by"))?;
+    let key = SigningKey::read(host, args, desired.options.get("signed-by"))?;
 
     // Read the file that the state names, and all other sources files.
     let clean_file = args.flag("clean_file", false)?;
     let path = if clean_file {
         args.required_text("file")?
     } else {
-        args.filled_line("file")?.unwrap_or(MAIN_FILE.into())
+        args.non_empty_line("file")?.unwrap_or(MAIN_FILE.into())
     };
     let target_file = SourceFile { text: host.read_config(&path)?, path: path.into() };
     let others: Vec<SourceFile> =
-        files(host)?.into_iter().filter(|file| file.path != target_file.path).collect();
+        read_source_files(host)?.into_iter().filter(|file| file.path != target_file.path).collect();
 
     // Find the existing entries for the same repository.
     let all = [&target_file]
@@ -80,13 +80,16 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
         || (consolidate
             && overlapping.iter().filter(|(_, entry)| entry.satisfies(&desired)).count() > 1);
     if !has_extra_entries && closest.is_some_and(|entry| entry.satisfies(&desired)) {
-        return Ok(Edit { key: key.filter(|key| key.is_missing(host)), ..Edit::default() });
+        return Ok(RepoChange {
+            key: key.filter(|key| key.is_missing(host)),
+            ..RepoChange::default()
+        });
     }
 
     // Replace the closest entry, and drop duplicates with `consolidate`. If no entry was replaced,
     // or `clean_file` emptied the file, append the entry to the file that the state names.
     let mut replacement = (!clean_file).then(|| desired.clone());
-    let mut edit = |entry: Entry| {
+    let mut edit = |entry: SourceEntry| {
         if Some(&entry) == closest || (consolidate && entry.satisfies(&desired)) {
             replacement.take()
         } else {
@@ -95,7 +98,7 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
     };
 
     let mut text = if clean_file { String::new() } else { target_file.edited(&mut edit) };
-    let mut files = edited(&others, edit);
+    let mut files = edit_files(&others, edit);
     if clean_file || replacement.is_some() {
         target_file.append(&mut text, &desired);
     }
@@ -103,22 +106,27 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
     if text != target_file.text {
         files.push((target_file.path, text));
     }
-    Ok(Edit { key, files, program: None })
+    Ok(RepoChange { key, files, program: None })
 }
 
 /// Returns the `add-apt-repository` command that adds or removes `ppa`, unless the PPA is already
 /// enabled or disabled as requested.
-fn manage_ppa(host: &Host, args: &Args, ppa: &str, enabled: bool) -> Result<Edit, FunctionError> {
-    args.refuse("ppa_auth", "a private PPA is named by its deb line")?;
-    let is_active = files(host)?
+fn manage_ppa(
+    host: &Host,
+    args: &Args,
+    ppa: &str,
+    enabled: bool,
+) -> Result<RepoChange, FunctionError> {
+    args.reject_keyword("ppa_auth", "a private PPA is named by its deb line")?;
+    let is_active = read_source_files(host)?
         .iter()
         .flat_map(SourceFile::entries)
-        .any(|entry| entry.enabled && is_of(ppa, &entry));
+        .any(|entry| entry.enabled && is_ppa_entry(ppa, &entry));
     let program =
         host.tool("add-apt-repository --yes --no-update").args((!enabled).then_some("--remove"));
-    Ok(Edit {
+    Ok(RepoChange {
         program: (is_active != enabled).then(|| program.arg(format!("ppa:{ppa}"))),
-        ..Edit::default()
+        ..RepoChange::default()
     })
 }
 
@@ -128,13 +136,15 @@ fn manage_ppa(host: &Host, args: &Args, ppa: &str, enabled: bool) -> Result<Edit
 /// `keyid` is given, that key is deleted too.
 ///
 /// Fails if an argument is malformed or a sources file cannot be read.
-pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, FunctionError> {
-    args.refuse("keyid_ppa", "the key is named by keyid")?;
+pub(super) fn remove(host: &Host, args: &Args) -> Result<RepoChange, FunctionError> {
+    args.reject_keyword("keyid_ppa", "the key is named by keyid")?;
     let files = match ppa(args)? {
-        Some(ppa) => edited(&files(host)?, |entry| (!is_of(&ppa, &entry)).then_some(entry)),
+        Some(ppa) => edit_files(&read_source_files(host)?, |entry| {
+            (!is_ppa_entry(&ppa, &entry)).then_some(entry)
+        }),
         None => {
-            let unwanted = entry(args)?;
-            edited(&files(host)?, |mut entry| {
+            let unwanted = entry_from_args(args)?;
+            edit_files(&read_source_files(host)?, |mut entry| {
                 if !entry.overlaps(&unwanted) || entry.architectures() != unwanted.architectures() {
                     return Some(entry);
                 }
@@ -145,11 +155,11 @@ pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, FunctionError> {
     };
 
     let keyid = args
-        .filled_line("keyid")?
+        .non_empty_line("keyid")?
         .filter(|_| !files.is_empty())
-        .map(|id| word("keyid", &id, ""))
+        .map(|id| checked_word("keyid", &id, ""))
         .transpose()?;
-    Ok(Edit { key: None, files, program: keyid.map(|id| host.tool("apt-key del").arg(id)) })
+    Ok(RepoChange { key: None, files, program: keyid.map(|id| host.tool("apt-key del").arg(id)) })
 }
 
 /// Returns all apt repositories grouped by URI, for `pkg.list_repos`. Passwords are removed from
@@ -158,9 +168,9 @@ pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, FunctionError> {
 /// Fails if a sources file cannot be read.
 pub(super) fn list(host: &Host) -> Result<Value, FunctionError> {
     let mut by_uri = BTreeMap::<String, Vec<Value>>::new();
-    for file in files(host)? {
+    for file in read_source_files(host)? {
         for entry in
-            file.entries().map(|entry| Entry { uri: without_password(&entry.uri), ..entry })
+            file.entries().map(|entry| SourceEntry { uri: without_password(&entry.uri), ..entry })
         {
             let option = |name: &str| entry.options.get(name).map_or("", String::as_str);
             by_uri.entry(entry.uri.clone()).or_default().push(json!({
@@ -182,7 +192,7 @@ pub(super) fn list(host: &Host) -> Result<Value, FunctionError> {
 }
 
 /// Reads `sources.list` and the `.list` and `.sources` files in `sources.list.d`.
-fn files(host: &Host) -> Result<Vec<SourceFile>, FunctionError> {
+fn read_source_files(host: &Host) -> Result<Vec<SourceFile>, FunctionError> {
     let mut paths = host.children("/etc/apt/sources.list.d")?;
     paths.retain(|path| {
         path.extension().is_some_and(|extension| extension == "list" || extension == "sources")
@@ -193,9 +203,9 @@ fn files(host: &Host) -> Result<Vec<SourceFile>, FunctionError> {
 
 /// Applies `edit` to every entry in `files`, and returns the path and new text of each file that
 /// changes. `edit` returns `None` to remove an entry.
-fn edited(
+fn edit_files(
     files: &[SourceFile],
-    mut edit: impl FnMut(Entry) -> Option<Entry>,
+    mut edit: impl FnMut(SourceEntry) -> Option<SourceEntry>,
 ) -> Vec<(PathBuf, String)> {
     let texts = files.iter().map(|file| (file, file.edited(&mut edit)));
     texts
@@ -206,15 +216,15 @@ fn edited(
 
 /// Parses the `name` argument as a line of `sources.list`, and overrides its parts with arguments
 /// such as `dist`, `comps` and `signedby`. Fails if the result is not one valid line.
-fn entry(args: &Args) -> Result<Entry, ArgumentError> {
-    let name = line("name", args.required_text("name")?.trim())?;
+fn entry_from_args(args: &Args) -> Result<SourceEntry, ArgumentError> {
+    let name = checked_line("name", args.required_text("name")?.trim())?;
     let invalid = || {
         ArgumentError(format!(
             "{name:?} is no line of sources.list: write `deb URI SUITE COMPONENT`"
         ))
     };
-    let mut entry = Entry::parse(&name).ok_or_else(invalid)?;
-    entry.dist = args.filled_line("dist")?.unwrap_or(entry.dist);
+    let mut entry = SourceEntry::parse(&name).ok_or_else(invalid)?;
+    entry.dist = args.non_empty_line("dist")?.unwrap_or(entry.dist);
     if args.get("comps").is_some() {
         entry.comps = args.items("comps")?.join(" ").split_whitespace().map(Into::into).collect();
     }
@@ -233,7 +243,7 @@ fn entry(args: &Args) -> Result<Entry, ArgumentError> {
     }
 
     // The other arguments must not have added a line break either.
-    line("a repository", &entry.line())?;
+    checked_line("a repository", &entry.line())?;
     Ok(entry)
 }
 
@@ -241,11 +251,11 @@ fn entry(args: &Args) -> Result<Entry, ArgumentError> {
 /// `ppa:`. Returns `None` for an ordinary repository.
 fn ppa(args: &Args) -> Result<Option<String>, ArgumentError> {
     let ppa =
-        args.filled_line("ppa")?.or(args.text("name")?.filter(|name| name.starts_with("ppa:")));
-    ppa.map(|ppa| word("ppa", ppa.trim_start_matches("ppa:"), "/.+-_")).transpose()
+        args.non_empty_line("ppa")?.or(args.text("name")?.filter(|name| name.starts_with("ppa:")));
+    ppa.map(|ppa| checked_word("ppa", ppa.trim_start_matches("ppa:"), "/.+-_")).transpose()
 }
 
 /// Returns whether `entry` belongs to the PPA `ppa`.
-fn is_of(ppa: &str, entry: &Entry) -> bool {
+fn is_ppa_entry(ppa: &str, entry: &SourceEntry) -> bool {
     entry.uri.contains("://ppa.") && entry.uri.contains(&format!("/{ppa}/"))
 }

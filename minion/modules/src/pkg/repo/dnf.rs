@@ -1,9 +1,9 @@
 //! Manages dnf repositories, which are sections of the files in `/etc/yum.repos.d`. Settings that a
 //! state does not mention are left unchanged.
 
-use super::Edit;
+use super::RepoChange;
 use crate::host::without_password;
-use crate::words::{file_of, line, word};
+use crate::words::{checked_line, checked_word, join_lines};
 use crate::{Args, ArgumentError, FunctionError, Host};
 use saltern_wire::{Map, Value};
 use std::ops::Range;
@@ -42,16 +42,18 @@ impl Section {
             .settings
             .iter()
             .map(|(name, value)| format!("{name}={}", value.replace('\n', "\n ")));
-        file_of([format!("[{}]", self.id)].into_iter().chain(settings).chain(self.comments.clone()))
+        join_lines(
+            [format!("[{}]", self.id)].into_iter().chain(settings).chain(self.comments.clone()),
+        )
     }
 
     /// Returns the change that replaces this section in its file with the text `section`.
-    fn replace_with(&self, host: &Host, section: &str) -> Result<Edit, FunctionError> {
+    fn replace_with(&self, host: &Host, section: &str) -> Result<RepoChange, FunctionError> {
         let text = host.read_config(&self.path)?;
         let before = text.get(..self.range.start);
         let after = text.get(self.range.end..);
         let text = [before.unwrap_or_default(), section, after.unwrap_or_default()].concat();
-        Ok(Edit { files: vec![(self.path.clone(), text)], ..Edit::default() })
+        Ok(RepoChange { files: vec![(self.path.clone(), text)], ..RepoChange::default() })
     }
 }
 
@@ -99,7 +101,7 @@ fn sections(host: &Host) -> Result<Vec<Section>, FunctionError> {
 /// `name`.
 fn find(host: &Host, args: &Args) -> Result<Option<Section>, FunctionError> {
     let name = args.required_text("name")?;
-    let copr = args.filled_line("copr")?;
+    let copr = args.non_empty_line("copr")?;
     let copr_suffix =
         copr.map(|copr| format!(":{}", copr.replace('/', ":").replace('@', "group_")));
     let is_match = |id: &str| {
@@ -115,7 +117,7 @@ fn find(host: &Host, args: &Args) -> Result<Option<Section>, FunctionError> {
 ///
 /// Fails if an argument is malformed, a `.repo` file cannot be read, or a new repository has no
 /// location.
-pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, FunctionError> {
+pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChange, FunctionError> {
     args.at_most_one(&["baseurl", "mirrorlist"])?;
     let has_location = LOCATIONS.iter().any(|name| args.get(name).is_some());
 
@@ -124,7 +126,7 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
         Some(section) => section,
         None if args.get("copr").is_some() => {
             let enable = host.tool("dnf --assumeyes copr enable").arg(args.word("copr", "/.-_@")?);
-            return Ok(Edit { program: enabled.then_some(enable), ..Edit::default() });
+            return Ok(RepoChange { program: enabled.then_some(enable), ..RepoChange::default() });
         }
         None if has_location => {
             let id = args.word("name", ".-_:")?;
@@ -145,7 +147,7 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
     section.settings.retain(|(name, _)| {
         !has_location || !LOCATIONS.contains(&name.as_str()) || args.get(name).is_some()
     });
-    if let Some(name) = args.filled_line("humanname")? {
+    if let Some(name) = args.non_empty_line("humanname")? {
         section.set("name", name);
     }
 
@@ -155,7 +157,7 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
             value.as_bool().map_or(args.texts(name)?.join(" "), |flag| u8::from(flag).to_string());
         match Vec::from_iter(text.trim().lines().map(str::trim)).join("\n") {
             text if text.is_empty() => section.settings.retain(|(known, _)| known != name),
-            text => section.set(&word("a setting", name, "_")?, text),
+            text => section.set(&checked_word("a setting", name, "_")?, text),
         }
     }
 
@@ -169,13 +171,13 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
 
     if args.get("comments").is_some() {
         let comment = |text: &String| {
-            line("comments", format!("# {}", text.trim_start_matches(['#', ' '])).trim())
+            checked_line("comments", format!("# {}", text.trim_start_matches(['#', ' '])).trim())
         };
         section.comments = args.texts("comments")?.iter().map(comment).collect::<Result<_, _>>()?;
     }
 
     if section.text() == before {
-        Ok(Edit::default())
+        Ok(RepoChange::default())
     } else {
         section.replace_with(host, &section.text())
     }
@@ -185,8 +187,9 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
 /// not exist.
 ///
 /// Fails if an argument is malformed or a `.repo` file cannot be read.
-pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, FunctionError> {
-    find(host, args)?.map_or_else(|| Ok(Edit::default()), |section| section.replace_with(host, ""))
+pub(super) fn remove(host: &Host, args: &Args) -> Result<RepoChange, FunctionError> {
+    find(host, args)?
+        .map_or_else(|| Ok(RepoChange::default()), |section| section.replace_with(host, ""))
 }
 
 /// Returns the settings of all dnf repositories by id, without passwords, for `pkg.list_repos`.

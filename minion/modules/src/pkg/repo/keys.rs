@@ -4,26 +4,26 @@
 //! trusted for any other repository.
 
 use crate::host::cannot;
-use crate::words::word;
+use crate::words::checked_word;
 use crate::{Args, ArgumentError, FunctionError, Host, HostMut};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use std::path::PathBuf;
 
 /// The signing key of an apt repository: its source and its destination.
-pub(super) struct Key {
-    origin: Origin,
+pub(super) struct SigningKey {
+    origin: KeySource,
     /// The file to write the key to. If `None`, the key is added with `apt-key`.
     keyring: Option<PathBuf>,
 }
 
 /// The source of a signing key: a URL, the state's `key_text`, or a key server.
-enum Origin {
+enum KeySource {
     Url { url: String, saltenv: String },
     Text(String),
     Server { server: String, ids: Vec<String> },
 }
 
-impl Key {
+impl SigningKey {
     /// Reads the key's source from `keyid`, `key_url` or `key_text`. Returns `None` if the state
     /// gives no key. `signed_by` is the repository's `signed-by` option.
     ///
@@ -39,18 +39,18 @@ impl Key {
             let ids = args
                 .items("keyid")?
                 .iter()
-                .map(|id| word("keyid", id, " "))
+                .map(|id| checked_word("keyid", id, " "))
                 .collect::<Result<_, _>>()?;
-            Origin::Server { server: args.required_text("keyserver")?, ids }
-        } else if let Some(url) = args.filled_line("key_url")? {
+            KeySource::Server { server: args.required_text("keyserver")?, ids }
+        } else if let Some(url) = args.non_empty_line("key_url")? {
             if url.starts_with("http:") && !args.flag("allow_insecure_key", true)? {
                 return Err(ArgumentError(
                     "key_url is not encrypted: use https, or set allow_insecure_key".into(),
                 ));
             }
-            Origin::Url { url, saltenv: args.saltenv().into() }
+            KeySource::Url { url, saltenv: args.saltenv().into() }
         } else if let Some(text) = args.text("key_text")? {
-            Origin::Text(text)
+            KeySource::Text(text)
         } else {
             return Ok(None);
         };
@@ -78,9 +78,9 @@ impl Key {
     pub(super) fn import(self, host: &HostMut) -> Result<(), FunctionError> {
         let dir = tempfile::tempdir().map_err(cannot("write to", std::env::temp_dir()))?;
         let key = match self.origin {
-            Origin::Url { url, saltenv } => host.fetch(&url, &saltenv)?.bytes()?,
-            Origin::Text(text) => text.into_bytes(),
-            Origin::Server { server, ids } => {
+            KeySource::Url { url, saltenv } => host.fetch(&url, &saltenv)?.bytes()?,
+            KeySource::Text(text) => text.into_bytes(),
+            KeySource::Server { server, ids } => {
                 let gpg = host.tool("gpg --batch --homedir").arg(dir.path().to_string_lossy());
                 host.output(&gpg.clone().args(["--keyserver", &server, "--recv-keys"]).args(&ids))?;
                 host.output(&gpg.args(["--armor", "--export"]).args(&ids))?.into_bytes()
@@ -93,7 +93,7 @@ impl Key {
             )
         };
 
-        let packets = packets(&key).ok_or_else(no_key)?;
+        let packets = dearmor(&key).ok_or_else(no_key)?;
 
         // Without a keyring file, add the key to apt's global keyring.
         let Some(keyring) = self.keyring else {
@@ -120,7 +120,7 @@ impl Key {
 ///
 /// Returns `None` if the key is empty or its armor is missing or malformed. The packets themselves
 /// are left for apt to validate.
-fn packets(key: &[u8]) -> Option<Vec<u8>> {
+fn dearmor(key: &[u8]) -> Option<Vec<u8>> {
     if !key.first()?.is_ascii() {
         return Some(key.to_vec());
     }

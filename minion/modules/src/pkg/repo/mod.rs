@@ -8,23 +8,23 @@ mod dnf;
 mod keys;
 mod sources;
 
-use super::{Refreshed, refresh};
+use super::{IndexesRefreshed, refresh};
 use crate::{
-    Args, Found, Function, FunctionError, Host, HostMut, Looked, Outcomes, Program, State,
-    StateResult, parameters,
+    Args, CheckOutcome, CheckResult, Function, FunctionError, FunctionResult, Host, HostMut,
+    Program, StateFunction, StateResult, parameters,
 };
 use serde_json::json;
 use std::path::PathBuf;
 
-pub(crate) const STATES: &[State] = &[
-    State {
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction {
         name: "pkgrepo.absent",
         doc: "A repository is not configured.",
         parameters: parameters!("name, ppa=None, copr=None, keyid=None, **kwargs"),
-        look: absent,
+        check: absent,
         watch: None,
     },
-    State {
+    StateFunction {
         name: "pkgrepo.managed",
         doc: "A repository is configured. For apt the name is its line; \
               for dnf its id, and further arguments are its settings.",
@@ -35,7 +35,7 @@ pub(crate) const STATES: &[State] = &[
              keyid=None, keyserver=None, allow_insecure_key=True, refresh=True, refresh_db=None, \
              lock_timeout=120, **kwargs"
         ),
-        look: managed,
+        check: managed,
         watch: None,
     },
 ];
@@ -44,16 +44,16 @@ pub(crate) const FUNCTIONS: &[Function] = &[Function::reads("pkg.list_repos", li
 
 /// The pending changes to the configuration of a package repository.
 #[derive(Default)]
-struct Edit {
+struct RepoChange {
     /// The signing key to import.
-    key: Option<keys::Key>,
+    key: Option<keys::SigningKey>,
     /// The files to rewrite, with their new text. A file whose new text is blank is removed.
     files: Vec<(PathBuf, String)>,
     /// A command to run last, such as `add-apt-repository`.
     program: Option<Program>,
 }
 
-impl Edit {
+impl RepoChange {
     fn is_empty(&self) -> bool {
         self.key.is_none() && self.files.is_empty() && self.program.is_none()
     }
@@ -61,7 +61,7 @@ impl Edit {
     /// Imports the key, writes the files and runs the command. Also marks the repository indexes as
     /// stale, so that the next `pkg` state that needs them refreshes them.
     fn apply(self, host: &HostMut) -> Result<(), FunctionError> {
-        host.kept::<Refreshed>().0.set(false);
+        host.run_data::<IndexesRefreshed>().0.set(false);
 
         if let Some(key) = self.key {
             key.import(host)?;
@@ -92,9 +92,9 @@ fn uses_apt(host: &Host) -> Result<bool, FunctionError> {
 }
 
 /// Checks the `pkgrepo.managed` state. With apt, the change also refreshes the indexes by default.
-fn managed(host: &Host, args: &Args) -> Looked {
+fn managed(host: &Host, args: &Args) -> CheckResult {
     args.at_most_one(&["enabled", "disabled"])?;
-    args.refuse("repo", "the repository is given as name")?;
+    args.reject_keyword("repo", "the repository is given as name")?;
     let name = args.required_text("name")?;
 
     let enabled = args.flag("enabled", !args.flag("disabled", false)?)?;
@@ -104,13 +104,13 @@ fn managed(host: &Host, args: &Args) -> Looked {
         dnf::manage(host, args, enabled)
     }?;
     if edit.is_empty() {
-        return Found::as_wanted(format!("Package repo '{name}' already configured"));
+        return CheckOutcome::in_sync(format!("Package repo '{name}' already configured"));
     }
 
     let refreshes = uses_apt(host)? && args.flag("refresh_db", args.flag("refresh", true)?)?;
     let changes = json!({"repo": name});
     let args = args.clone();
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("Package repo '{name}' would be configured."), changes.clone()),
         move |host| {
             edit.apply(host)?;
@@ -127,15 +127,15 @@ fn managed(host: &Host, args: &Args) -> Looked {
 }
 
 /// Checks the `pkgrepo.absent` state.
-fn absent(host: &Host, args: &Args) -> Looked {
+fn absent(host: &Host, args: &Args) -> CheckResult {
     let name = args.required_text("name")?;
     let edit = if uses_apt(host)? { apt::remove(host, args) } else { dnf::remove(host, args) }?;
     if edit.is_empty() {
-        return Found::as_wanted(format!("Package repo {name} is absent"));
+        return CheckOutcome::in_sync(format!("Package repo {name} is absent"));
     }
 
     let changes = json!({"repo": name});
-    Found::differs(
+    CheckOutcome::needs_change(
         StateResult::new(format!("Package repo '{name}' will be removed."), changes.clone()),
         move |host| {
             edit.apply(host)?;
@@ -144,6 +144,6 @@ fn absent(host: &Host, args: &Args) -> Looked {
     )
 }
 
-fn list_repos(host: &Host, _: &Args) -> Outcomes {
+fn list_repos(host: &Host, _: &Args) -> FunctionResult {
     Ok(if uses_apt(host)? { apt::list(host) } else { dnf::list(host) }?.into())
 }

@@ -3,7 +3,7 @@
 //!
 //! Lines and stanzas that are not edited are written back byte for byte.
 
-use crate::words::file_of;
+use crate::words::join_lines;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
@@ -19,7 +19,7 @@ const FIELDS: [(&str, &str); 5] = [
 
 /// One apt repository in a sources file.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Entry {
+pub(super) struct SourceEntry {
     pub(super) enabled: bool,
     /// The type of the repository, `deb` or `deb-src`.
     pub(super) kind: String,
@@ -33,7 +33,7 @@ pub(super) struct Entry {
     pub(super) comment: String,
 }
 
-impl Entry {
+impl SourceEntry {
     /// Parses a line such as `deb [arch=amd64] URI SUITE COMPONENT #comment`. A commented-out line
     /// gives a disabled entry. Returns `None` if the line is not an entry.
     pub(super) fn parse(line: &str) -> Option<Self> {
@@ -111,7 +111,7 @@ impl Entry {
         }
 
         lines.extend((!self.enabled).then(|| "Enabled: no".into()));
-        file_of(lines)
+        join_lines(lines)
     }
 
     /// Parses a deb822 stanza into one entry for each combination of its types, URIs and suites.
@@ -179,16 +179,19 @@ pub(super) struct SourceFile {
 }
 
 impl SourceFile {
-    pub(super) fn entries(&self) -> impl Iterator<Item = Entry> {
+    pub(super) fn entries(&self) -> impl Iterator<Item = SourceEntry> {
         self.blocks().flat_map(|(_, entries)| entries)
     }
 
     /// Returns the file's text after applying `edit` to each entry. `edit` returns `None` to remove
     /// an entry. Lines and stanzas whose entries do not change are preserved exactly.
-    pub(super) fn edited(&self, mut edit: impl FnMut(Entry) -> Option<Entry>) -> String {
+    pub(super) fn edited(
+        &self,
+        mut edit: impl FnMut(SourceEntry) -> Option<SourceEntry>,
+    ) -> String {
         let mut text = String::new();
         for (block, entries) in self.blocks() {
-            let edited: Vec<Entry> = entries.iter().cloned().filter_map(&mut edit).collect();
+            let edited: Vec<SourceEntry> = entries.iter().cloned().filter_map(&mut edit).collect();
             if edited == entries {
                 self.end_block(&mut text);
                 text.push_str(block);
@@ -202,7 +205,7 @@ impl SourceFile {
     }
 
     /// Appends `entry` to `text` in this file's format.
-    pub(super) fn append(&self, text: &mut String, entry: &Entry) {
+    pub(super) fn append(&self, text: &mut String, entry: &SourceEntry) {
         self.end_block(text);
         text.push_str(&if self.is_deb822() { entry.stanza() } else { entry.line() + "\n" });
     }
@@ -216,14 +219,14 @@ impl SourceFile {
     }
 
     /// Splits the file into lines or stanzas, and returns the text of each with its parsed entries.
-    fn blocks(&self) -> impl Iterator<Item = (&str, Vec<Entry>)> {
+    fn blocks(&self) -> impl Iterator<Item = (&str, Vec<SourceEntry>)> {
         self.text.split_inclusive(self.separator()).map(|block| {
             (
                 block,
                 if self.is_deb822() {
-                    Entry::parse_stanza(block)
+                    SourceEntry::parse_stanza(block)
                 } else {
-                    Vec::from_iter(Entry::parse(block))
+                    Vec::from_iter(SourceEntry::parse(block))
                 },
             )
         })

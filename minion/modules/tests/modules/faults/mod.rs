@@ -26,8 +26,8 @@ use saltern_wire::Map;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::process::Command;
-use table::{HERE, Row, TABLES};
-use victim::{Ended, Fault};
+use table::{Row, TABLES, TABLES_DIR};
+use victim::{Fault, VictimOutcome};
 
 /// Returns early with a formatted error message unless the condition holds.
 macro_rules! ensure {
@@ -39,7 +39,7 @@ macro_rules! ensure {
 }
 
 /// The root directory in which the states of a fault table run.
-pub enum Root {
+pub enum FaultRoot {
     /// A temporary directory on the small file system that the test fills up.
     Directory,
     /// The real root of the throwaway test machine. The table's scripts move the relevant
@@ -48,7 +48,7 @@ pub enum Root {
 }
 
 /// The fault test for one row of a table, which is one state function with fixed arguments.
-struct Trial<'a> {
+struct FaultTest<'a> {
     /// The directory that the state treats as `/`.
     root: &'a str,
     /// The mount point of the small file system that the test fills up.
@@ -58,25 +58,25 @@ struct Trial<'a> {
 
 /// Runs the fault test for each row of the table named `table`. Panics at the end with a list of
 /// all problems found.
-pub fn check(table: &str, root: Root) {
+pub fn run_fault_table(table: &str, root: FaultRoot) {
     let dir = tempfile::tempdir().expect("a directory");
     let (disk, root) = match root {
-        Root::Directory => {
+        FaultRoot::Directory => {
             (dir.path().display().to_string(), format!("{}/host", dir.path().display()))
         }
-        Root::Machine => ("/srv/disk".into(), "/".into()),
+        FaultRoot::Machine => ("/srv/disk".into(), "/".into()),
     };
 
     let prefixes = std::env::var("SALTERN_FAULTS").unwrap_or_default();
     let mut problems = Vec::new();
     for row in table::read(table, &disk) {
-        let test = Trial { root: &root, disk: &disk, row: &row };
+        let test = FaultTest { root: &root, disk: &disk, row: &row };
         for script in &row.once {
             test.sh(script).expect("prepared");
         }
 
         if prefixes.split(',').any(|prefix| row.function.starts_with(prefix)) {
-            let row_problems = test.complaints().unwrap_or_else(|problem| vec![problem]);
+            let row_problems = test.find_problems().unwrap_or_else(|problem| vec![problem]);
             problems
                 .extend(row_problems.iter().map(|problem| format!("{}: {problem}", row.function)));
         }
@@ -87,27 +87,27 @@ pub fn check(table: &str, root: Root) {
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
-impl Trial<'_> {
+impl FaultTest<'_> {
     /// Runs the state without faults and then once with each fault, and returns the problems that
     /// the faults revealed.
     ///
     /// Fails if the state misbehaves even without a fault.
-    fn complaints(&self) -> Result<Vec<String>, String> {
-        let (baseline, expected_snapshot) = self.converge()?;
+    fn find_problems(&self) -> Result<Vec<String>, String> {
+        let (baseline, expected_snapshot) = self.run_without_faults()?;
 
         // List the faults, each with the tag by which a row demands that it interrupts the run.
         let mut faults = vec![("blocks", Fault::NoBlocks), ("write", Fault::KillAtWrite)];
-        faults.extend(self.row.is("inodes").then_some(("inodes", Fault::NoInodes)));
+        faults.extend(self.row.has_tag("inodes").then_some(("inodes", Fault::NoInodes)));
         faults.extend(
             (1..=baseline.programs).map(|number| ("program", Fault::KillBeforeProgram(number))),
         );
-        ensure!(baseline.programs > 0 || !self.row.is("program"), "it ran no program");
+        ensure!(baseline.programs > 0 || !self.row.has_tag("program"), "it ran no program");
 
         let mut problems = Vec::new();
         for (tag, fault) in faults {
-            match self.recover(fault, &baseline, &expected_snapshot) {
+            match self.run_with_fault(fault, &baseline, &expected_snapshot) {
                 Ok(was_interrupted) => {
-                    if self.row.is(tag) && !was_interrupted {
+                    if self.row.has_tag(tag) && !was_interrupted {
                         problems.push(format!("{fault:?} did not strike"));
                     }
                 }
@@ -122,22 +122,23 @@ impl Trial<'_> {
     ///
     /// Returns the outcome of the run and a snapshot of the host afterwards, which is the output of
     /// the row's `show` script.
-    fn converge(&self) -> Result<(Ended, String), String> {
+    fn run_without_faults(&self) -> Result<(VictimOutcome, String), String> {
         let row = self.row;
         self.sh(&row.reset)?;
         let before = self.sh(&row.show)?;
         ensure!(
-            row.is("inert") || row.arguments.keys().any(|name| self.refuses_wrong(name)),
+            row.has_tag("inert")
+                || row.arguments.keys().any(|name| self.rejects_invalid_argument(name)),
             "it refuses no argument"
         );
 
         // A dry run must not change the host. An `inert` state must not change it in a real run
         // either.
         let predicted = self.run(&row.arguments, true);
-        self.shows(&before, "after a look")?;
+        self.expect_snapshot(&before, "after a look")?;
         let outcome = victim::run(self.root, self.disk, row, None).ok_or("it was killed")?;
-        if row.is("inert") {
-            return self.shows(&before, "after the act").map(|()| (outcome, before));
+        if row.has_tag("inert") {
+            return self.expect_snapshot(&before, "after the act").map(|()| (outcome, before));
         }
 
         // Any other state must predict a change and make it.
@@ -149,14 +150,14 @@ impl Trial<'_> {
         );
 
         // A second run must find nothing to do, unless the state acts in every run.
-        if !row.is("repeats") {
+        if !row.has_tag("repeats") {
             for report in [true, false].map(|test| self.run(&row.arguments, test)) {
                 ensure!(
                     report.result == Some(true) && report.changes == json!({}),
                     "it has more to do: {report:?}"
                 );
             }
-            self.shows(&after, "after the second run")?;
+            self.expect_snapshot(&after, "after the second run")?;
         }
 
         Ok((outcome, after))
@@ -164,7 +165,7 @@ impl Trial<'_> {
 
     /// Returns whether the state fails with its usage text when the argument `name` has a value of
     /// an invalid type.
-    fn refuses_wrong(&self, name: &str) -> bool {
+    fn rejects_invalid_argument(&self, name: &str) -> bool {
         let mut arguments = self.row.arguments.clone();
         arguments.insert(name.into(), json!([[{"a": 1}]]));
         let report = self.run(&arguments, true);
@@ -177,17 +178,17 @@ impl Trial<'_> {
     ///
     /// Returns whether the fault interrupted the first run. Fails with a description of the problem
     /// if the state misbehaved.
-    fn recover(
+    fn run_with_fault(
         &self,
         fault: Fault,
-        baseline: &Ended,
+        baseline: &VictimOutcome,
         expected_snapshot: &str,
     ) -> Result<bool, String> {
         let row = self.row;
         let (inject_script, repair_script, expected_message) = match fault {
-            Fault::NoBlocks => ("use_up_blocks", "make_room", row.says.as_str()),
-            Fault::NoInodes => ("use_up_inodes", "make_room", row.says.as_str()),
-            Fault::KillAtWrite => ("", row.mend.as_str(), ""),
+            Fault::NoBlocks => ("use_up_blocks", "make_room", row.disk_full_message.as_str()),
+            Fault::NoInodes => ("use_up_inodes", "make_room", row.disk_full_message.as_str()),
+            Fault::KillAtWrite => ("", row.repair.as_str(), ""),
             Fault::KillBeforeProgram(_) => ("", "", ""),
         };
 
@@ -204,9 +205,11 @@ impl Trial<'_> {
         // give the reason. A killed run reports nothing.
         match outcome {
             Some(outcome) if outcome.succeeded == baseline.succeeded => {
-                return self.shows(expected_snapshot, "after it reported success").map(|()| false);
+                return self
+                    .expect_snapshot(expected_snapshot, "after it reported success")
+                    .map(|()| false);
             }
-            Some(Ended { comment, .. }) => {
+            Some(VictimOutcome { comment, .. }) => {
                 ensure!(
                     !comment.is_empty() && comment.contains(expected_message),
                     "it does not say {expected_message:?}: {comment:?}"
@@ -218,14 +221,14 @@ impl Trial<'_> {
         // The next run must finish the work.
         let next = self.run(&row.arguments, false);
         ensure!(next.result == Some(true), "the next run failed: {:?}", next.comment);
-        self.shows(expected_snapshot, "after the next run").map(|()| true)
+        self.expect_snapshot(expected_snapshot, "after the next run").map(|()| true)
     }
 
     /// Runs the row's state in this process, as a dry run if `test` is true.
     fn run(&self, arguments: &Map, test: bool) -> StateResult {
         let state = find_state(&self.row.function).expect("a state");
         let host = victim::host(self.root, self.disk, context().clock);
-        if self.row.is("watch") {
+        if self.row.has_tag("watch") {
             return state.run_watch(&host, arguments, test).expect("it reacts");
         }
         state.run(&host, arguments, test)
@@ -233,7 +236,7 @@ impl Trial<'_> {
 
     /// Fails unless the output of the row's `show` script equals `expected`. `when` names the step
     /// of the test in the error message.
-    fn shows(&self, expected: &str, when: &str) -> Result<(), String> {
+    fn expect_snapshot(&self, expected: &str, when: &str) -> Result<(), String> {
         let actual = self.sh(&self.row.show)?;
         let [actual_lines, expected_lines] =
             [actual.as_str(), expected].map(|text| BTreeSet::from_iter(text.lines()));
@@ -251,7 +254,7 @@ impl Trial<'_> {
     fn sh(&self, script: &str) -> Result<String, String> {
         let mut sh = Command::new("sh");
         sh.args(["-ec", &format!(". \"$HERE/prelude\"\n{script}")])
-            .envs([("HERE", HERE), ("DISK", self.disk)]);
+            .envs([("HERE", TABLES_DIR), ("DISK", self.disk)]);
         let output = sh.output().expect("sh");
         ensure!(
             output.status.success(),
@@ -263,14 +266,14 @@ impl Trial<'_> {
 }
 
 #[test]
-fn every_state_function_has_a_row_that_cuts_it_short() {
+fn every_state_function_has_a_row_that_interrupts_it() {
     let mut rows: Vec<Row> = TABLES.iter().flat_map(|name| table::read(name, "/disk")).collect();
-    rows.retain(|row| ["write", "program", "halfway", "inert"].iter().any(|tag| row.is(tag)));
+    rows.retain(|row| ["write", "program", "halfway", "inert"].iter().any(|tag| row.has_tag(tag)));
     let tried: BTreeSet<&str> = rows.iter().map(|row| row.function.as_str()).collect();
     let all: BTreeSet<&str> = all_states().map(|state| state.name).collect();
     assert!(
         tried == all,
-        "add rows to a table in {HERE} for {:?}; unknown: {:?}",
+        "add rows to a table in {TABLES_DIR} for {:?}; unknown: {:?}",
         &all - &tried,
         &tried - &all
     );

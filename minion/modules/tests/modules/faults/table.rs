@@ -27,7 +27,7 @@
 use saltern_wire::Map;
 
 /// The directory that contains the tables and the `prelude` script.
-pub const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/modules/faults");
+pub const TABLES_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/modules/faults");
 
 pub const TABLES: [&str; 4] = ["files", "system", "packages", "servers"];
 
@@ -47,21 +47,21 @@ pub struct Row {
     /// The script that prints the part of the host that the state changes.
     pub show: String,
     /// The text that the state's comment must contain when the disk is full.
-    pub says: String,
+    pub disk_full_message: String,
     /// The script that an operator would run to repair the host after a kill at the first write.
-    pub mend: String,
+    pub repair: String,
     tags: Vec<String>,
 }
 
 impl Row {
-    pub fn is(&self, tag: &str) -> bool {
+    pub fn has_tag(&self, tag: &str) -> bool {
         self.tags.iter().any(|own| own == tag)
     }
 }
 
 /// Parses the table named `table` into rows, replacing `$DISK` in arguments with `disk`.
 pub fn read(table: &str, disk: &str) -> Vec<Row> {
-    let text = std::fs::read_to_string(format!("{HERE}/{table}.txt")).expect("a table");
+    let text = std::fs::read_to_string(format!("{TABLES_DIR}/{table}.txt")).expect("a table");
     let mut rows = Vec::new();
     let mut row = Row::default();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
@@ -69,8 +69,8 @@ pub fn read(table: &str, disk: &str) -> Vec<Row> {
             Some(("once", script)) => row.once.push(script.into()),
             Some(("reset", script)) => row.reset = script.into(),
             Some(("show", script)) => row.show = script.into(),
-            Some(("says", words)) => row.says = words.into(),
-            Some(("mend", script)) => row.mend = script.into(),
+            Some(("says", words)) => row.disk_full_message = words.into(),
+            Some(("mend", script)) => row.repair = script.into(),
             _ => {
                 // Any other line is a row: tags, the function's name, and its arguments as JSON.
                 let (words, arguments) = line.split_at(line.find('{').expect(line));

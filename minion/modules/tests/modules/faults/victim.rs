@@ -1,8 +1,8 @@
 //! Runs one state in a child process (the victim), so that the test can kill it while it applies
 //! its change.
 
-use crate::common::{INNER, again, context};
-use crate::files::sandbox::Directory;
+use crate::common::{RERUN_VAR, context, rerun_current_test};
+use crate::files::sandbox::DirectoryTree;
 use rustix::process::{Resource, Rlimit, Signal, getpid, kill_process, setrlimit};
 use saltern_modules::{Context, HostMut, StateResult, find_state};
 use saltern_wire::io::Clock;
@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The marker that precedes the JSON result in the child process's output.
-const ANSWER: &str = "the state ended: ";
+const RESULT_MARKER: &str = "the state ended: ";
 
 /// A fault that is injected while a state applies its change.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -33,7 +33,7 @@ pub enum Fault {
 
 /// The outcome of a state whose process was not killed.
 #[derive(Debug)]
-pub struct Ended {
+pub struct VictimOutcome {
     pub succeeded: bool,
     pub changed: bool,
     /// The state's comment, followed by the standard error output of its command, if any.
@@ -47,19 +47,21 @@ pub struct Ended {
 /// This works because the minion reads the wall clock to mark each program that it starts. The few
 /// other clock readings are counted too.
 #[derive(Default)]
-struct Counter {
+struct ProgramCountingClock {
     programs: AtomicU64,
     /// The number of the program before which the process is killed, or 0 for none.
-    fatal: AtomicU64,
+    kill_before: AtomicU64,
 }
 
-impl Clock for Counter {
+impl Clock for ProgramCountingClock {
     fn monotonic(&self) -> Duration {
         Duration::ZERO
     }
 
     fn wall_unix_micros(&self) -> u64 {
-        if self.programs.fetch_add(1, Ordering::SeqCst) + 1 == self.fatal.load(Ordering::SeqCst) {
+        if self.programs.fetch_add(1, Ordering::SeqCst) + 1
+            == self.kill_before.load(Ordering::SeqCst)
+        {
             kill_process(getpid(), Signal::KILL).expect("killed");
         }
         context().clock.wall_unix_micros()
@@ -70,7 +72,7 @@ impl Clock for Counter {
 /// directory `tree` on `disk`.
 pub fn host(root: &str, disk: &str, clock: Arc<dyn Clock>) -> HostMut {
     let context = Context { clock, ..crate::system::context_of("Debian") };
-    HostMut::new(context, root, Rc::new(Directory(format!("{disk}/tree").into())))
+    HostMut::new(context, root, Rc::new(DirectoryTree(format!("{disk}/tree").into())))
 }
 
 /// Runs the state of `row` in a child process and returns its outcome, or `None` if the process was
@@ -78,18 +80,23 @@ pub fn host(root: &str, disk: &str, clock: Arc<dyn Clock>) -> HostMut {
 ///
 /// This function injects only the faults that kill. For a full disk, the caller fills the disk
 /// first.
-pub fn run(root: &str, disk: &str, row: &super::table::Row, fault: Option<Fault>) -> Option<Ended> {
+pub fn run(
+    root: &str,
+    disk: &str,
+    row: &super::table::Row,
+    fault: Option<Fault>,
+) -> Option<VictimOutcome> {
     let kill_before = if let Some(Fault::KillBeforeProgram(number)) = fault { number } else { 0 };
     let request = json!({
         "root": root,
         "disk": disk,
         "function": row.function,
         "arguments": row.arguments,
-        "watch": row.is("watch"),
+        "watch": row.has_tag("watch"),
         "fatal": kill_before,
         "may_write": fault != Some(Fault::KillAtWrite),
     });
-    let output = again(
+    let output = rerun_current_test(
         &format!("ulimit -c 0; exec env --default-signal TMPDIR='{disk}/tmp'"),
         &request.to_string(),
     );
@@ -102,22 +109,23 @@ pub fn run(root: &str, disk: &str, row: &super::table::Row, fault: Option<Fault>
     }
 
     let stdout = String::from_utf8_lossy(&output.stdout);
-    let (_, result) = stdout.split_once(ANSWER).unwrap_or_else(|| panic!("{request}: {output:?}"));
+    let (_, result) =
+        stdout.split_once(RESULT_MARKER).unwrap_or_else(|| panic!("{request}: {output:?}"));
     let (succeeded, changed, comment, programs) = serde_json::from_str(result).expect("an answer");
-    Some(Ended { succeeded, changed, comment, programs })
+    Some(VictimOutcome { succeeded, changed, comment, programs })
 }
 
 /// Runs the requested state and exits, if this process is a child that [`run`] started. Otherwise
 /// does nothing. Every fault test must call this function first.
 pub fn run_if_victim() {
-    let Ok(request) = std::env::var(INNER).unwrap_or_default().parse::<Value>() else { return };
+    let Ok(request) = std::env::var(RERUN_VAR).unwrap_or_default().parse::<Value>() else { return };
     let text = |key: &str| request[key].as_str().expect(key);
-    let counter = Arc::new(Counter::default());
+    let counter = Arc::new(ProgramCountingClock::default());
     let host = host(text("root"), text("disk"), counter.clone());
 
     // Check the state without any fault.
     let state = find_state(text("function")).expect("a state");
-    let check = state.watch.filter(|_| request["watch"] == true).unwrap_or(state.look);
+    let check = state.watch.filter(|_| request["watch"] == true).unwrap_or(state.check);
     let outcome = check(
         &host,
         &state.bind(request["arguments"].as_object().expect("a mapping")).expect("bound"),
@@ -125,20 +133,20 @@ pub fn run_if_victim() {
 
     // Arm the fault. With a file size limit of 0, the first write raises `SIGXFSZ`.
     counter.programs.store(0, Ordering::SeqCst);
-    counter.fatal.store(request["fatal"].as_u64().expect("a number"), Ordering::SeqCst);
+    counter.kill_before.store(request["fatal"].as_u64().expect("a number"), Ordering::SeqCst);
     if request["may_write"] == false {
         setrlimit(Resource::Fsize, Rlimit { current: Some(0), maximum: Some(0) }).expect("limited");
     }
 
     // Apply the change and print the outcome for the parent process.
-    let report = outcome.and_then(|outcome| outcome.act(&host));
+    let report = outcome.and_then(|outcome| outcome.apply(&host));
     let report =
         report.unwrap_or_else(|failure| StateResult::unchanged(failure.to_string()).failed());
     let succeeded = report.result == Some(true);
     let changed = report.changes != json!({});
     let comment = report.comment + report.changes["stderr"].as_str().unwrap_or_default();
     println!(
-        "{ANSWER}{}",
+        "{RESULT_MARKER}{}",
         json!([succeeded, changed, comment, counter.programs.load(Ordering::SeqCst)])
     );
     std::process::exit(0);

@@ -11,7 +11,7 @@ const APP: &str = "mkdir -p app/bin; echo 1 >app/bin/run; chmod 755 app/bin/run;
                    ln -s bin/run app/l; touch app/é";
 
 #[test]
-fn a_download_is_unpacked_once_and_again_when_it_changes_or_a_member_goes() {
+fn a_download_is_extracted_again_only_if_it_changes_or_a_member_is_missing() {
     let host =
         Sandbox::new(&format!(r#"{APP} "app/$(printf '\377 \n"\\')"; tar -czf srv/a.tgz ./app"#));
     let (url, requests) = host.serve();
@@ -24,24 +24,28 @@ fn a_download_is_unpacked_once_and_again_when_it_changes_or_a_member_goes() {
     };
 
     // The first run downloads the archive exactly once.
-    host.converges(EXTRACTED, archive(json!({})));
+    host.assert_converges(EXTRACTED, archive(json!({})));
     assert_eq!(requests.try_iter().count(), 1);
 
     // A deleted member is restored.
     host.sh("diff -r app opt/app; rm opt/app/l");
-    host.converges(EXTRACTED, archive(json!({})));
+    host.assert_converges(EXTRACTED, archive(json!({})));
 
     // A changed archive is extracted again, and `clean` removes the stray file.
     host.sh("echo 2 >app/bin/run; tar -czf srv/a.tgz app; touch opt/app/stray");
-    host.converges(EXTRACTED, archive(json!({"source_hash_update": true, "clean": true})));
+    host.assert_converges(EXTRACTED, archive(json!({"source_hash_update": true, "clean": true})));
 
     // A directory that was replaced by a link is restored only with `force`.
     host.sh("diff -r app opt/app; rm -r opt/app/bin; ln -s ../../srv opt/app/bin");
-    host.refuses(EXTRACTED, archive(json!({})), "is of another type than in the archive");
-    host.converges(EXTRACTED, archive(json!({"force": true})));
+    host.assert_fails_unchanged(
+        EXTRACTED,
+        archive(json!({})),
+        "is of another type than in the archive",
+    );
+    host.assert_converges(EXTRACTED, archive(json!({"force": true})));
 
     // Options are passed on to `tar`.
-    host.converges(
+    host.assert_converges(
         EXTRACTED,
         archive(json!({
             "name": "/flat",
@@ -51,7 +55,7 @@ fn a_download_is_unpacked_once_and_again_when_it_changes_or_a_member_goes() {
     );
     host.sh("diff -r app flat; diff -r app opt/app");
     if is_root() {
-        host.converges(EXTRACTED, archive(json!({"user": 1})));
+        host.assert_converges(EXTRACTED, archive(json!({"user": 1})));
         assert_eq!(host.sh("find opt ! -uid 1"), "opt");
     }
 }
@@ -60,13 +64,16 @@ fn a_download_is_unpacked_once_and_again_when_it_changes_or_a_member_goes() {
 fn a_zip_file_is_opened_with_its_password() {
     let host = Sandbox::new(&format!(r#"{APP}; zip -ryP 'a "b' srv/a.zip app"#));
     let archive = json!({"name": "/opt", "source": "salt://a.zip"});
-    host.fails(EXTRACTED, archive.clone(), "incorrect password");
-    host.converges(EXTRACTED, with(&archive, json!({"password": "a \"b", "extract_perms": false})));
+    host.assert_fails(EXTRACTED, archive.clone(), "incorrect password");
+    host.assert_converges(
+        EXTRACTED,
+        with(&archive, json!({"password": "a \"b", "extract_perms": false})),
+    );
     assert_eq!(host.sh("diff -r app opt/app; stat -c %a opt/app/bin/run"), "644");
 }
 
 #[test]
-fn a_doubtful_archive_is_refused_before_anything_is_unpacked() {
+fn an_unsafe_or_invalid_archive_is_rejected_before_extraction() {
     let host = Sandbox::new(&format!(
         "{APP}; tar -cf a.tar app; tar -C app -cf flat.tar .; tar -C srv -cPf up.tar ../app"
     ));
@@ -77,7 +84,7 @@ fn a_doubtful_archive_is_refused_before_anything_is_unpacked() {
         (json!({"source_hash": "0".repeat(64)}), "does not match actual checksum"),
         (json!({"enforce_ownership_on": "/etc"}), "enforce_ownership_on must be within"),
     ] {
-        host.refuses(
+        host.assert_fails_unchanged(
             EXTRACTED,
             with(&json!({"name": "/opt", "source": "/a.tar"}), overrides),
             expected_error,
@@ -86,7 +93,7 @@ fn a_doubtful_archive_is_refused_before_anything_is_unpacked() {
 }
 
 #[test]
-fn archives_are_packed_listed_and_unpacked_by_hand() {
+fn execution_functions_pack_list_and_unpack_archives() {
     let host = Sandbox::new(APP);
     for line in [
         "tar cf @/a.tar ap* cwd=/",

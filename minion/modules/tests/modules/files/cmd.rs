@@ -1,12 +1,12 @@
 //! Tests of `cmd.*`, and of the `module.*` and `test.*` states.
 
-use super::sandbox::{Sandbox, allows, is_root};
+use super::sandbox::{Sandbox, is_root, machine_allows};
 use crate::common::context;
 use saltern_modules::{Invocation, find_state};
 use serde_json::json;
 
 #[tokio::test]
-async fn what_only_the_api_can_send_runs_or_is_refused_in_words() {
+async fn a_list_command_runs_and_a_zero_byte_or_huge_command_gives_an_error() {
     let too_long = json!("x".repeat(4 << 20));
     for (cmd, expected) in [
         (json!(["echo", "a  $b"]), "a  $b"),
@@ -24,7 +24,7 @@ async fn what_only_the_api_can_send_runs_or_is_refused_in_words() {
 }
 
 #[tokio::test]
-async fn a_call_without_a_tree_says_so() {
+async fn a_call_that_needs_a_state_tree_fails_without_one() {
     let call = Invocation {
         function: "cmd.script".into(),
         arguments: vec![json!("salt://a")],
@@ -40,18 +40,18 @@ async fn a_call_without_a_tree_says_so() {
 }
 
 #[test]
-fn a_command_may_run_and_a_waiting_one_runs_when_it_is_told() {
+fn cmd_states_honour_dry_runs_watches_and_output_options() {
     let host = Sandbox::new("echo 'echo $A >>log' >srv/note; chmod +x srv/note");
     let command = json!({
         "name": "note",
-        "cwd": host.real(""),
+        "cwd": host.real_path(""),
         "env": [{"A": 1}],
-        "prepend_path": host.real("/srv"),
+        "prepend_path": host.real_path("/srv"),
     });
     assert!(host.run("cmd.run", &command, true).may_run);
 
     // `cmd.wait` runs only when a watched state changes, so the command runs twice here.
-    host.holds("cmd.wait", command.clone());
+    host.assert_in_sync("cmd.wait", command.clone());
     host.run("cmd.run", &command, false);
     find_state("cmd.wait").expect("a state").run_watch(
         &host.host,
@@ -65,13 +65,17 @@ fn a_command_may_run_and_a_waiting_one_runs_when_it_is_told() {
         json!({"name": "false", "stateful": [{"test_name": "echo changed=no comment=fine"}]});
     assert_eq!(host.run("cmd.run", &stateful, true).comment, "fine");
 
-    host.fails("cmd.run", stateful, "");
-    host.fails(
+    host.assert_fails("cmd.run", stateful, "");
+    host.assert_fails(
         "cmd.run",
         json!({"name": "echo x", "stateful": true}),
         "Failed parsing script output",
     );
-    host.fails("cmd.run", json!({"name": "true", "cwd": "/no/such"}), "Desired working directory");
+    host.assert_fails(
+        "cmd.run",
+        json!({"name": "true", "cwd": "/no/such"}),
+        "Desired working directory",
+    );
 
     // `success_stdout` overrides the exit code, even if the output is hidden.
     let hidden = host.run(
@@ -83,10 +87,13 @@ fn a_command_may_run_and_a_waiting_one_runs_when_it_is_told() {
 }
 
 #[test]
-fn a_script_is_its_users_alone_and_gone_afterwards() {
+fn a_script_is_private_to_its_user_and_removed_afterwards() {
     let host = Sandbox::new(r#"echo 'echo $(stat -c %a "$0") "$2"' >srv/s; echo 'id -u' >srv/id"#);
     let stdout_of = |arguments| host.run("cmd.script", &arguments, false).changes["stdout"].take();
-    assert_eq!(stdout_of(json!({"name": "salt://s a $((1+1))", "cwd": host.real("")})), "500 2");
+    assert_eq!(
+        stdout_of(json!({"name": "salt://s a $((1+1))", "cwd": host.real_path("")})),
+        "500 2"
+    );
     assert_eq!(host.call("cmd.script salt://s 'a $(id)'")["stdout"], "500 $(id)");
     assert_eq!(host.sh("ls -A"), "srv");
     if is_root() {
@@ -96,13 +103,13 @@ fn a_script_is_its_users_alone_and_gone_afterwards() {
 
 #[test]
 fn a_command_runs_below_another_root() {
-    if allows("unshare --mount chroot / true") {
+    if machine_allows("unshare --mount chroot / true") {
         let host = Sandbox::new(
             "cp -L --parents /bin/sh $(ldd /bin/sh | grep -o '/[^ ]*') .; touch srv/mark",
         );
         let report = host.run(
             "cmd.run",
-            &json!({"name": "echo $PWD/*", "root": host.real(""), "cwd": "/srv"}),
+            &json!({"name": "echo $PWD/*", "root": host.real_path(""), "cwd": "/srv"}),
             false,
         );
         assert_eq!(report.changes["stdout"], "/srv/mark", "{report:?}");
@@ -110,7 +117,7 @@ fn a_command_runs_below_another_root() {
 }
 
 #[test]
-fn functions_run_as_states_in_both_forms() {
+fn module_run_accepts_the_old_and_the_new_syntax() {
     let host = Sandbox::new("");
     for state in [
         json!({"name": "file.touch", "m_name": "/f"}),
@@ -121,15 +128,15 @@ fn functions_run_as_states_in_both_forms() {
             "file.append:2": [{"path": "/f"}, {"args": "c"}],
         }),
     ] {
-        host.holds("module.wait", state.clone());
+        host.assert_in_sync("module.wait", state.clone());
         assert!(host.run("module.run", &state, true).may_run);
         assert_eq!(host.run("module.run", &state, false).result, Some(true), "{state}");
     }
 
     assert_eq!(host.sh("cat f"), "a\nb\nc");
-    host.fails("module.run", json!({"name": "x", "cmd.run_all": ["false"]}), "'retcode': 1");
-    host.fails("module.run", json!({"name": "no.such"}), "Unavailable function: no.such.");
-    host.fails(
+    host.assert_fails("module.run", json!({"name": "x", "cmd.run_all": ["false"]}), "'retcode': 1");
+    host.assert_fails("module.run", json!({"name": "no.such"}), "Unavailable function: no.such.");
+    host.assert_fails(
         "module.run",
         json!({"name": "file.read"}),
         "'file.read' failed: Passed invalid arguments",
@@ -137,13 +144,16 @@ fn functions_run_as_states_in_both_forms() {
 }
 
 #[test]
-fn the_pillar_is_checked() {
+fn check_pillar_verifies_keys_and_types() {
     let host = Sandbox::new("");
-    host.holds("test.check_pillar", json!({"name": "x", "string": "key", "integer": ["port"]}));
-    host.fails(
+    host.assert_in_sync(
+        "test.check_pillar",
+        json!({"name": "x", "string": "key", "integer": ["port"]}),
+    );
+    host.assert_fails(
         "test.check_pillar",
         json!({"name": "x", "listing": "key"}),
         "is not <class 'list'>",
     );
-    host.fails("test.check_pillar", json!({"name": "x"}), "it names no key to check");
+    host.assert_fails("test.check_pillar", json!({"name": "x"}), "it names no key to check");
 }

@@ -13,7 +13,7 @@ fn clean_keeps_what_required_states_manage_and_what_is_excluded() {
         {"fun": "managed", "name": "/d/f"},
         {"fun": "recurse", "name": "/d/r", "source": "salt://r"},
     ]);
-    host.converges(
+    host.assert_converges(
         "file.directory",
         json!({"name": "/d/", "clean": true, "exclude_pat": "*/keep", "__required__": required}),
     );
@@ -21,13 +21,13 @@ fn clean_keeps_what_required_states_manage_and_what_is_excluded() {
 }
 
 #[test]
-fn directories_of_the_tree_are_merged_and_replace_what_is_of_another_kind() {
+fn recurse_merges_sources_and_replaces_entries_of_another_type() {
     let host = Sandbox::new(
         "mkdir -p srv/a/s srv/b d/f/x; echo a | tee srv/a/f srv/a/s/f; \
          echo b | tee srv/b/f srv/b/g srv/b/s d/s",
     );
     let sources = ["salt://no", "salt://a/", "salt://b"];
-    host.converges(
+    host.assert_converges(
         "file.recurse",
         json!({"name": "/d", "source": sources, "merge": true, "clean": true}),
     );
@@ -37,7 +37,7 @@ fn directories_of_the_tree_are_merged_and_replace_what_is_of_another_kind() {
 #[test]
 fn paths_are_made_copied_moved_linked_and_removed() {
     let host = Sandbox::new("");
-    host.converges(
+    host.assert_converges(
         "file.touch",
         json!({
             "name": "/a/f",
@@ -46,17 +46,20 @@ fn paths_are_made_copied_moved_linked_and_removed() {
             "mtime": 4_000_000_000u64,
         }),
     );
-    host.converges("file.copy", json!({"name": "/b", "source": "/a"}));
-    host.converges("file.rename", json!({"name": "/c", "source": "/b"}));
-    host.converges("file.symlink", json!({"name": "/a", "target": "/c", "backupname": "old"}));
-    host.holds("file.exists", json!({"name": "/a/f"}));
-    host.converges("file.absent", json!({"name": "/a/"}));
-    host.holds("file.missing", json!({"name": "/a"}));
+    host.assert_converges("file.copy", json!({"name": "/b", "source": "/a"}));
+    host.assert_converges("file.rename", json!({"name": "/c", "source": "/b"}));
+    host.assert_converges(
+        "file.symlink",
+        json!({"name": "/a", "target": "/c", "backupname": "old"}),
+    );
+    host.assert_in_sync("file.exists", json!({"name": "/a/f"}));
+    host.assert_converges("file.absent", json!({"name": "/a/"}));
+    host.assert_in_sync("file.missing", json!({"name": "/a"}));
     assert_eq!(host.sh("echo */f; stat -c %Y old/f"), "c/f old/f\n4000000000");
 }
 
 #[test]
-fn what_would_destroy_something_unasked_is_refused() {
+fn destructive_or_invalid_path_states_fail_without_changes() {
     let host = Sandbox::new("mkdir d srv/d; touch f d/f; ln -s f l");
     let link = json!({"name": "/f", "target": "x"});
     for (state, arguments, expected_error) in [
@@ -117,6 +120,6 @@ fn what_would_destroy_something_unasked_is_refused() {
         ("file.exists", json!({"name": "/no"}), "Specified path /no does not exist"),
         ("file.missing", json!({"name": "/f"}), "Specified path /f exists"),
     ] {
-        host.refuses(state, arguments, expected_error);
+        host.assert_fails_unchanged(state, arguments, expected_error);
     }
 }

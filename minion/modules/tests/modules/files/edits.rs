@@ -4,9 +4,10 @@ use super::sandbox::{Sandbox, with};
 use serde_json::json;
 
 #[test]
-fn edits_leave_bytes_that_are_no_utf8_alone() {
+fn edits_preserve_bytes_that_are_not_utf8() {
     let host = Sandbox::new(r"printf '\377\364\217\277\277\n#on\noff\nPort 22' >f; echo x >srv/t");
-    let edit = |state, arguments| host.converges(state, with(&json!({"name": "/f"}), arguments));
+    let edit =
+        |state, arguments| host.assert_converges(state, with(&json!({"name": "/f"}), arguments));
     edit(
         "file.replace",
         json!({"pattern": r"(?P<key>port)( )(?!80)\d+", "repl": r"\g<key>\2\0700", "flags": "I"}),
@@ -30,11 +31,11 @@ fn edits_leave_bytes_that_are_no_utf8_alone() {
 }
 
 #[test]
-fn a_file_that_an_earlier_state_may_bring_is_foretold_and_then_missed() {
+fn editing_a_missing_file_passes_a_dry_run_but_fails_a_real_run() {
     let host = Sandbox::new("");
     let edit = json!({"name": "/f", "pattern": "a", "repl": "b"});
     assert_eq!(host.run("file.replace", &edit, true).result, None);
-    host.refuses("file.replace", edit, "/f: file not found");
+    host.assert_fails_unchanged("file.replace", edit, "/f: file not found");
 }
 
 #[test]
@@ -56,7 +57,7 @@ fn wrong_edits_are_refused() {
         ("file.blockreplace", json!({}), "Markers were not found in file"),
         ("file.blockreplace", json!({"marker_start": "0"}), "Unterminated marked block"),
     ] {
-        host.refuses(state, with(&json!({"name": "/f"}), arguments), expected_error);
+        host.assert_fails_unchanged(state, with(&json!({"name": "/f"}), arguments), expected_error);
     }
 }
 
@@ -65,8 +66,9 @@ fn ini_files_keep_comments_order_and_repeated_options() {
     let host = Sandbox::new(
         r"printf 'top=1\n[a]\n; note\n#x=0\ny=1\n  more\nr=1\nr=2\n\n\n[b]\nz=1\n' >f",
     );
-    let edit = |state, sections| host.converges(state, json!({"name": "/f", "sections": sections}));
-    host.holds("ini.options_present", json!({"name": "/f", "sections": {"top": 1}}));
+    let edit =
+        |state, sections| host.assert_converges(state, json!({"name": "/f", "sections": sections}));
+    host.assert_in_sync("ini.options_present", json!({"name": "/f", "sections": {"top": 1}}));
     assert_eq!(
         edit("ini.options_present", json!({"a": {"x": true}})),
         json!({"a": {"x": {"before": null, "after": "True"}}})
@@ -77,7 +79,7 @@ fn ini_files_keep_comments_order_and_repeated_options() {
     edit("ini.sections_present", json!(["c"]));
     assert_eq!(host.sh("cat f"), "[a]\n; note\nx = True\ny = 1\n  more\nr = 1\nr = 2\n\n[c]");
 
-    host.converges(
+    host.assert_converges(
         "ini.options_present",
         json!({"name": "/f", "sections": {"a": {"y": 2}}, "strict": true, "no_spaces": true}),
     );
@@ -88,20 +90,20 @@ fn ini_files_keep_comments_order_and_repeated_options() {
 fn an_ini_value_stays_within_its_option_and_section() {
     let host = Sandbox::new(r"printf '[a]\nx = 1\n[b] ; c\nx = 2\n' >f");
     let set = |value| json!({"name": "/f", "sections": {"a": {"x": value}}});
-    host.converges("ini.options_present", set(" one\ny = two\n"));
+    host.assert_converges("ini.options_present", set(" one\ny = two\n"));
     assert_eq!(host.sh("cat f"), "[a]\nx = one\n  y = two\n\n[b] ; c\nx = 2");
-    host.refuses("ini.options_present", set("one\n[c]"), "would begin a section");
+    host.assert_fails_unchanged("ini.options_present", set("one\n[c]"), "would begin a section");
 }
 
 #[test]
 fn an_indented_line_is_commented_too() {
     let host = Sandbox::new(r"printf '  foo\n' >f");
-    host.converges("file.comment", json!({"name": "/f", "regex": "foo"}));
+    host.assert_converges("file.comment", json!({"name": "/f", "regex": "foo"}));
     assert_eq!(host.sh("cat f"), "#  foo");
 }
 
 #[test]
-fn a_line_needs_one_clear_place() {
+fn file_line_needs_an_unambiguous_position() {
     let host = Sandbox::new(r"printf 'a1\r\n  b\r\nc\r\na2\r\n' > f");
     let line = |after: &str, before: &str| {
         json!({
@@ -112,12 +114,16 @@ fn a_line_needs_one_clear_place() {
             "before": before,
         })
     };
-    host.refuses("file.line", line("a", ""), "make its pattern narrower");
-    host.refuses("file.line", line("z", ""), "No line matches before or after");
-    host.refuses("file.line", line("a1", "a2"), "At most one line may stand between");
-    host.converges("file.line", line("b", ""));
-    host.holds("file.line", line("a1", "a2"));
-    host.converges(
+    host.assert_fails_unchanged("file.line", line("a", ""), "make its pattern narrower");
+    host.assert_fails_unchanged("file.line", line("z", ""), "No line matches before or after");
+    host.assert_fails_unchanged(
+        "file.line",
+        line("a1", "a2"),
+        "At most one line may stand between",
+    );
+    host.assert_converges("file.line", line("b", ""));
+    host.assert_in_sync("file.line", line("a1", "a2"));
+    host.assert_converges(
         "file.line",
         json!({"name": "/f", "mode": "delete", "content": "c", "backup": true}),
     );
@@ -125,11 +131,15 @@ fn a_line_needs_one_clear_place() {
 }
 
 #[test]
-fn a_missing_source_leaves_an_empty_file_as_in_salt_unless_it_is_of_the_tree() {
+fn a_missing_local_source_leaves_an_empty_file_but_a_missing_salt_source_does_not() {
     for state in ["file.append", "file.prepend"] {
         let host = Sandbox::new("");
-        host.refuses(state, json!({"name": "/f", "source": "salt://nonesuch"}), "nonesuch");
-        host.fails(state, json!({"name": "/f", "source": "/nonesuch"}), "nonesuch");
+        host.assert_fails_unchanged(
+            state,
+            json!({"name": "/f", "source": "salt://nonesuch"}),
+            "nonesuch",
+        );
+        host.assert_fails(state, json!({"name": "/f", "source": "/nonesuch"}), "nonesuch");
         assert_eq!(host.sh("cat f"), "");
     }
 }

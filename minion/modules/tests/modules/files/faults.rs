@@ -2,7 +2,7 @@
 //! must stay intact, the state must report the reason, and the next run must finish the work.
 
 use super::sandbox::{Sandbox, is_root, sh};
-use crate::common::{INNER, again, context, may_mount};
+use crate::common::{RERUN_VAR, context, may_mount, rerun_current_test};
 use saltern_modules::{HostMut, NoTree, all_states, find_state};
 use serde_json::json;
 use std::rc::Rc;
@@ -31,31 +31,31 @@ fn a_full_disk_fails_the_state_and_keeps_the_old_file() {
         ("file.rename", json!({"name": "/d/copy", "source": "/other", "force": true})),
     ] {
         host.sh("cat /dev/zero >d/filler || truncate -s -8K d/filler");
-        host.refuses(state, arguments.clone(), "No space left on device");
+        host.assert_fails_unchanged(state, arguments.clone(), "No space left on device");
         host.sh("rm d/filler");
-        host.converges(state, arguments);
+        host.assert_converges(state, arguments);
     }
 
     // An extraction that ran out of space is repeated, although its `if_missing` path now exists.
     let archive = json!({"name": "/d", "source": "salt://r.tar", "if_missing": "/d/r"});
     host.sh("! cat /dev/zero >d/filler");
-    host.fails("archive.extracted", archive.clone(), "No space left on device");
+    host.assert_fails("archive.extracted", archive.clone(), "No space left on device");
     host.sh("test -e d/r/f; rm d/filler");
-    host.converges("archive.extracted", archive);
+    host.assert_converges("archive.extracted", archive);
 
     // Renaming works across file systems, and a bind-mounted file is rewritten in place.
-    host.converges("file.rename", json!({"name": "/moved", "source": "/d/r"}));
+    host.assert_converges("file.rename", json!({"name": "/moved", "source": "/d/r"}));
     host.sh("cmp moved/f srv/r/f; touch mounted; mount --bind d/f mounted");
-    host.converges("file.managed", json!({"name": "/mounted", "contents": "in place"}));
+    host.assert_converges("file.managed", json!({"name": "/mounted", "contents": "in place"}));
     assert_eq!(host.sh("cat d/f; umount mounted d"), "in place");
 }
 
 #[test]
-fn a_run_that_is_killed_while_it_writes_leaves_the_old_file_and_no_readable_part() {
+fn a_run_killed_while_writing_leaves_the_old_file_and_a_private_temporary_file() {
     let file = json!({"name": "/d/f", "source": "/big"});
 
     // In the child process, copy the large file. The file size limit kills the process.
-    if let Ok(root) = std::env::var(INNER) {
+    if let Ok(root) = std::env::var(RERUN_VAR) {
         let host = HostMut::new(context(), root, Rc::new(NoTree));
         find_state("file.managed").expect("a state").run(
             &host,
@@ -70,7 +70,12 @@ fn a_run_that_is_killed_while_it_writes_leaves_the_old_file_and_no_readable_part
     // `SIGXFSZ` kills the child in the middle of the file. The old file is intact, and only its
     // owner can read the partial temporary file.
     assert_eq!(
-        again("ulimit -c 0; ulimit -f 8; exec env --default-signal", &host.real("")).status.code(),
+        rerun_current_test(
+            "ulimit -c 0; ulimit -f 8; exec env --default-signal",
+            &host.real_path("")
+        )
+        .status
+        .code(),
         None
     );
     assert_eq!(host.sh("cat d/f; stat -c %a d/.saltern-*"), "old\n600");
@@ -78,31 +83,31 @@ fn a_run_that_is_killed_while_it_writes_leaves_the_old_file_and_no_readable_part
     // While a process holds a lock on the temporary file, other runs leave it alone.
     let writer = std::fs::File::open(host.sh("echo $PWD/d/.saltern-*")).expect("the part");
     writer.lock().expect("locked");
-    host.converges("file.managed", json!({"name": "/d/f", "contents": "of another job"}));
+    host.assert_converges("file.managed", json!({"name": "/d/f", "contents": "of another job"}));
     host.sh("test -s d/.saltern-*");
 
     // Once the lock is released, the next run removes the temporary file.
     writer.unlock().expect("unlocked");
-    host.converges("file.managed", file);
+    host.assert_converges("file.managed", file);
     assert_eq!(host.sh("ls -A d"), "f");
 }
 
 #[test]
-fn a_link_that_appears_between_look_and_act_is_not_followed() {
+fn a_link_that_appears_between_check_and_apply_is_not_followed() {
     for options in
         [json!({"recurse": ["mode"], "mode": 777}), json!({"clean": true, "exclude_pat": "*/keep"})]
     {
         let host = Sandbox::new("mkdir -p d/sub etc; touch d/sub/shadow d/sub/keep etc/shadow");
         let state = find_state("file.directory").expect("a state");
         let arguments = super::sandbox::with(&options, json!({"name": "/d"}));
-        let outcome = (state.look)(
+        let outcome = (state.check)(
             &host.host,
             &state.bind(arguments.as_object().expect("a mapping")).expect("bound"),
         );
 
         // After the check, replace the subdirectory with a link to `/etc`.
         host.sh("rm -r d/sub; ln -s ../etc d/sub");
-        outcome.expect("looked").act(&host.host).expect("acted");
+        outcome.expect("looked").apply(&host.host).expect("acted");
         assert_eq!(host.sh("stat -c %a etc etc/shadow"), "755\n644");
     }
 }
@@ -110,31 +115,31 @@ fn a_link_that_appears_between_look_and_act_is_not_followed() {
 #[test]
 fn no_path_leads_out_of_the_root_directory() {
     let outside = Sandbox::new("");
-    let host = Sandbox::new(&format!("ln -s {} l", outside.real("")));
-    for name in [format!("/../../../..{}/a", outside.real("")), "/l/b".into()] {
-        host.converges("file.managed", json!({"name": name, "makedirs": true}));
+    let host = Sandbox::new(&format!("ln -s {} l", outside.real_path("")));
+    for name in [format!("/../../../..{}/a", outside.real_path("")), "/l/b".into()] {
+        host.assert_converges("file.managed", json!({"name": name, "makedirs": true}));
     }
     assert_eq!(outside.sh("ls"), "srv");
 }
 
 #[test]
-fn a_stopped_run_ends_its_command_and_changes_no_more() {
+fn a_stopped_run_kills_its_command_and_makes_no_more_changes() {
     let host = Sandbox::new("mkfifo started");
-    let stopper = host.host.stopper();
-    let root = host.real("");
+    let stopper = host.host.stop_guard();
+    let root = host.real_path("");
 
     // Dropping the stopper stops the run. The thread drops it once the command has started.
     std::thread::spawn(move || drop((sh(root.as_ref(), "cat started"), stopper)));
-    host.fails(
+    host.assert_fails(
         "cmd.run",
-        json!({"name": "echo >started; sleep 600", "cwd": host.real("")}),
+        json!({"name": "echo >started; sleep 600", "cwd": host.real_path("")}),
         "The run was stopped",
     );
-    host.refuses("file.managed", json!({"name": "/f"}), "The run was stopped");
+    host.assert_fails_unchanged("file.managed", json!({"name": "/f"}), "The run was stopped");
 }
 
 #[test]
-fn every_state_answers_missing_arguments_with_its_usage() {
+fn every_state_is_unique_and_reports_missing_arguments_with_its_usage() {
     for state in all_states().filter(|state| !state.usage().contains("(name=")) {
         assert!(
             state
@@ -177,7 +182,7 @@ fn root_does_not_write_through_a_link_that_a_user_planted() {
 
         // While the link belongs to uid 1, the state fails and the link's target is untouched.
         host.sh(&format!("{plant}; chown -h 1 d/*"));
-        host.fails(state, arguments.clone(), "that belongs to uid 1");
+        host.assert_fails(state, arguments.clone(), "that belongs to uid 1");
         assert_eq!(host.sh("cat etc/f; stat -c %u etc/f; chown -h 0 d/*"), "secret\n0");
 
         // A link that belongs to root is followed if its directory belongs to root too.
@@ -201,7 +206,7 @@ fn an_edited_file_does_not_inherit_the_default_acl_of_its_directory() {
     );
 
     if let Err(error) = rustix::fs::setxattr(
-        host.real("/srv"),
+        host.real_path("/srv"),
         "system.posix_acl_default",
         &acl.expect("digits"),
         rustix::fs::XattrFlags::empty(),
@@ -211,6 +216,6 @@ fn an_edited_file_does_not_inherit_the_default_acl_of_its_directory() {
     }
 
     // `ls` marks files that have an ACL with `+`. Only the new file may have one.
-    host.converges("file.append", json!({"name": "/srv/f", "text": "b"}));
+    host.assert_converges("file.append", json!({"name": "/srv/f", "text": "b"}));
     assert_eq!(host.sh("touch srv/new; ls -l srv | grep -c +"), "1");
 }

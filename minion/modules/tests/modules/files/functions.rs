@@ -5,7 +5,7 @@ use super::sandbox::Sandbox;
 use serde_json::json;
 
 #[test]
-fn files_are_changed_and_asked_about() {
+fn file_functions_change_and_inspect_files() {
     let host = Sandbox::new(
         "mkdir etc; echo me:x:$(id -u):0::/d:/bin/sh >etc/passwd; echo us:x:$(id -g): >etc/group",
     );
@@ -57,7 +57,7 @@ fn files_are_changed_and_asked_about() {
 }
 
 #[test]
-fn a_function_does_no_more_than_its_name_says() {
+fn functions_reject_invalid_or_dangerous_arguments() {
     let host = Sandbox::new("touch f srv/f");
     for (line, expected_error) in [
         ("file.find / delete=f", "it has no parameter"),
@@ -78,6 +78,6 @@ fn a_function_does_no_more_than_its_name_says() {
         ("git.ls_remote remote=ext::id", "not allowed"),
         ("no.such", "'no.such' is not available."),
     ] {
-        host.call_fails(line, expected_error);
+        host.assert_call_fails(line, expected_error);
     }
 }

@@ -17,7 +17,7 @@ fn upstream() -> (Sandbox, Value) {
         "git init -b main up; cd up; echo 1 >f; git add f; {COMMIT}; git branch old
          git -c user.name=a -c user.email=a@b tag -m one v1; echo 2 >f; {COMMIT}"
     ));
-    let clone = json!({"name": format!("file://{}", host.real("/up")), "target": "/w"});
+    let clone = json!({"name": format!("file://{}", host.real_path("/up")), "target": "/w"});
     (host, clone)
 }
 
@@ -27,39 +27,39 @@ fn a_clone_follows_its_remote_and_loses_nothing_unless_forced() {
 
     // A directory with other content is replaced only with `force_clone`.
     host.sh("mkdir w; touch w/x");
-    host.refuses(LATEST, clone.clone(), "is non-empty and is not a git repository");
-    host.refuses(
+    host.assert_fails_unchanged(LATEST, clone.clone(), "is non-empty and is not a git repository");
+    host.assert_fails_unchanged(
         LATEST,
         with(&clone, json!({"force_clone": true, "rev": "no"})),
         "No revision matching",
     );
-    host.converges(LATEST, with(&clone, json!({"force_clone": true})));
+    host.assert_converges(LATEST, with(&clone, json!({"force_clone": true})));
 
     // The clone follows new commits and tags, unless `update_head` is off.
     host.sh(&format!("cd up; echo 3 >f; {COMMIT}"));
-    host.holds(LATEST, with(&clone, json!({"update_head": false})));
+    host.assert_in_sync(LATEST, with(&clone, json!({"update_head": false})));
     host.sh("cd up; git tag v3; git tag -d v1");
-    let changes = host.converges(LATEST, clone.clone());
+    let changes = host.assert_converges(LATEST, clone.clone());
     assert_eq!([&changes["new_tags"][0], &changes["deleted_tags"][0]], ["v3", "v1"]);
     assert_eq!(host.sh("cat w/f; echo mine >w/f"), "3");
 
     // Local edits and a rewritten upstream history are not overridden by default.
-    host.holds(LATEST, with(&clone, json!({"force_reset": "remote-changes"})));
+    host.assert_in_sync(LATEST, with(&clone, json!({"force_reset": "remote-changes"})));
     host.sh(&format!("cd up; echo 4 >f; {COMMIT}"));
-    host.fails(LATEST, clone.clone(), "would discard uncommitted changes: set force_reset");
+    host.assert_fails(LATEST, clone.clone(), "would discard uncommitted changes: set force_reset");
     host.sh(&format!("cd up; echo 5 >f; {COMMIT} --amend"));
-    host.fails(LATEST, clone.clone(), "set force_fetch to follow it");
+    host.assert_fails(LATEST, clone.clone(), "set force_fetch to follow it");
     assert_eq!(host.sh("cat w/f"), "mine");
 
     // The force options override both. An older revision needs its own branch.
-    host.converges(LATEST, with(&clone, json!({"force_reset": true, "force_fetch": true})));
-    host.fails(LATEST, with(&clone, json!({"rev": "old"})), "no fast-forward");
-    host.converges(LATEST, with(&clone, json!({"rev": "old", "branch": "b"})));
+    host.assert_converges(LATEST, with(&clone, json!({"force_reset": true, "force_fetch": true})));
+    host.assert_fails(LATEST, with(&clone, json!({"rev": "old"})), "no fast-forward");
+    host.assert_converges(LATEST, with(&clone, json!({"rev": "old", "branch": "b"})));
     assert_eq!(host.sh("cd w; cat f; git status -sb; git show main:f"), "1\n## b...origin/old\n5");
 }
 
 #[test]
-fn tags_commits_shallow_clones_and_mirrors_are_kept() {
+fn tags_and_commits_stay_fixed_while_shallow_clones_and_mirrors_follow() {
     let (host, clone) = upstream();
     let moving = [
         json!({"target": "/s", "rev": "main", "depth": 1, "remote": "o"}),
@@ -70,12 +70,12 @@ fn tags_commits_shallow_clones_and_mirrors_are_kept() {
         json!({"target": "/c", "rev": host.sh("git -C up rev-parse --short old")}),
     ];
     for overrides in moving.iter().chain(&fixed) {
-        host.converges(LATEST, with(&clone, overrides.clone()));
+        host.assert_converges(LATEST, with(&clone, overrides.clone()));
     }
 
     host.sh(&format!("cd up; echo 3 >f; {COMMIT}"));
     for overrides in moving {
-        host.converges(LATEST, with(&clone, overrides));
+        host.assert_converges(LATEST, with(&clone, overrides));
     }
 
     assert_eq!(
@@ -83,8 +83,16 @@ fn tags_commits_shallow_clones_and_mirrors_are_kept() {
         "1\n1\n3\n3\n2"
     );
 
-    host.refuses(LATEST, with(&clone, json!({"bare": true, "rev": "v1"})), "rev is not compatible");
-    host.refuses(LATEST, with(&clone, json!({"https_user": "me"})), "https_user needs a URL");
+    host.assert_fails_unchanged(
+        LATEST,
+        with(&clone, json!({"bare": true, "rev": "v1"})),
+        "rev is not compatible",
+    );
+    host.assert_fails_unchanged(
+        LATEST,
+        with(&clone, json!({"https_user": "me"})),
+        "https_user needs a URL",
+    );
 }
 
 #[test]
@@ -92,24 +100,24 @@ fn a_clone_that_was_killed_is_completed() {
     let (host, clone) = upstream();
     for partial_clone in ["git init -b main w", "git clone --no-checkout up w"] {
         host.sh(partial_clone);
-        host.converges(LATEST, clone.clone());
+        host.assert_converges(LATEST, clone.clone());
         assert_eq!(host.sh("cat w/f; rm -rf w"), "2");
         host.sh(partial_clone);
-        host.converges("git.cloned", clone.clone());
+        host.assert_converges("git.cloned", clone.clone());
         assert_eq!(host.sh("cat w/f; rm -rf w"), "2");
     }
 }
 
 #[test]
-fn a_clone_is_configured_and_worked_in_by_hand() {
+fn config_states_and_execution_functions_work_on_a_clone() {
     let (host, clone) = upstream();
-    host.converges("git.cloned", clone.clone());
-    host.converges("git.cloned", with(&clone, json!({"branch": "old"})));
+    host.assert_converges("git.cloned", clone.clone());
+    host.assert_converges("git.cloned", with(&clone, json!({"branch": "old"})));
     let key = json!({"name": "a.b", "repo": "/w"});
-    host.refuses("git.config_set", key.clone(), "it needs either value or multivar");
-    host.converges("git.config_set", with(&key, json!({"multivar": ["-1", "2"]})));
-    host.refuses("git.config_unset", key.clone(), "has several values: set all");
-    host.converges("git.config_unset", with(&key, json!({"value_regex": "2"})));
+    host.assert_fails_unchanged("git.config_set", key.clone(), "it needs either value or multivar");
+    host.assert_converges("git.config_set", with(&key, json!({"multivar": ["-1", "2"]})));
+    host.assert_fails_unchanged("git.config_unset", key.clone(), "has several values: set all");
+    host.assert_converges("git.config_unset", with(&key, json!({"value_regex": "2"})));
     assert_eq!(host.call("git.config_get a.b /w all=True"), json!(["-1"]));
 
     // Commit and push a change in `/w`, and pull it into a second clone `/c`.
@@ -143,9 +151,9 @@ fn submodules_are_checked_out() {
         "git clone --bare up srv/s; git -C srv/s update-server-info; cd up; \
          git submodule add {url}/s; {COMMIT}"
     ));
-    host.converges(LATEST, clone.clone());
+    host.assert_converges(LATEST, clone.clone());
     assert_eq!(
-        host.converges(LATEST, with(&clone, json!({"submodules": true}))),
+        host.assert_converges(LATEST, with(&clone, json!({"submodules": true}))),
         json!({"submodules": true})
     );
     assert_eq!(host.sh("cat w/s/f"), "2");
@@ -166,7 +174,7 @@ fn work_that_is_on_no_branch_or_in_no_index_is_kept() {
         ),
     ] {
         host.sh(&work);
-        host.fails(LATEST, with(&clone, json!({"branch": "main"})), expected_error);
+        host.assert_fails(LATEST, with(&clone, json!({"branch": "main"})), expected_error);
         assert_eq!(host.sh("cat w/f; rm -rf w"), "mine");
     }
 }
@@ -176,7 +184,7 @@ fn an_argument_that_salt_has_dropped_fails_its_state_and_not_the_run() {
     let arguments = json!({"name": "/origin", "target": "/clone", "force": true});
     let state = saltern_modules::find_state("git.latest").expect("a state");
     assert!(state.bind(arguments.as_object().expect("a mapping")).is_ok());
-    Sandbox::new("").refuses(
+    Sandbox::new("").assert_fails_unchanged(
         "git.latest",
         arguments,
         "Salt has dropped the parameter force: choose",

@@ -1,24 +1,26 @@
 //! Tests of `file.managed`, `file.serialize` and `file.accumulated`, and of the sources of file
 //! content.
 
-use super::sandbox::{Sandbox, allows, is_root, with};
+use super::sandbox::{Sandbox, is_root, machine_allows, with};
 use serde_json::json;
 
 const MANAGED: &str = "file.managed";
 
 #[test]
-fn a_file_gets_content_and_mode_and_keeps_what_is_not_named() {
+fn a_file_gets_content_and_mode_and_keeps_unspecified_attributes() {
     let host = Sandbox::new("");
     let file = json!({"name": "/a/f"});
-    host.refuses(MANAGED, file.clone(), "Parent directory not present");
-    host.converges(
+    host.assert_fails_unchanged(MANAGED, file.clone(), "Parent directory not present");
+    host.assert_converges(
         MANAGED,
         with(&file, json!({"contents": ["one", true], "mode": 640, "makedirs": true})),
     );
 
     // New content keeps the mode, and the old content is backed up.
-    let changes =
-        host.converges(MANAGED, with(&file, json!({"contents": "one\ntwo", "backup": "minion"})));
+    let changes = host.assert_converges(
+        MANAGED,
+        with(&file, json!({"contents": "one\ntwo", "backup": "minion"})),
+    );
     assert_eq!(changes, json!({"diff": "--- \n+++ \n@@ -1,2 +1,2 @@\n one\n-True\n+two\n"}));
     assert_eq!(
         host.sh("stat -c %a a a/f var/cache/*/file_backup; cat var/cache/*/*/a/f_*"),
@@ -26,7 +28,7 @@ fn a_file_gets_content_and_mode_and_keeps_what_is_not_named() {
     );
 
     // Content can come from the pillar, and the diff can be hidden.
-    let changes = host.converges(
+    let changes = host.assert_converges(
         MANAGED,
         with(&file, json!({"contents_pillar": ["key", "port"], "show_changes": false})),
     );
@@ -50,7 +52,7 @@ fn a_file_gets_content_and_mode_and_keeps_what_is_not_named() {
     for (encoding, bytes) in
         [("latin-1", " e9 3f 0a"), ("cp1252", " e9 80 0a"), ("utf-16", " ff fe e9 00 ac 20 0a 00")]
     {
-        host.converges(
+        host.assert_converges(
             MANAGED,
             with(
                 &file,
@@ -65,14 +67,14 @@ fn a_file_gets_content_and_mode_and_keeps_what_is_not_named() {
 fn large_files_are_compared_to_their_end() {
     let host = Sandbox::new("seq 400000 >f; cp f srv/f; echo >>srv/f");
     assert_eq!(
-        host.converges(MANAGED, json!({"name": "/f", "source": "salt://f"}))["diff"],
+        host.assert_converges(MANAGED, json!({"name": "/f", "source": "salt://f"}))["diff"],
         "Replace large file"
     );
     host.sh("cmp f srv/f");
 }
 
 #[test]
-fn what_cannot_be_done_is_refused_before_anything_is_written() {
+fn invalid_arguments_and_sources_fail_before_anything_is_written() {
     let host = Sandbox::new("echo old >f; mkfifo pipe");
     for (arguments, expected_error) in [
         (json!({"name": "f"}), "is not an absolute path. Usage: file.managed(name, source=None, "),
@@ -96,27 +98,31 @@ fn what_cannot_be_done_is_refused_before_anything_is_written() {
         (json!({"source": "/no"}), "Local file source /no does not exist"),
         (json!({"source": ["salt://no", "/no"]}), "none of the specified sources were found"),
     ] {
-        host.refuses(MANAGED, with(&json!({"name": "/f"}), arguments), expected_error);
+        host.assert_fails_unchanged(
+            MANAGED,
+            with(&json!({"name": "/f"}), arguments),
+            expected_error,
+        );
     }
 
-    host.converges(MANAGED, json!({"name": "/f", "contents": "y", "check_cmd": "grep y"}));
+    host.assert_converges(MANAGED, json!({"name": "/f", "contents": "y", "check_cmd": "grep y"}));
 }
 
 #[test]
 fn a_template_gets_the_states_values_and_what_was_accumulated() {
     let host = Sandbox::new("echo name mode own a b accumulator >srv/t");
     let collected = json!({"name": "n", "filename": "/f", "text": ["x", "y", "x"]});
-    host.refuses("file.accumulated", collected.clone(), "Orphaned accumulator");
-    host.holds("file.accumulated", with(&collected, json!({"__dependents__": ["id"]})));
+    host.assert_fails_unchanged("file.accumulated", collected.clone(), "Orphaned accumulator");
+    host.assert_in_sync("file.accumulated", with(&collected, json!({"__dependents__": ["id"]})));
     let file =
         json!({"name": "/f", "source": "salt://t", "template": "jinja", "mode": 644, "own": 0});
-    host.converges(
+    host.assert_converges(
         MANAGED,
         with(&file, json!({"defaults": {"a": 1, "b": 1}, "context": {"b": 2}})),
     );
     assert_eq!(host.sh("cat f; : >f"), r#"["/f","0644",0,1,2,{"n":["x","y"]}]"#);
 
-    host.converges(
+    host.assert_converges(
         "file.blockreplace",
         json!({"name": "/f", "append_if_not_found": true, "__id__": "id"}),
     );
@@ -124,13 +130,13 @@ fn a_template_gets_the_states_values_and_what_was_accumulated() {
 }
 
 #[test]
-fn data_is_merged_into_what_a_file_has() {
+fn serialize_merges_data_into_an_existing_file() {
     let host = Sandbox::new("");
     let file = json!({"name": "/f", "serializer": "JSON", "merge_if_exists": true});
-    host.converges("file.serialize", with(&file, json!({"dataset": {"a": {"b": 1}}})));
-    host.converges("file.serialize", with(&file, json!({"dataset": {"a": {"c": 2}}})));
+    host.assert_converges("file.serialize", with(&file, json!({"dataset": {"a": {"b": 1}}})));
+    host.assert_converges("file.serialize", with(&file, json!({"dataset": {"a": {"c": 2}}})));
     assert_eq!(host.sh("cat f"), r#"{"a":{"b":1,"c":2}}"#);
-    host.refuses("file.serialize", file, "it needs dataset or dataset_pillar");
+    host.assert_fails_unchanged("file.serialize", file, "it needs dataset or dataset_pillar");
 }
 
 #[test]
@@ -141,13 +147,17 @@ fn a_download_needs_its_hash_and_happens_once() {
 
     // A missing, malformed or wrong hash is rejected. The URL's credentials are sent, but not
     // shown.
-    host.refuses(
+    host.assert_fails_unchanged(
         MANAGED,
         file.clone(),
         "Unable to verify upstream hash of source file http://<redacted>@127",
     );
-    host.refuses(MANAGED, with(&file, json!({"source_hash": "md5=12"})), "gives no hash: write");
-    host.refuses(
+    host.assert_fails_unchanged(
+        MANAGED,
+        with(&file, json!({"source_hash": "md5=12"})),
+        "gives no hash: write",
+    );
+    host.assert_fails_unchanged(
         MANAGED,
         with(&file, json!({"source_hash": "0".repeat(40)})),
         "does not match actual checksum",
@@ -155,7 +165,7 @@ fn a_download_needs_its_hash_and_happens_once() {
     assert!(requests.try_iter().last().expect("a request").contains("Basic bWU6cHc="));
 
     // With the right hash, all runs together download the file once.
-    host.converges(
+    host.assert_converges(
         MANAGED,
         with(&file, json!({"source_hash": host.sh("md5sum srv/a | cut -c-32")})),
     );
@@ -163,9 +173,9 @@ fn a_download_needs_its_hash_and_happens_once() {
 
     // A list of sources skips missing URLs, and a hash can come from a checksum file.
     let [gone, b, sums] = ["gone", "b", "SUMS"].map(|name| format!("{url}/{name}"));
-    host.converges(MANAGED, json!({"name": "/f", "source": [gone, {b: sums}]}));
+    host.assert_converges(MANAGED, json!({"name": "/f", "source": [gone, {b: sums}]}));
     assert_eq!(host.sh("cat f"), "b");
-    host.refuses(
+    host.assert_fails_unchanged(
         MANAGED,
         json!({"name": "/f", "source": gone, "skip_verify": true}),
         "failed with exit code 22",
@@ -179,38 +189,42 @@ fn a_signature_has_to_be_good_and_by_the_right_key() {
     let key = host.sh(&format!(
         "export GNUPGHOME={}; trap 'gpgconf --kill all' EXIT; gpg --batch --passphrase '' --quick-gen-key test ed25519
          gpg -b srv/a; gpg -k --with-colons | grep -m1 ^fpr | cut -d: -f10",
-        keys.real("")
+        keys.real_path("")
     ));
 
     let file = json!({
         "name": "/f",
         "source": "salt://a",
         "signature": "salt://a.sig",
-        "gnupghome": keys.real(""),
+        "gnupghome": keys.real_path(""),
     });
     for wrong in [
         json!({"source": "salt://b"}),
         json!({"signed_by_all": [key, "00"]}),
         json!({"signed_by_any": "00"}),
     ] {
-        host.refuses(MANAGED, with(&file, wrong), "is no good signature by the keys");
+        host.assert_fails_unchanged(
+            MANAGED,
+            with(&file, wrong),
+            "is no good signature by the keys",
+        );
     }
 
-    host.converges(MANAGED, with(&file, json!({"signed_by_any": ["00", key]})));
-    host.holds(MANAGED, file);
+    host.assert_converges(MANAGED, with(&file, json!({"signed_by_any": ["00", key]})));
+    host.assert_in_sync(MANAGED, file);
 }
 
 #[test]
-fn flags_and_extended_attributes_outlast_new_content() {
+fn flags_and_extended_attributes_survive_new_content() {
     let host = Sandbox::new("touch f g");
-    if allows(&format!("chattr +d {}", host.real("/g"))) {
-        host.converges(MANAGED, json!({"name": "/g", "attrs": "A", "contents": "x"}));
+    if machine_allows(&format!("chattr +d {}", host.real_path("/g"))) {
+        host.assert_converges(MANAGED, json!({"name": "/g", "attrs": "A", "contents": "x"}));
         assert_eq!(host.sh("lsattr g | tr -cd Ad"), "A");
     }
 
     let set = |name, value: &str| {
         rustix::fs::setxattr(
-            host.real("/f"),
+            host.real_path("/f"),
             name,
             value.as_bytes(),
             rustix::fs::XattrFlags::empty(),
@@ -222,8 +236,10 @@ fn flags_and_extended_attributes_outlast_new_content() {
         return;
     }
 
-    let changes = host
-        .converges(MANAGED, json!({"name": "/f", "contents": "x", "selinux": {"setype": "new_t"}}));
+    let changes = host.assert_converges(
+        MANAGED,
+        json!({"name": "/f", "contents": "x", "selinux": {"setype": "new_t"}}),
+    );
     assert_eq!(changes["selinux"]["new"], "u:r:new_t:s0:c1");
 }
 
@@ -231,11 +247,11 @@ fn flags_and_extended_attributes_outlast_new_content() {
 fn a_program_does_not_become_setuid_root_by_a_new_owner_or_a_backup() {
     if is_root() {
         let host = Sandbox::new("echo a >f; chown 1 f; chmod 4755 f");
-        host.converges("file.replace", json!({"name": "/f", "pattern": "a", "repl": "b"}));
+        host.assert_converges("file.replace", json!({"name": "/f", "pattern": "a", "repl": "b"}));
         assert_eq!(host.sh("stat -c %u:%a f f.bak"), "1:4755\n0:755");
-        host.converges("file.copy", json!({"name": "/copy", "source": "/f"}));
+        host.assert_converges("file.copy", json!({"name": "/copy", "source": "/f"}));
         assert_eq!(host.sh("stat -c %u:%a copy"), "0:755");
-        host.converges(MANAGED, json!({"name": "/f", "contents": "c", "user": 0}));
+        host.assert_converges(MANAGED, json!({"name": "/f", "contents": "c", "user": 0}));
         assert_eq!(host.sh("stat -c %u:%a f"), "0:755");
     }
 }

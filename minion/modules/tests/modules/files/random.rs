@@ -2,7 +2,7 @@
 //!
 //! `long::files` runs the same cases with stock Salt and compares the results.
 
-use super::sandbox::{Directory, is_root, snapshot};
+use super::sandbox::{DirectoryTree, is_root, snapshot};
 use crate::common::context;
 use saltern_modules::{HostMut, StateResult, find_state};
 use serde_json::{Value, json};
@@ -31,11 +31,11 @@ const LINES: [&str; 12] = [
 ];
 
 /// Whether the cases include file ownership. Only root can change the owner of a file.
-static HAS_OWNERS: LazyLock<bool> = LazyLock::new(is_root);
+static CAN_CHOWN: LazyLock<bool> = LazyLock::new(is_root);
 
 /// A random test case, consisting of a state and the directory that it works on. The state's
 /// `salt://` sources are in `srv/SEED`, next to that directory.
-pub struct Case {
+pub struct RandomCase {
     pub dir: PathBuf,
     pub function: &'static str,
     pub arguments: Value,
@@ -87,7 +87,7 @@ impl Dice {
                 _ => continue,
             }
 
-            if *HAS_OWNERS {
+            if *CAN_CHOWN {
                 lchown(&path, self.pick(&[None, None, Some(1)]), self.pick(&[None, None, Some(2)]))
                     .expect("an owner");
             }
@@ -104,14 +104,14 @@ impl Dice {
     }
 }
 
-impl Case {
+impl RandomCase {
     /// Generates the case for `seed` and creates its files under `base`. A seed always gives the
     /// same case, whatever `base` is.
     pub fn new(base: &Path, seed: u32) -> Self {
         let mut dice = Dice(blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof());
         let dir = base.join(seed.to_string());
         dice.fill(&dir, 2, false);
-        let states = states(&dir, &format!("salt://{seed}"), &dice.text());
+        let states = state_choices(&dir, &format!("salt://{seed}"), &dice.text());
         let (function, choices) = dice.pick(&states);
         if function == "file.recurse" || function == "file.managed" {
             dice.fill(&base.join(format!("srv/{seed}")), 1, true);
@@ -120,7 +120,7 @@ impl Case {
         // Pick a value for each argument. An optional one, marked with `?`, is set in 2 of 5 cases.
         let mut arguments = json!({});
         for (key, values) in choices.as_object().expect("a mapping") {
-            let is_possible = *HAS_OWNERS || !matches!(key.as_str(), "user?" | "group?" | "group");
+            let is_possible = *CAN_CHOWN || !matches!(key.as_str(), "user?" | "group?" | "group");
             if is_possible && (!key.ends_with('?') || dice.below(5) < 2) {
                 arguments[key.trim_end_matches('?')] =
                     dice.pick(values.as_array().expect("a list"));
@@ -132,7 +132,8 @@ impl Case {
 
     /// Runs the case's state, as a dry run if `test` is true.
     pub fn run(&self, test: bool) -> StateResult {
-        let host = HostMut::new(context(), "/", Rc::new(Directory(self.dir.with_file_name("srv"))));
+        let host =
+            HostMut::new(context(), "/", Rc::new(DirectoryTree(self.dir.with_file_name("srv"))));
         find_state(self.function).expect("a state").run(
             &host,
             self.arguments.as_object().expect("a mapping"),
@@ -146,7 +147,7 @@ impl Case {
 ///
 /// `dir` is the directory that the states work on, `source_url` is the `salt://` URL of their
 /// sources, and `text` is random file content.
-fn states(dir: &Path, source_url: &str, text: &str) -> Vec<(&'static str, Value)> {
+fn state_choices(dir: &Path, source_url: &str, text: &str) -> Vec<(&'static str, Value)> {
     let paths =
         |names: &str| json!(names.split(' ').map(|name| dir.join(name)).collect::<Vec<_>>());
     let any_path = paths("f d a b d/a a/b new new/x/y");
@@ -388,11 +389,11 @@ fn states(dir: &Path, source_url: &str, text: &str) -> Vec<(&'static str, Value)
 }
 
 #[test]
-fn on_random_directories_a_look_foretells_each_change_and_a_second_run_makes_none() {
+fn on_random_directories_a_dry_run_predicts_each_change_and_a_second_run_makes_none() {
     let mut changed = 0;
     for seed in 0..300 {
         let base = tempfile::tempdir().expect("a directory");
-        let case = Case::new(base.path(), seed);
+        let case = RandomCase::new(base.path(), seed);
         let description = format!("seed {seed}: {} {}", case.function, case.arguments);
 
         // A dry run must not write.

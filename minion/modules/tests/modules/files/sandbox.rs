@@ -3,8 +3,8 @@
 
 use crate::common::context;
 use saltern_modules::{
-    FunctionError, HostMut, Invocation, NoTree, Outcomes, StateResult, Template, Tree, TreeEntry,
-    find_state,
+    FunctionError, FunctionResult, HostMut, Invocation, NoTree, StateResult, Template, Tree,
+    TreeEntry, find_state,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -27,9 +27,9 @@ pub struct Sandbox {
 ///
 /// Real templates and serializers belong to the state engine, so they are stubbed here. A
 /// "template" is a list of variable names, and rendering it gives their values as a JSON array.
-pub struct Directory(pub PathBuf);
+pub struct DirectoryTree(pub PathBuf);
 
-impl Tree for Directory {
+impl Tree for DirectoryTree {
     fn file(&self, _: &str, path: &str) -> Result<Option<PathBuf>, FunctionError> {
         Ok(Some(self.0.join(path)).filter(|path| path.is_file()))
     }
@@ -53,7 +53,7 @@ impl Tree for Directory {
         .to_string())
     }
 
-    fn call(&self, call: &Invocation) -> Option<Outcomes> {
+    fn call(&self, call: &Invocation) -> Option<FunctionResult> {
         let value = match call.function.as_str() {
             "pillar.get" => {
                 json!({"key": "secret", "port": 80})[call.arguments[0].as_str()?].take()
@@ -72,13 +72,17 @@ impl Sandbox {
         let dir = tempfile::tempdir().expect("a directory");
         sh(dir.path(), &format!("chmod 755 .; mkdir srv; {script}"));
         Self {
-            host: HostMut::new(context(), dir.path(), Rc::new(Directory(dir.path().join("srv")))),
+            host: HostMut::new(
+                context(),
+                dir.path(),
+                Rc::new(DirectoryTree(dir.path().join("srv"))),
+            ),
             dir,
         }
     }
 
     /// Returns the real location of the sandbox's absolute `path`, for use by external programs.
-    pub fn real(&self, path: &str) -> String {
+    pub fn real_path(&self, path: &str) -> String {
         format!("{}{path}", self.dir.path().display())
     }
 
@@ -103,7 +107,7 @@ impl Sandbox {
     /// A dry run must predict a change without making it. A real run must then succeed with
     /// changes. After that, neither a dry run nor a real run may find anything to do.
     #[track_caller]
-    pub fn converges(&self, state: &str, arguments: Value) -> Value {
+    pub fn assert_converges(&self, state: &str, arguments: Value) -> Value {
         let before = snapshot(self.dir.path());
         let predicted = self.run(state, &arguments, true);
         assert!(
@@ -114,13 +118,13 @@ impl Sandbox {
 
         let report = self.run(state, &arguments, false);
         assert!(report.result == Some(true) && report.changes != json!({}), "{report:?}");
-        self.holds(state, arguments);
+        self.assert_in_sync(state, arguments);
         report.changes
     }
 
     /// Asserts that the state succeeds without changes, both in a dry run and in a real run.
     #[track_caller]
-    pub fn holds(&self, state: &str, arguments: Value) {
+    pub fn assert_in_sync(&self, state: &str, arguments: Value) {
         let before = snapshot(self.dir.path());
         for test in [true, false] {
             let report = self.run(state, &arguments, test);
@@ -131,7 +135,7 @@ impl Sandbox {
 
     /// Asserts that a real run of the state fails with a comment that contains `expected_error`.
     #[track_caller]
-    pub fn fails(&self, state: &str, arguments: Value, expected_error: &str) {
+    pub fn assert_fails(&self, state: &str, arguments: Value, expected_error: &str) {
         let report = self.run(state, &arguments, false);
         assert!(
             report.result == Some(false) && report.comment.contains(expected_error),
@@ -142,9 +146,9 @@ impl Sandbox {
     /// Asserts that a real run of the state fails with a comment that contains `expected_error`,
     /// and leaves all files unchanged.
     #[track_caller]
-    pub fn refuses(&self, state: &str, arguments: Value, expected_error: &str) {
+    pub fn assert_fails_unchanged(&self, state: &str, arguments: Value, expected_error: &str) {
         let before = snapshot(self.dir.path());
-        self.fails(state, arguments, expected_error);
+        self.assert_fails(state, arguments, expected_error);
         assert_eq!(snapshot(self.dir.path()), before);
     }
 
@@ -159,13 +163,13 @@ impl Sandbox {
 
     /// Asserts that the function call `line` fails with an error that contains `expected_error`.
     #[track_caller]
-    pub fn call_fails(&self, line: &str, expected_error: &str) {
+    pub fn assert_call_fails(&self, line: &str, expected_error: &str) {
         let failure = self.try_call(line).expect_err(line).to_string();
         assert!(failure.contains(expected_error), "{line}: {failure}");
     }
 
-    fn try_call(&self, line: &str) -> Outcomes {
-        let words = shlex::split(&line.replace('@', &self.real(""))).expect("words");
+    fn try_call(&self, line: &str) -> FunctionResult {
+        let words = shlex::split(&line.replace('@', &self.real_path(""))).expect("words");
         saltern_modules::call(
             &self.host,
             &Invocation::from_words(&words[0], &words[1..]).expect("arguments"),
@@ -178,7 +182,7 @@ impl Sandbox {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let url = format!("http://{}", listener.local_addr().expect("an address"));
 
-        let root = self.real("/srv");
+        let root = self.real_path("/srv");
         let (request_sender, requests) = mpsc::channel();
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
@@ -254,7 +258,7 @@ pub fn with(base: &Value, overrides: Value) -> Value {
 
 /// Returns whether the shell `script` succeeds on this machine. If it does not, prints a note that
 /// the test is skipped.
-pub fn allows(script: &str) -> bool {
+pub fn machine_allows(script: &str) -> bool {
     let is_allowed = Command::new("sh")
         .args(["-ec", script])
         .output()
@@ -267,5 +271,5 @@ pub fn allows(script: &str) -> bool {
 
 /// Returns whether the tests run as root. If not, prints a note that the test is skipped.
 pub fn is_root() -> bool {
-    allows("[ $(id -u) = 0 ]")
+    machine_allows("[ $(id -u) = 0 ]")
 }

@@ -16,7 +16,7 @@
 //! `entry` marks a row that operates on the last path component itself, and so does not follow a
 //! link there. `none` lists parameters that look like paths but that no function opens.
 
-use super::REFUSED;
+use super::UNSAFE_LINK_ERROR;
 use crate::files::sandbox::{Sandbox, is_root, snapshot};
 use saltern_modules::{Invocation, all_states};
 use saltern_wire::catalog;
@@ -28,7 +28,7 @@ use std::os::unix::fs::{PermissionsExt, lchown, symlink};
 use std::path::Path;
 
 /// The directory that contains `fixture` and `paths.txt`.
-const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/modules/links");
+const FIXTURE_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/modules/links");
 
 /// The uid of the user `ada` in the fixture.
 const ADA: u32 = 1;
@@ -45,7 +45,7 @@ const PATH_WORDS: &str = "backupname bin binds build cert config cwd debconf des
                           tarfile target url";
 
 /// The modules in which `name` is never a path. In every other module it counts as one.
-const NAMED_BY_OTHER_THINGS: &str = "alias alternatives cmd cron debconf docker_container docker_image docker_network gem git \
+const MODULES_WITHOUT_PATH_NAME: &str = "alias alternatives cmd cron debconf docker_container docker_image docker_network gem git \
      group host iptables kmod locale mine module mysql_database mysql_grants mysql_user pip pkg \
      pkgrepo postgres_database postgres_extension postgres_group postgres_privileges \
      postgres_schema postgres_tablespace postgres_user service ssh_auth ssh_known_hosts state \
@@ -56,7 +56,7 @@ const NAMED_BY_OTHER_THINGS: &str = "alias alternatives cmd cron debconf docker_
 struct Row {
     is_state: bool,
     /// Whether the call operates on the last path component itself, without following a link there.
-    keeps_last_name: bool,
+    acts_on_link_itself: bool,
     function: String,
     /// The arguments as JSON text, with the placeholders not yet replaced.
     arguments: String,
@@ -70,23 +70,24 @@ struct Exemption {
 
 /// The ownership of a planted link and of the directory that contains it.
 #[derive(Debug, Clone, Copy)]
-struct Planting {
+struct LinkOwnership {
     link_owner: u32,
     directory_owner: u32,
     directory_mode: u32,
 }
 
 /// The kinds of link that a user controls and that root must not follow.
-const HOSTILE: [Planting; 3] = [
-    Planting { link_owner: ADA, directory_owner: ADA, directory_mode: 0o755 },
+const HOSTILE: [LinkOwnership; 3] = [
+    LinkOwnership { link_owner: ADA, directory_owner: ADA, directory_mode: 0o755 },
     // A user's link in a shared directory like `/tmp`.
-    Planting { link_owner: ADA, directory_owner: 0, directory_mode: 0o1777 },
+    LinkOwnership { link_owner: ADA, directory_owner: 0, directory_mode: 0o1777 },
     // The owner of a directory can rename a link that root has left there.
-    Planting { link_owner: 0, directory_owner: ADA, directory_mode: 0o755 },
+    LinkOwnership { link_owner: 0, directory_owner: ADA, directory_mode: 0o755 },
 ];
 
 /// A link that only root controls, which must be followed.
-const TRUSTED: Planting = Planting { link_owner: 0, directory_owner: 0, directory_mode: 0o755 };
+const TRUSTED: LinkOwnership =
+    LinkOwnership { link_owner: 0, directory_owner: 0, directory_mode: 0o755 };
 
 impl Row {
     /// Returns the last component of the row's path, which is the word after the placeholder `$`.
@@ -107,7 +108,7 @@ impl Row {
     /// Runs the row's function or state, and returns the debug text of all results. A state runs
     /// twice, first as a dry run. `server` is the URL that replaces `http://server`.
     fn run(&self, host: &Sandbox, server: &str) -> String {
-        let arguments = self.arguments.replace('@', &host.real("")).replace('$', "/ada/a/b/");
+        let arguments = self.arguments.replace('@', &host.real_path("")).replace('$', "/ada/a/b/");
         let arguments = arguments.replace("http://server", server);
         let arguments: Value = arguments.parse().expect(&arguments);
         if self.is_state {
@@ -131,7 +132,7 @@ impl Row {
 
 /// Parses `paths.txt` into its test rows and its exemptions.
 fn read_table() -> (Vec<Row>, Vec<Exemption>) {
-    let text = fs::read_to_string(format!("{HERE}/paths.txt")).expect("the table");
+    let text = fs::read_to_string(format!("{FIXTURE_DIR}/paths.txt")).expect("the table");
     let mut rows = Vec::new();
     let mut exemptions = Vec::new();
 
@@ -152,7 +153,7 @@ fn read_table() -> (Vec<Row>, Vec<Exemption>) {
         for function in words.split(' ').filter(|word| word.contains('.')) {
             rows.push(Row {
                 is_state: words.starts_with("state "),
-                keeps_last_name: words.contains(" entry "),
+                acts_on_link_itself: words.contains(" entry "),
                 function: function.into(),
                 arguments: arguments.into(),
             });
@@ -164,8 +165,8 @@ fn read_table() -> (Vec<Row>, Vec<Exemption>) {
 
 /// Recreates `/ada` with the nested path `names`, whose last component is a link to the same path
 /// in `/guarded`.
-fn plant(host: &Sandbox, names: &[&str], ownership: Planting) {
-    let top = host.real("/ada");
+fn plant_link(host: &Sandbox, names: &[&str], ownership: LinkOwnership) {
+    let top = host.real_path("/ada");
     let link = Path::new(&top).join(names.join("/"));
     let directory = link.parent().expect("a parent");
     fs::remove_dir_all(&top).expect("removed");
@@ -184,21 +185,21 @@ fn plant(host: &Sandbox, names: &[&str], ownership: Planting) {
 /// Fails with a description of the first problem. The call must not change or leak anything in
 /// `/guarded`, must reject hostile links, and must accept root's own link.
 fn attack(host: &Sandbox, server: &str, row: &Row) -> Result<(), String> {
-    let guarded = host.real("/guarded");
+    let guarded = host.real_path("/guarded");
     let before = snapshot(guarded.as_ref());
     let names = ["a", "b", row.last_name()];
 
     for depth in 1..=names.len() {
         for ownership in HOSTILE {
-            plant(host, &names[..depth], ownership);
+            plant_link(host, &names[..depth], ownership);
             let returned = row.run(host, server);
 
-            let must_refuse = depth < names.len() || !row.keeps_last_name;
+            let must_refuse = depth < names.len() || !row.acts_on_link_itself;
             let problem = if snapshot(guarded.as_ref()) != before {
                 "changed the guarded directory"
             } else if returned.contains(MARKER) {
                 "returned guarded content"
-            } else if must_refuse && !returned.contains(REFUSED) {
+            } else if must_refuse && !returned.contains(UNSAFE_LINK_ERROR) {
                 "did not refuse the link"
             } else {
                 continue;
@@ -212,9 +213,9 @@ fn attack(host: &Sandbox, server: &str, row: &Row) -> Result<(), String> {
     }
 
     // A link that only root controls must still be followed.
-    plant(host, &names[..2], TRUSTED);
+    plant_link(host, &names[..2], TRUSTED);
     let returned = row.run(host, server);
-    if returned.contains(REFUSED) {
+    if returned.contains(UNSAFE_LINK_ERROR) {
         Err(format!("refused root's link: {returned}"))
     } else {
         Ok(())
@@ -228,7 +229,7 @@ fn attack_all(is_state: bool) {
         return;
     }
 
-    let host = crate::system::host("Debian", &format!(". '{HERE}/fixture'"));
+    let host = crate::system::host("Debian", &format!(". '{FIXTURE_DIR}/fixture'"));
     let (server, _requests) = host.serve();
     let (rows, _) = read_table();
 
@@ -257,7 +258,7 @@ fn no_state_follows_a_users_link_into_a_guarded_directory() {
 fn is_path(function: &str, parameter: &str) -> bool {
     if parameter == "name" {
         let module = function.split('.').next().expect("a module");
-        return NAMED_BY_OTHER_THINGS.split(' ').all(|other| other != module);
+        return MODULES_WITHOUT_PATH_NAME.split(' ').all(|other| other != module);
     }
     parameter.split('_').any(|word| PATH_WORDS.split(' ').any(|known| known == word))
 }
@@ -286,5 +287,5 @@ fn every_path_parameter_has_a_row() {
         }
     }
 
-    assert!(missing.is_empty(), "add rows to {HERE}/paths.txt for:\n{}", missing.join("\n"));
+    assert!(missing.is_empty(), "add rows to {FIXTURE_DIR}/paths.txt for:\n{}", missing.join("\n"));
 }

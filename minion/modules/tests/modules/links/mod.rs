@@ -5,4 +5,4 @@ mod every_path;
 mod rule;
 
 /// The part of the error message that shows that an unsafe symbolic link was rejected.
-const REFUSED: &str = "is a symbolic link to";
+const UNSAFE_LINK_ERROR: &str = "is a symbolic link to";

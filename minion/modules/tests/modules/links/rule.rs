@@ -1,8 +1,8 @@
 //! Tests of the rule that decides which symbolic links are followed. They also cover the error
 //! message, hard links, races, and the programs that root may run.
 
-use super::REFUSED;
-use crate::common::{INNER, context};
+use super::UNSAFE_LINK_ERROR;
+use crate::common::{RERUN_VAR, context};
 use crate::files::sandbox::{Sandbox, is_root};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use saltern_modules::{HostMut, Invocation, NoTree};
@@ -50,7 +50,7 @@ fn while_exchanging(first: &str, second: &str, rounds: usize, mut work: impl FnM
 }
 
 #[test]
-fn a_link_in_the_path_of_a_state_gives_its_owner_nothing_of_roots() {
+fn states_reject_a_users_link_to_files_of_root() {
     let links = "ln -s /victim/shadow ada/.bashrc; ln -s /victim ada/.ssh; ln -s /victim ada/app
                  mkdir -m 1777 tmp; ln -s /victim tmp/app; chown -h 1 tmp/app";
     let Some(host) = host_with_ada(links) else { return };
@@ -69,7 +69,7 @@ fn a_link_in_the_path_of_a_state_gives_its_owner_nothing_of_roots() {
         ("file.directory", json!({"name": "/ada/app", "user": "ada", "recurse": ["user"]})),
         ("file.managed", json!({"name": "/tmp/app/shadow", "user": "ada", "contents": "x"})),
     ] {
-        host.refuses(state, arguments, REFUSED);
+        host.assert_fails_unchanged(state, arguments, UNSAFE_LINK_ERROR);
     }
 }
 
@@ -77,7 +77,7 @@ fn a_link_in_the_path_of_a_state_gives_its_owner_nothing_of_roots() {
 fn a_refusal_names_the_link_its_owner_its_target_and_the_remedy() {
     let Some(host) = host_with_ada("ln -s ../victim ada/app") else { return };
 
-    host.call_fails(
+    host.assert_call_fails(
         "file.read /ada/app/shadow",
         "/ada/app/shadow: \"/ada/app\" is a symbolic link to \"../victim\" that belongs to user \
          ada, who does not own the target. Remove the link, or use the path of its target",
@@ -91,7 +91,10 @@ fn a_user_can_link_to_what_that_user_owns() {
     let Some(host) = host_with_ada(links) else { return };
 
     for name in ["/ada/current/f", "/ada/current/data/f", "/ada/dangling"] {
-        host.converges("file.managed", json!({"name": name, "contents": "x", "user": "ada"}));
+        host.assert_converges(
+            "file.managed",
+            json!({"name": name, "contents": "x", "user": "ada"}),
+        );
     }
     assert_eq!(host.sh("cat ada/v1/f data/f ada/v1/new"), "x\nx\nx");
 }
@@ -104,25 +107,28 @@ fn no_detour_leads_from_a_users_link_to_roots_files() {
     let Some(host) = host_with_ada(links) else { return };
 
     for directory in ["/indirect", "/ada/via-root", "/ada/via-absent", "/ada/hers/.."] {
-        host.call_fails(&format!("file.read {directory}/shadow"), REFUSED);
+        host.assert_call_fails(&format!("file.read {directory}/shadow"), UNSAFE_LINK_ERROR);
     }
-    host.call_fails("file.read /ada/loop", "Too many levels of symbolic links");
+    host.assert_call_fails("file.read /ada/loop", "Too many levels of symbolic links");
 }
 
 #[test]
-fn roots_links_lead_anywhere() {
+fn links_owned_by_root_are_always_followed() {
     let Some(host) =
         host_with_ada("ln -s /ada to-ada; ln -s victim lib; ln -s /lib/shadow etc/alternative")
     else {
         return;
     };
 
-    host.converges("file.managed", json!({"name": "/to-ada/f", "contents": "x"}));
-    host.converges("file.append", json!({"name": "/etc/alternative", "text": "x"}));
+    host.assert_converges("file.managed", json!({"name": "/to-ada/f", "contents": "x"}));
+    host.assert_converges("file.append", json!({"name": "/etc/alternative", "text": "x"}));
     assert_eq!(host.sh("cat ada/f victim/shadow"), "x\nclassified\nx");
 
     // The link must remain owned by root, or the next run would reject it.
-    host.converges("file.directory", json!({"name": "/lib", "user": "ada", "recurse": ["user"]}));
+    host.assert_converges(
+        "file.directory",
+        json!({"name": "/lib", "user": "ada", "recurse": ["user"]}),
+    );
 }
 
 #[test]
@@ -147,22 +153,27 @@ fn a_users_link_may_not_lead_through_a_link_in_proc() {
     let Some(sandbox) = host_with_ada(links) else { return };
     let host = HostMut::new(context(), "/", Rc::new(NoTree));
 
-    assert_eq!(host.read_text(sandbox.real("/ada/direct/f")), Ok(Some("mine\n".into())));
+    assert_eq!(host.read_text(sandbox.real_path("/ada/direct/f")), Ok(Some("mine\n".into())));
 
-    let refusal = host.read(sandbox.real("/ada/detour/f")).expect_err("refused").to_string();
+    let refusal = host.read(sandbox.real_path("/ada/detour/f")).expect_err("refused").to_string();
     assert!(refusal.contains("leads through the kernel's link"), "{refusal}");
 }
 
 #[test]
 fn a_minion_that_is_not_root_follows_its_own_links_and_roots() {
     // In the child process, which runs as uid 1, only the link of uid 2 is rejected.
-    if let Ok(root) = std::env::var(INNER) {
+    if let Ok(root) = std::env::var(RERUN_VAR) {
         let host = HostMut::new(context(), root, Rc::new(NoTree));
         for path in ["/ada/own/shadow", "/roots/shadow"] {
             assert_eq!(host.read_text(path), Ok(Some("classified\n".into())));
         }
         host.write("/ada/f", "x", 0o644).expect("written");
-        assert!(host.read("/others/shadow").expect_err("refused").to_string().contains(REFUSED));
+        assert!(
+            host.read("/others/shadow")
+                .expect_err("refused")
+                .to_string()
+                .contains(UNSAFE_LINK_ERROR)
+        );
         return;
     }
 
@@ -174,8 +185,13 @@ fn a_minion_that_is_not_root_follows_its_own_links_and_roots() {
     // directory of the test binary.
     let mut rerun = Command::new("/proc/self/exe");
     rerun.args(["--nocapture", "--exact"]).args(std::thread::current().name());
-    let output =
-        rerun.env(INNER, host.real("")).current_dir("/").uid(1).gid(1).output().expect("started");
+    let output = rerun
+        .env(RERUN_VAR, host.real_path(""))
+        .current_dir("/")
+        .uid(1)
+        .gid(1)
+        .output()
+        .expect("started");
     assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
 }
 
@@ -186,12 +202,12 @@ fn a_users_link_to_roots_file_can_be_tested_replaced_and_removed() {
     };
 
     assert_eq!(host.call("file.file_exists /ada/python"), true);
-    host.holds("file.exists", json!({"name": "/ada/python"}));
-    host.converges(
+    host.assert_in_sync("file.exists", json!({"name": "/ada/python"}));
+    host.assert_converges(
         "file.managed",
         json!({"name": "/ada/python", "contents": "x", "follow_symlinks": false}),
     );
-    host.converges("file.absent", json!({"name": "/ada"}));
+    host.assert_converges("file.absent", json!({"name": "/ada"}));
     assert_eq!(host.sh("cat victim/shadow"), "classified");
 }
 
@@ -208,16 +224,16 @@ fn a_hard_link_is_refused_where_a_user_could_have_made_it() {
 
     // Without `fs.protected_hardlinks`, the user could have linked root's file into `/ada`.
     for call in ["read /ada/f", "append /ada/f x", "truncate /ada/f 0", "set_mode /ada/f 666"] {
-        host.call_fails(&format!("file.{call}"), "fs.protected_hardlinks");
+        host.assert_call_fails(&format!("file.{call}"), "fs.protected_hardlinks");
     }
 
-    host.refuses("file.directory", recursive.clone(), "fs.protected_hardlinks");
+    host.assert_fails_unchanged("file.directory", recursive.clone(), "fs.protected_hardlinks");
     assert_eq!(host.call("file.read /ada/own"), "a\n");
     assert_eq!(host.call("file.read /victim/shadow"), "classified\n");
 
     // With the protection, only root can have made the link, so it is accepted.
     host.sh("echo 1 > proc/sys/fs/protected_hardlinks");
-    host.converges("file.directory", recursive);
+    host.assert_converges("file.directory", recursive);
 }
 
 #[test]
@@ -234,11 +250,11 @@ fn a_user_who_exchanges_a_directory_for_a_link_never_wins_the_race() {
         ("file.write", json!(["/ada/d/shadow", "x"])),
         ("file.chown", json!(["/ada/d/shadow", "1", "1"])),
         ("file.grep", json!(["/ada/d/shadow", "."])),
-        ("cmd.run", json!(["cat shadow", host.real("/ada/d")])),
-        ("archive.tar", json!(["cf", host.real("/ada/d/a.tar"), host.real("/etc")])),
+        ("cmd.run", json!(["cat shadow", host.real_path("/ada/d")])),
+        ("archive.tar", json!(["cf", host.real_path("/ada/d/a.tar"), host.real_path("/etc")])),
     ];
 
-    while_exchanging(&host.real("/ada/d"), &host.real("/ada/l"), 60, || {
+    while_exchanging(&host.real_path("/ada/d"), &host.real_path("/ada/l"), 60, || {
         for (function, arguments) in &calls {
             let arguments = arguments.as_array().expect("a list").clone();
             let call =
@@ -259,7 +275,7 @@ fn root_runs_no_script_from_a_directory_that_a_user_can_write() {
     let temporary = std::env::temp_dir().canonicalize().expect("a directory");
 
     // If another user can write to `cwd`, the script is stored in the temporary directory instead.
-    for cwd in ["/ada", "/ada/roots", "/open"].map(|cwd| host.real(cwd)) {
+    for cwd in ["/ada", "/ada/roots", "/open"].map(|cwd| host.real_path(cwd)) {
         let expected = format!("{cwd}\n{}", temporary.display());
         assert_eq!(host.call(&format!("cmd.script salt://s cwd={cwd}"))["stdout"], expected);
         let report = host.run("cmd.script", &json!({"name": "salt://s", "cwd": cwd}), false);
@@ -268,7 +284,7 @@ fn root_runs_no_script_from_a_directory_that_a_user_can_write() {
 
     // If only the script's user can write to `cwd`, the script is stored there. This avoids a
     // temporary directory that is mounted with `noexec`.
-    for (cwd, user) in [(host.real("/victim"), "root"), (host.real("/ada"), "daemon")] {
+    for (cwd, user) in [(host.real_path("/victim"), "root"), (host.real_path("/ada"), "daemon")] {
         assert_eq!(
             host.call(&format!("cmd.script salt://s cwd={cwd} runas={user}"))["stdout"],
             format!("{cwd}\n{cwd}")
@@ -280,19 +296,19 @@ fn root_runs_no_script_from_a_directory_that_a_user_can_write() {
 fn root_runs_no_program_that_a_user_can_replace() {
     let script = r#"mkdir ada/bin; printf '#!/bin/sh\necho []; touch "$0.ran"' > ada/bin/python; chmod +x ada/bin/python"#;
     let Some(host) = host_with_ada(script) else { return };
-    let program = host.real("/ada/bin/python");
+    let program = host.real_path("/ada/bin/python");
 
     for (state, arguments) in [
-        ("pip.installed", json!({"name": "a", "bin_env": host.real("/ada")})),
-        ("pip.installed", json!({"name": "a", "cwd": host.real("/ada")})),
-        ("virtualenv.managed", json!({"name": host.real("/ada/venv")})),
+        ("pip.installed", json!({"name": "a", "bin_env": host.real_path("/ada")})),
+        ("pip.installed", json!({"name": "a", "cwd": host.real_path("/ada")})),
+        ("virtualenv.managed", json!({"name": host.real_path("/ada/venv")})),
         ("cmd.run", json!({"name": "true", "shell": program})),
         (
             "file.managed",
             json!({"name": "/f", "contents": "x", "check_cmd": "sh", "tmp_dir": "/ada"}),
         ),
     ] {
-        host.refuses(state, arguments, "user daemon can change");
+        host.assert_fails_unchanged(state, arguments, "user daemon can change");
     }
 
     host.run("cmd.run", &json!({"name": "true", "shell": program, "runas": "daemon"}), false);
@@ -304,7 +320,7 @@ fn the_owner_of_a_file_cannot_replace_the_copy_that_check_cmd_gets() {
     let Some(host) = host_with_ada("mkdir -m 1777 tmp") else { return };
     let check = r#"f() { runuser -u daemon -- cat "$1" && ! runuser -u daemon -- rm -f "$1"; }; f"#;
 
-    host.converges(
+    host.assert_converges(
         "file.managed",
         json!({"name": "/f", "contents": "x", "user": 1, "check_cmd": check, "tmp_dir": "/tmp"}),
     );
@@ -323,7 +339,7 @@ fn an_archive_is_neither_packed_nor_unpacked_through_a_users_link() {
         "zip @/b.zip @/ada",
         "tar chf @/b.tar @/ada",
     ] {
-        host.call_fails(&format!("archive.{call}"), REFUSED);
+        host.assert_call_fails(&format!("archive.{call}"), UNSAFE_LINK_ERROR);
     }
 
     host.call("archive.tar cf @/ada/c.tar sub cwd=/ada");

@@ -1,12 +1,12 @@
 //! Runs the [`crate::faults`] table for file states, which needs only a temporary root directory.
 
 use crate::common::may_mount;
-use crate::faults::{self, Root};
+use crate::faults::{self, FaultRoot};
 
 #[test]
-fn states_of_files_go_on_after_a_full_disk_or_a_kill() {
+fn file_states_recover_from_a_full_disk_or_a_kill() {
     faults::run_if_victim();
     if may_mount() {
-        faults::check("files", Root::Directory);
+        faults::run_fault_table("files", FaultRoot::Directory);
     }
 }

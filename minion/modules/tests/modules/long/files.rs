@@ -3,7 +3,7 @@
 //!
 //! Set `SALTERN_FILE_CASES=5000` to run more cases.
 
-use crate::files::random::Case;
+use crate::files::random::RandomCase;
 use crate::files::sandbox::{sh, snapshot};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -17,10 +17,10 @@ const BATCH: u32 = 100;
 
 /// Creates the cases for `seeds` under `base` and runs them with stock Salt. Returns a JSON object
 /// that maps each seed to Salt's result for that state.
-fn salt(base: &Path, seeds: Range<u32>) -> Value {
+fn run_with_salt(base: &Path, seeds: Range<u32>) -> Value {
     // Convert a case to Salt's high data, with the seed as the state ID.
     let declare = |seed: u32| {
-        let case = Case::new(base, seed);
+        let case = RandomCase::new(base, seed);
         let arguments = case
             .arguments
             .as_object()
@@ -64,7 +64,7 @@ fn salt(base: &Path, seeds: Range<u32>) -> Value {
 /// `salt_result` is Salt's result for the same case. Call this before Saltern applies the case,
 /// because it inspects the original files. `ops/docs/reference/states-files.md` lists the same
 /// differences.
-fn excuse(case: &Case, salt_result: &Value) -> Option<&'static str> {
+fn known_difference(case: &RandomCase, salt_result: &Value) -> Option<&'static str> {
     let arguments = &case.arguments;
     let salt_comment = salt_result["comment"].as_str().unwrap_or_default();
     let path = Path::new(arguments["name"].as_str().expect("a name"));
@@ -172,11 +172,11 @@ fn random_file_states_leave_what_stock_salt_leaves() {
     for seeds in (0..count.div_ceil(BATCH)).map(|batch| batch * BATCH..(batch + 1) * BATCH) {
         // Run the whole batch with Salt, then run each case with Saltern in a separate directory.
         let [salt_dir, saltern_dir] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
-        let results = salt(salt_dir.path(), seeds.clone());
+        let results = run_with_salt(salt_dir.path(), seeds.clone());
         for seed in seeds {
-            let case = Case::new(saltern_dir.path(), seed);
+            let case = RandomCase::new(saltern_dir.path(), seed);
             let salt_result = &results[seed.to_string()];
-            let excuse = excuse(&case, salt_result);
+            let excuse = known_difference(&case, salt_result);
             let report = case.run(false);
 
             // Classify the case. A verdict of `None` is an unexplained difference.

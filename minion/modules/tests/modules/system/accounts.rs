@@ -1,21 +1,21 @@
 //! Tests of how the user and group states check the account files. Applying changes needs
 //! shadow-utils, and is tested in `long::machine`.
 
-use super::{answers, host};
+use super::{assert_calls_return, host};
 use crate::files::sandbox::{Sandbox, with};
 use serde_json::json;
 
 /// Creates a sandbox with the user `ada` and the groups `ada`, `crew` and `band`. `ada` is a member
 /// of `crew`, and her password is locked.
-fn staffed() -> Sandbox {
+fn host_with_accounts() -> Sandbox {
     let script = r"echo 'ada:x:7001:7001:Ada,7:/srv:/bin/sh' > etc/passwd; echo 'ada:!hash:1:0:90:7:::' > etc/shadow
         printf 'ada:x:7001:\ncrew:x:7002:ada,bob\nband:x:7003:\n' > etc/group";
     host("Debian", script)
 }
 
 #[test]
-fn a_look_names_exactly_the_attributes_that_differ() {
-    let host = staffed();
+fn a_dry_run_reports_exactly_the_attributes_that_differ() {
+    let host = host_with_accounts();
     for (arguments, expected_changes) in [
         (
             json!({"uid": "7001", "gid": "ada", "roomnumber": 7, "maxdays": 90, "expire": -1}),
@@ -39,8 +39,8 @@ fn a_look_names_exactly_the_attributes_that_differ() {
         assert!(report.result != Some(false) && report.changes == expected_changes, "{report:?}");
     }
 
-    host.holds("group.present", json!({"name": "crew", "members": ["bob", "ada"]}));
-    answers(
+    host.assert_in_sync("group.present", json!({"name": "crew", "members": ["bob", "ada"]}));
+    assert_calls_return(
         &host,
         json!({
             "user.list_groups ada": ["ada", "crew"],
@@ -51,29 +51,33 @@ fn a_look_names_exactly_the_attributes_that_differ() {
 }
 
 #[test]
-fn what_would_harm_an_account_is_refused() {
-    let host = staffed();
-    host.refuses("user.present", json!({"name": "ada", "uid": 0}), "not permitted: set allow_");
-    host.refuses(
+fn arguments_that_would_harm_an_account_are_rejected() {
+    let host = host_with_accounts();
+    host.assert_fails_unchanged(
+        "user.present",
+        json!({"name": "ada", "uid": 0}),
+        "not permitted: set allow_",
+    );
+    host.assert_fails_unchanged(
         "user.present",
         json!({"name": "eve", "password": "a\nroot:b"}),
         "password has to be a single line",
     );
-    host.refuses(
+    host.assert_fails_unchanged(
         "user.present",
         json!({"name": "eve", "fullname": "a,b"}),
         "cannot hold a comma or a colon",
     );
-    host.refuses(
+    host.assert_fails_unchanged(
         "user.present",
         json!({"name": "eve", "groups": ["nonesuch"]}),
         "The following group(s) are not present",
     );
-    host.refuses("user.absent", json!({"name": "--help"}), "Usage: user.absent(");
-    host.refuses(
+    host.assert_fails_unchanged("user.absent", json!({"name": "--help"}), "Usage: user.absent(");
+    host.assert_fails_unchanged(
         "group.present",
         json!({"name": "a", "addusers": ["b"], "delusers": ["b"]}),
         "in both addusers and delusers",
     );
-    host.call_fails("user.primary_group eve", "is not in the database passwd");
+    host.assert_call_fails("user.primary_group eve", "is not in the database passwd");
 }

@@ -1,13 +1,13 @@
 //! Tests of the `alternatives.*` execution functions. They run the real `update-alternatives` in a
 //! temporary root directory.
 
-use super::{answers, host};
-use crate::files::sandbox::allows;
+use super::{assert_calls_return, host};
+use crate::files::sandbox::machine_allows;
 use serde_json::json;
 
 #[test]
-fn alternatives_are_added_chosen_and_removed_by_hand() {
-    if !allows("update-alternatives --help | grep -e --root") {
+fn functions_add_select_and_remove_alternatives() {
+    if !machine_allows("update-alternatives --help | grep -e --root") {
         return;
     }
 
@@ -30,7 +30,7 @@ fn alternatives_are_added_chosen_and_removed_by_hand() {
     }
 
     assert!(host.call("alternatives.display letter").to_string().contains("/low - priority 1"));
-    answers(
+    assert_calls_return(
         &host,
         json!({
             "alternatives.check_exists letter /low": true,
@@ -51,6 +51,6 @@ fn alternatives_are_added_chosen_and_removed_by_hand() {
         ("show_link ../status", "is not valid as name"),
         ("remove letter --all", "is not an absolute path"),
     ] {
-        host.call_fails(&format!("alternatives.{line}"), expected_error);
+        host.assert_call_fails(&format!("alternatives.{line}"), expected_error);
     }
 }

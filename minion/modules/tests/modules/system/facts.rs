@@ -1,6 +1,6 @@
 //! Tests of `ps.*` and `disk.*` against the machine that runs the tests.
 
-use super::{answers, host};
+use super::{assert_calls_return, host};
 use serde_json::json;
 use std::io::Read;
 use std::os::unix::process::ExitStatusExt;
@@ -13,7 +13,7 @@ fn a_process_is_found_and_signalled() {
     // Start a shell with a unique path in its command line, and wait until it runs.
     let mut shell = Command::new("sh");
     shell
-        .args(["-c", "echo; read line", &host.real("/mark")])
+        .args(["-c", "echo; read line", &host.real_path("/mark")])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped());
     let mut child = shell.spawn().expect("started");
@@ -21,13 +21,13 @@ fn a_process_is_found_and_signalled() {
     let pid = child.id();
     assert!(host.call("ps.get_pid_list").as_array().expect("a list").contains(&json!(pid)));
 
-    host.call_fails(
+    host.assert_call_fails(
         &format!("ps.proc_info {pid} attrs=environ"),
         "a process has no attribute environ",
     );
-    host.call_fails(&format!("ps.kill_pid {pid} 99"), "signal has to be from 1 to 31");
+    host.assert_call_fails(&format!("ps.kill_pid {pid} 99"), "signal has to be from 1 to 31");
 
-    answers(
+    assert_calls_return(
         &host,
         json!({
             "ps.pgrep @/mark full=True": [pid],
@@ -40,19 +40,19 @@ fn a_process_is_found_and_signalled() {
     );
 
     assert_eq!(child.wait().expect("ended").signal(), Some(9));
-    host.call_fails("ps.proc_info 99999999", "There is no process 99999999");
-    host.call_fails("ps.proc_info -1", "whole number");
-    host.call_fails("ps.pgrep ''", "an empty pattern fits every process");
+    host.assert_call_fails("ps.proc_info 99999999", "There is no process 99999999");
+    host.assert_call_fails("ps.proc_info -1", "whole number");
+    host.assert_call_fails("ps.pgrep ''", "an empty pattern fits every process");
 }
 
 #[test]
-fn figures_agree_with_the_kernel() {
+fn memory_cpu_and_disk_figures_match_the_kernel() {
     let host = host("Debian", "ln -s /bin/df usr/bin");
     let number = |script: &str| host.sh(script).trim().parse::<u64>().expect("a number");
     let memory = number("awk '/MemTotal/ {print $2}' /proc/meminfo") * 1024;
     let cpus = number("grep -c '^cpu[0-9]' /proc/stat");
 
-    answers(
+    assert_calls_return(
         &host,
         json!({
             "ps.total_physical_memory": memory,
@@ -80,6 +80,6 @@ fn figures_agree_with_the_kernel() {
     assert_eq!(host.call("disk.inodeusage a")["/proc"]["filesystem"], "proc");
     assert!(host.call("disk.percent /").as_str().expect("a text").ends_with('%'));
 
-    host.call_fails("disk.percent /nonesuch", "is no mount point");
-    host.call_fails("disk.usage x", "of the flags of df only");
+    host.assert_call_fails("disk.percent /nonesuch", "is no mount point");
+    host.assert_call_fails("disk.usage x", "of the flags of df only");
 }

@@ -11,7 +11,7 @@ mod settings;
 mod ssh_auth;
 
 use crate::common::context;
-use crate::files::sandbox::{Directory, Sandbox};
+use crate::files::sandbox::{DirectoryTree, Sandbox};
 use saltern_modules::{Context, HostMut};
 use serde_json::json;
 use std::rc::Rc;
@@ -21,21 +21,25 @@ use std::sync::Arc;
 pub const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 /// The directory that contains the scripts and recordings of these tests.
-pub const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/modules/system");
+pub const SYSTEM_TESTS_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/modules/system");
 
 /// Creates a sandbox whose grains report `os_family`, and runs the shell `script` in its root to
 /// set up files.
 pub fn host(os_family: &str, script: &str) -> Sandbox {
     let mut sandbox = Sandbox::new(&format!("mkdir -p etc usr/bin; {script}"));
-    let root = sandbox.real("");
-    sandbox.host = handle(&sandbox, os_family, &root);
+    let root = sandbox.real_path("");
+    sandbox.host = host_handle(&sandbox, os_family, &root);
     sandbox
 }
 
 /// Creates a host handle that treats the directory `root` as `/` and reports `os_family` in its
 /// grains. Its state tree is the sandbox's `srv` directory.
-pub fn handle(sandbox: &Sandbox, os_family: &str, root: &str) -> HostMut {
-    HostMut::new(context_of(os_family), root, Rc::new(Directory(sandbox.real("/srv").into())))
+pub fn host_handle(sandbox: &Sandbox, os_family: &str, root: &str) -> HostMut {
+    HostMut::new(
+        context_of(os_family),
+        root,
+        Rc::new(DirectoryTree(sandbox.real_path("/srv").into())),
+    )
 }
 
 /// Returns the context of a test minion with the given `os_family` grain and this machine's
@@ -52,7 +56,7 @@ pub fn context_of(os_family: &str) -> Context {
 /// Asserts the results of execution functions. `calls` maps each command line, as an operator would
 /// type it, to its expected return value.
 #[track_caller]
-pub fn answers(host: &Sandbox, calls: serde_json::Value) {
+pub fn assert_calls_return(host: &Sandbox, calls: serde_json::Value) {
     for (line, expected) in calls.as_object().expect("a mapping") {
         assert_eq!(&host.call(line), expected, "{line}");
     }

@@ -6,15 +6,19 @@ use crate::files::sandbox::with;
 use serde_json::json;
 
 #[test]
-fn a_missing_program_is_foretold_and_never_taken_for_an_empty_server() {
+fn a_missing_client_program_fails_a_real_run_instead_of_meaning_absent() {
     let host = host("Debian", "");
     let states = "postgres_user.absent mysql_database.absent docker_container.absent \
                   iptables.chain_absent gem.removed supervisord.dead";
     for state in states.split(' ') {
         assert_eq!(host.run(state, &json!({"name": "a"}), true).result, None, "{state}");
-        host.refuses(state, json!({"name": "a"}), "install it");
+        host.assert_fails_unchanged(state, json!({"name": "a"}), "install it");
     }
-    host.refuses("debconf.set", json!({"name": "a", "data": {}}), "debconf-utils is not installed");
+    host.assert_fails_unchanged(
+        "debconf.set",
+        json!({"name": "a", "data": {}}),
+        "debconf-utils is not installed",
+    );
 }
 
 #[test]
@@ -117,7 +121,7 @@ fn wrong_arguments_are_refused_with_the_usage() {
         ),
     ] {
         let arguments = with(&json!({"name": "a"}), arguments);
-        host.refuses(state, arguments.clone(), expected_error);
-        host.fails(state, arguments, &format!("Usage: {state}(name"));
+        host.assert_fails_unchanged(state, arguments.clone(), expected_error);
+        host.assert_fails(state, arguments, &format!("Usage: {state}(name"));
     }
 }

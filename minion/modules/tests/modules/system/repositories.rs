@@ -21,22 +21,22 @@ fn repo(line: &str, overrides: Value) -> Value {
 }
 
 #[test]
-fn a_line_is_changed_where_it_stands() {
+fn an_existing_line_is_edited_in_place() {
     let host = debian(
         r"printf '# ours\ndeb  http://a/  s main\ndeb   http://u:secret@b s main' > sources.list",
     );
     let text = || host.sh("cat etc/apt/sources.list");
 
     // An entry is recognised despite other spacing, and even if the state names another file.
-    host.holds(
+    host.assert_in_sync(
         "pkgrepo.managed",
         repo("deb http://a s main", json!({"file": "/etc/apt/sources.list.d/a.list"})),
     );
-    host.converges(
+    host.assert_converges(
         "pkgrepo.managed",
         repo("deb http://a s main", json!({"comps": "main,x", "architectures": "i386"})),
     );
-    host.converges(
+    host.assert_converges(
         "pkgrepo.managed",
         repo("deb-src http://a s main", json!({"disabled": true, "comments": ["c"]})),
     );
@@ -48,14 +48,14 @@ fn a_line_is_changed_where_it_stands() {
     );
 
     // Removing an entry needs a matching architecture, and works one component at a time.
-    host.holds("pkgrepo.absent", json!({"name": "deb http://a s x"}));
-    host.converges("pkgrepo.absent", json!({"name": "deb [arch=i386] http://a s x"}));
-    host.converges("pkgrepo.absent", json!({"name": "deb [arch=i386] http://a s main"}));
+    host.assert_in_sync("pkgrepo.absent", json!({"name": "deb http://a s x"}));
+    host.assert_converges("pkgrepo.absent", json!({"name": "deb [arch=i386] http://a s x"}));
+    host.assert_converges("pkgrepo.absent", json!({"name": "deb [arch=i386] http://a s main"}));
     assert_eq!(text().trim(), format!("# ours\n{rest}"));
-    host.converges("pkgrepo.managed", repo("deb-src http://a s main", json!({})));
+    host.assert_converges("pkgrepo.managed", repo("deb-src http://a s main", json!({})));
 
     // `clean_file` removes all other lines.
-    host.converges(
+    host.assert_converges(
         "pkgrepo.managed",
         repo(
             "deb-src http://a s main",
@@ -72,15 +72,15 @@ fn neighbouring_entries_stay() {
         r"printf 'deb %s\n' '[arch=i386] http://a s m' 'http://a s m' 'http://a s u v' > sources.list
         printf 'Types: deb\r\nURIs: http://%s\r\nSuites: /\r\n\r\n' b c > sources.list.d/a.sources",
     );
-    host.converges("pkgrepo.managed", repo("deb http://a s m u", json!({})));
+    host.assert_converges("pkgrepo.managed", repo("deb http://a s m u", json!({})));
     assert_eq!(
         host.sh("cat etc/apt/*.list").trim(),
         "deb [arch=i386] http://a s m\ndeb http://a s m u\ndeb http://a s u v"
     );
 
-    host.converges("pkgrepo.managed", repo("deb http://b /", json!({"trusted": true})));
-    host.converges("pkgrepo.absent", json!({"name": "deb http://c /"}));
-    host.holds("pkgrepo.managed", repo("deb http://b /", json!({})));
+    host.assert_converges("pkgrepo.managed", repo("deb http://b /", json!({"trusted": true})));
+    host.assert_converges("pkgrepo.absent", json!({"name": "deb http://c /"}));
+    host.assert_in_sync("pkgrepo.managed", repo("deb http://b /", json!({})));
 }
 
 #[test]
@@ -88,8 +88,11 @@ fn a_stanza_keeps_its_other_suites() {
     let host = debian(
         r"printf 'Types: deb\nURIs: http://a\nSuites: s t\nComponents: main\nSigned-By: /k\n' > sources.list.d/a.sources",
     );
-    host.holds("pkgrepo.managed", repo("deb [signed-by=/k] http://a t main", json!({})));
-    host.converges("pkgrepo.managed", repo("deb http://a t main", json!({"enabled": false})));
+    host.assert_in_sync("pkgrepo.managed", repo("deb [signed-by=/k] http://a t main", json!({})));
+    host.assert_converges(
+        "pkgrepo.managed",
+        repo("deb http://a t main", json!({"enabled": false})),
+    );
     let stanza = |suite| format!("Types: deb\nURIs: http://a\nSuites: {suite}\nComponents: main");
     let expected =
         format!("{}\nSigned-By: /k\n\n{}\nSigned-By: /k\nEnabled: no", stanza("s"), stanza("t"));
@@ -117,10 +120,10 @@ fn a_repository_is_written_only_with_its_key() {
         ("ppa:a/b", json!({"ppa_auth": "a:b"}), "a private PPA is named by its deb line"),
         ("example", json!({}), "is no line of sources.list"),
     ] {
-        host.refuses("pkgrepo.managed", repo(line, overrides), expected_error);
+        host.assert_fails_unchanged("pkgrepo.managed", repo(line, overrides), expected_error);
     }
 
-    host.refuses(
+    host.assert_fails_unchanged(
         "pkgrepo.absent",
         json!({"name": "ppa:a/b", "keyid_ppa": true}),
         "the key is named by keyid",
@@ -128,7 +131,7 @@ fn a_repository_is_written_only_with_its_key() {
 
     // The second round checks that a deleted key file is restored.
     for _ in 0..2 {
-        host.converges("pkgrepo.managed", repo(line, json!({"key_url": "salt://key.asc"})));
+        host.assert_converges("pkgrepo.managed", repo(line, json!({"key_url": "salt://key.asc"})));
         host.sh("grep -v '^[-=]' srv/key.asc | base64 -d | cmp - etc/apt/keyrings/a.gpg; \
                  rm etc/apt/keyrings/a.gpg");
     }
@@ -140,12 +143,12 @@ fn a_section_of_dnf_keeps_what_the_state_does_not_name() {
         "RedHat",
         r"mkdir etc/yum.repos.d; printf '[a]\nmirrorlist = m\npassword=p\n\n[b]\nname = b\n' > etc/yum.repos.d/all.repo",
     );
-    host.holds("pkgrepo.managed", json!({"name": "a", "mirrorlist": "m"}));
-    host.converges(
+    host.assert_in_sync("pkgrepo.managed", json!({"name": "a", "mirrorlist": "m"}));
+    host.assert_converges(
         "pkgrepo.managed",
         json!({"name": "a", "baseurl": "u", "gpgcheck": true, "enabled": false}),
     );
-    host.converges(
+    host.assert_converges(
         "pkgrepo.managed",
         json!({"name": "c", "baseurl": "v\nw\n", "humanname": "C", "comments": ["why"]}),
     );
@@ -164,11 +167,15 @@ fn a_section_of_dnf_keeps_what_the_state_does_not_name() {
                     # why";
     assert_eq!(host.sh("cat etc/yum.repos.d/*").trim(), expected);
 
-    host.converges("pkgrepo.absent", json!({"name": "b"}));
-    host.converges("pkgrepo.absent", json!({"name": "c"}));
+    host.assert_converges("pkgrepo.absent", json!({"name": "b"}));
+    host.assert_converges("pkgrepo.absent", json!({"name": "c"}));
     let listed = json!({
         "a": {"baseurl": "u", "gpgcheck": "1", "enabled": "0", "file": "/etc/yum.repos.d/all.repo"},
     });
     assert_eq!(host.call("pkg.list_repos"), listed);
-    host.refuses("pkgrepo.managed", json!({"name": "d"}), "a new repository needs baseurl");
+    host.assert_fails_unchanged(
+        "pkgrepo.managed",
+        json!({"name": "d"}),
+        "a new repository needs baseurl",
+    );
 }

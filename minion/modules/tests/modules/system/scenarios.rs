@@ -5,7 +5,7 @@
 //! each command and its output in `recorded/`. The tests here replay those recordings, and check
 //! that the modules run exactly the same commands.
 
-use super::{HERE, answers, host};
+use super::{SYSTEM_TESTS_DIR, assert_calls_return, host};
 use crate::files::sandbox::Sandbox;
 use serde_json::json;
 
@@ -18,7 +18,7 @@ const TOOLS: &str =
 ///
 /// With a `recording`, the commands' output is replayed from it. With `None`, the real programs
 /// run.
-pub fn tell(provider: &str, recording: Option<&str>) -> String {
+pub fn run_scenario(provider: &str, recording: Option<&str>) -> String {
     let (os_family, script, scenario): (_, _, fn(&Sandbox)) = match provider {
         "apt" => ("Debian", "", packages),
         "dnf" => ("RedHat", "", packages),
@@ -34,7 +34,8 @@ pub fn tell(provider: &str, recording: Option<&str>) -> String {
         std::fs::write(dir.path().join("expected"), recording).expect("written");
     }
 
-    let tools = format!("for tool in {TOOLS}; do ln -s '{HERE}/tool' usr/bin/$tool; done");
+    let tools =
+        format!("for tool in {TOOLS}; do ln -s '{SYSTEM_TESTS_DIR}/tool' usr/bin/$tool; done");
     scenario(&host(
         os_family,
         &format!("{tools}; ln -s '{}' transcript; {script}", dir.path().display()),
@@ -48,25 +49,28 @@ fn packages(host: &Sandbox) {
     let installed = |new| json!({"old": "", "new": new});
     let removed = |old| json!({"old": old, "new": ""});
     assert_eq!(
-        host.converges("pkg.installed", json!({"name": "alpha", "version": "<2"})),
+        host.assert_converges("pkg.installed", json!({"name": "alpha", "version": "<2"})),
         json!({"alpha": installed("1.0-1")})
     );
 
     // Version constraints that are already met need no change, and unknown packages fail.
-    host.holds(
+    host.assert_in_sync(
         "pkg.installed",
         json!({"name": "all", "pkgs": ["letter", {"alpha": "1.*"}], "resolve_capabilities": true}),
     );
-    host.holds("pkg.installed", json!({"name": "alpha", "version": "0.9", "allow_updates": true}));
-    host.holds("pkg.removed", json!({"name": "alpha", "version": ">=2"}));
-    host.fails(
+    host.assert_in_sync(
+        "pkg.installed",
+        json!({"name": "alpha", "version": "0.9", "allow_updates": true}),
+    );
+    host.assert_in_sync("pkg.removed", json!({"name": "alpha", "version": ">=2"}));
+    host.assert_fails(
         "pkg.installed",
         json!({"name": "alpha", "version": 3}),
         "No repository has alpha=3",
     );
-    host.fails("pkg.installed", json!({"name": "bet."}), "bet.");
+    host.assert_fails("pkg.installed", json!({"name": "bet."}), "bet.");
 
-    answers(
+    assert_calls_return(
         host,
         json!({
             "pkg.version alpha beta": {"alpha": "1.0-1", "beta": ""},
@@ -87,12 +91,12 @@ fn packages(host: &Sandbox) {
 
     // Upgrade, downgrade, upgrade again and remove.
     let upgraded = json!({"alpha": {"old": "1.0-1", "new": "2.0-1"}});
-    assert_eq!(host.converges("pkg.latest", json!({"name": "alpha"})), upgraded);
+    assert_eq!(host.assert_converges("pkg.latest", json!({"name": "alpha"})), upgraded);
     assert_eq!(host.call("pkg.upgrade_available alpha"), false);
     assert_eq!(host.call("pkg.install alpha version=1.0-1")["alpha"]["new"], "1.0-1");
-    assert_eq!(host.converges("pkg.uptodate", json!({"name": "all"})), upgraded);
+    assert_eq!(host.assert_converges("pkg.uptodate", json!({"name": "all"})), upgraded);
     assert_eq!(
-        host.converges("pkg.removed", json!({"name": "alpha"})),
+        host.assert_converges("pkg.removed", json!({"name": "alpha"})),
         json!({"alpha": removed("2.0-1")})
     );
 
@@ -115,11 +119,11 @@ fn services(host: &Sandbox) {
     let is_in = |list: &str| host.call(list).as_array().expect("a list").contains(&json!("demo"));
     assert!(is_in("service.get_disabled") && !is_in("service.get_enabled"));
 
-    host.converges("service.running", json!({"name": "demo", "enable": true}));
+    host.assert_converges("service.running", json!({"name": "demo", "enable": true}));
     assert!(is_in("service.get_enabled") && is_in("service.get_all"));
-    host.converges("service.disabled", demo.clone());
+    host.assert_converges("service.disabled", demo.clone());
 
-    answers(
+    assert_calls_return(
         host,
         json!({
             "service.reload demo": true, "service.restart demo": true, "service.status demo": true,
@@ -127,20 +131,20 @@ fn services(host: &Sandbox) {
         }),
     );
 
-    host.converges("service.enabled", demo);
-    host.converges("service.dead", json!({"name": "demo", "enable": false}));
-    host.fails("service.running", json!({"name": "broken"}), "failed with exit code 1");
+    host.assert_converges("service.enabled", demo);
+    host.assert_converges("service.dead", json!({"name": "demo", "enable": false}));
+    host.assert_fails("service.running", json!({"name": "broken"}), "failed with exit code 1");
 
     let unknown = json!({"name": "nonesuch"});
-    host.holds("service.dead", unknown.clone());
+    host.assert_in_sync("service.dead", unknown.clone());
     assert_eq!(host.run("service.running", &unknown, true).result, None);
-    host.fails("service.running", unknown, "The named service nonesuch is not available");
+    host.assert_fails("service.running", unknown, "The named service nonesuch is not available");
 }
 
 /// Adds, changes and removes a cron job and a crontab variable.
 fn cron(host: &Sandbox) {
     let jobs = || host.call("cron.list_tab root")["crons"].take();
-    host.converges(
+    host.assert_converges(
         "cron.present",
         json!({"name": "a  b", "minute": "10:12", "identifier": 1, "comment": "why\n"}),
     );
@@ -148,7 +152,7 @@ fn cron(host: &Sandbox) {
     assert!(["10", "11", "12"].map(|minute| json!(minute)).contains(&minute), "{minute}");
 
     // The identifier finds the job under a new command. `random` keeps the chosen minute.
-    host.converges(
+    host.assert_converges(
         "cron.present",
         json!({"name": "c", "minute": "random", "identifier": 1, "commented": true}),
     );
@@ -165,11 +169,14 @@ fn cron(host: &Sandbox) {
     });
     assert_eq!(jobs(), json!([job]));
 
-    host.converges("cron.present", json!({"name": "c", "special": "@reboot", "identifier": 1}));
-    host.converges("cron.env_present", json!({"name": "MAILTO"}));
-    host.fails("cron.present", json!({"name": "d", "hour": 25}), "bad hour");
+    host.assert_converges(
+        "cron.present",
+        json!({"name": "c", "special": "@reboot", "identifier": 1}),
+    );
+    host.assert_converges("cron.env_present", json!({"name": "MAILTO"}));
+    host.assert_fails("cron.present", json!({"name": "d", "hour": 25}), "bad hour");
 
-    answers(
+    assert_calls_return(
         host,
         json!({
             "cron.set_job root 1 2 3 4 5 e": "new",
@@ -179,8 +186,8 @@ fn cron(host: &Sandbox) {
         }),
     );
 
-    host.converges("cron.env_absent", json!({"name": "MAILTO"}));
-    host.converges("cron.absent", json!({"name": "any", "identifier": 1}));
+    host.assert_converges("cron.env_absent", json!({"name": "MAILTO"}));
+    host.assert_converges("cron.absent", json!({"name": "any", "identifier": 1}));
     assert_eq!(
         host.call("cron.raw_cron root"),
         "# Lines below here are managed by Salt, do not edit\n"
@@ -196,7 +203,7 @@ fn docker(host: &Sandbox) {
         "environment": ["FROM=state"],
         "port_bindings": ["8080:80"],
     });
-    host.converges("docker_container.running", web);
+    host.assert_converges("docker_container.running", web);
     let changes = host
         .run("docker_container.running", &json!({"name": "web", "image": "base"}), true)
         .changes;
@@ -205,17 +212,17 @@ fn docker(host: &Sandbox) {
         json!({"old": ["FROM=state"], "new": ["FROM=image"]})
     );
 
-    host.fails("docker_container.absent", json!({"name": "web"}), "has to be stopped first");
-    host.converges("docker_container.stopped", json!({"name": "web"}));
-    host.converges("docker_container.absent", json!({"name": "web"}));
+    host.assert_fails("docker_container.absent", json!({"name": "web"}), "has to be stopped first");
+    host.assert_converges("docker_container.stopped", json!({"name": "web"}));
+    host.assert_converges("docker_container.absent", json!({"name": "web"}));
 }
 
 /// Runs the scenario for `provider` against its recording, and asserts that it runs exactly the
 /// recorded commands.
 fn replay(provider: &str) {
-    let recording =
-        std::fs::read_to_string(format!("{HERE}/recorded/{provider}.txt")).expect("a recording");
-    let transcript = tell(provider, Some(&recording));
+    let recording = std::fs::read_to_string(format!("{SYSTEM_TESTS_DIR}/recorded/{provider}.txt"))
+        .expect("a recording");
+    let transcript = run_scenario(provider, Some(&recording));
     let difference =
         transcript.lines().zip(recording.lines()).find(|(actual, recorded)| actual != recorded);
     assert!(
@@ -225,7 +232,7 @@ fn replay(provider: &str) {
 }
 
 #[test]
-fn packages_come_and_go_with_each_package_manager() {
+fn each_package_manager_installs_and_removes_packages() {
     ["apt", "dnf", "pacman"].into_iter().for_each(replay);
 }
 
@@ -235,7 +242,7 @@ fn services_start_and_stop_with_each_init_system() {
 }
 
 #[test]
-fn a_container_comes_stops_and_goes() {
+fn a_container_is_started_stopped_and_removed() {
     replay("docker");
 }
 
@@ -245,7 +252,7 @@ fn a_cron_job_is_found_again_by_its_identifier() {
 }
 
 #[test]
-fn what_a_program_would_take_for_more_than_a_name_is_refused_with_the_usage() {
+fn names_that_could_inject_options_or_paths_are_rejected_with_the_usage() {
     let host = host("Debian", "mkdir -p run/systemd/system");
     for (state, arguments, expected_error) in [
         ("pkg.installed", json!({"name": "-oDPkg::Pre-Invoke::=id"}), "and no hyphen in front"),
@@ -282,32 +289,36 @@ fn what_a_program_would_take_for_more_than_a_name_is_refused_with_the_usage() {
         ("virtualenv.managed", json!({"name": "--help"}), "needs an absolute path"),
         ("timezone.system", json!({"name": "../../../etc/shadow"}), "is not valid as name"),
     ] {
-        host.refuses(state, arguments.clone(), expected_error);
-        host.fails(state, arguments, &format!("Usage: {state}(name"));
+        host.assert_fails_unchanged(state, arguments.clone(), expected_error);
+        host.assert_fails(state, arguments, &format!("Usage: {state}(name"));
     }
 }
 
 #[test]
-fn a_host_without_a_provider_says_so() {
+fn states_fail_clearly_on_a_host_without_a_provider() {
     let alpine = host("Alpine", "");
-    alpine.refuses(
+    alpine.assert_fails_unchanged(
         "pkg.installed",
         json!({"name": "a"}),
         "There is no package provider for the os_family",
     );
-    alpine.refuses(
+    alpine.assert_fails_unchanged(
         "pkgrepo.managed",
         json!({"name": "a"}),
         "are not managed here: use file.managed",
     );
-    alpine.refuses(
+    alpine.assert_fails_unchanged(
         "service.running",
         json!({"name": "a"}),
         "Neither systemd nor OpenRC runs this host",
     );
 
     // A sandbox must not fall back to the package manager of the machine that runs this test.
-    host("Debian", "").refuses("pkg.installed", json!({"name": "dpkg"}), "exit code 127");
+    host("Debian", "").assert_fails_unchanged(
+        "pkg.installed",
+        json!({"name": "dpkg"}),
+        "exit code 127",
+    );
 }
 
 #[test]

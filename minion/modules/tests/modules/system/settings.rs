@@ -1,7 +1,7 @@
 //! Tests of the system settings that are stored in files: time zone, locale, kernel settings and
 //! modules, host names, SSH host keys and mail aliases.
 
-use super::{answers, host};
+use super::{assert_calls_return, host};
 use serde_json::json;
 
 /// An Ed25519 public host key in Base64.
@@ -14,16 +14,16 @@ const FINGERPRINT: &str = "SHA256:hoPubdu0lXPPRUuOCZ513ChgFyAbZ6f1aglRt4Nygoo";
 fn the_time_zone_moves_the_local_time() {
     let script = r"cp -L --parents /usr/share/zoneinfo/Europe/Berlin .; echo UTC > etc/timezone; printf '1 2 3\n4\nLOCAL\n' > etc/adjtime";
     let host = host("Debian", script);
-    host.refuses(
+    host.assert_fails_unchanged(
         "timezone.system",
         json!({"name": "Mars/Olympus"}),
         "There is no time zone Mars/Olympus",
     );
-    let changes = host.converges("timezone.system", json!({"name": "Europe/Berlin"}));
+    let changes = host.assert_converges("timezone.system", json!({"name": "Europe/Berlin"}));
     assert_eq!(changes, json!({"timezone": "Europe/Berlin", "utc": true}));
     assert_eq!(host.sh("cat etc/timezone etc/adjtime").trim(), "Europe/Berlin\n1 2 3\n4\nUTC");
 
-    answers(
+    assert_calls_return(
         &host,
         json!({
             "timezone.get_zone": "Europe/Berlin",
@@ -39,19 +39,19 @@ fn the_time_zone_moves_the_local_time() {
         }),
     );
 
-    host.call_fails("timezone.set_hwclock late", "clock has to be UTC or localtime");
-    host.call_fails("system.get_system_time east", "utc_offset has to look like");
+    host.assert_call_fails("timezone.set_hwclock late", "clock has to be UTC or localtime");
+    host.assert_call_fails("system.get_system_time east", "utc_offset has to look like");
 }
 
 #[test]
-fn a_kernel_setting_is_made_now_and_kept() {
+fn a_kernel_setting_is_applied_and_persisted() {
     let host = host(
         "Debian",
         r"mkdir -p proc/sys/net/eth0.1; printf '1\t2\n' > proc/sys/net/eth0.1/range",
     );
-    host.converges("sysctl.present", json!({"name": "net.eth0/1.range", "value": "1 2"}));
+    host.assert_converges("sysctl.present", json!({"name": "net.eth0/1.range", "value": "1 2"}));
 
-    answers(
+    assert_calls_return(
         &host,
         json!({
             "sysctl.persist net.eth0/1.range 3": "Updated",
@@ -64,7 +64,7 @@ fn a_kernel_setting_is_made_now_and_kept() {
     assert_eq!(host.sh("grep -v '#' etc/sysctl.conf").trim(), "net.eth0/1.range = 3");
 
     // An unknown setting fails the state, but is still written to the configuration file.
-    host.fails(
+    host.assert_fails(
         "sysctl.present",
         json!({"name": "net.other", "value": 1}),
         "The kernel has no setting",
@@ -74,7 +74,7 @@ fn a_kernel_setting_is_made_now_and_kept() {
     // A name must not lead out of `/proc/sys`.
     for name in ["/etc/shadow", ".etc.shadow", "net/../../../etc/shadow", "net.//.//.//.etc.shadow"]
     {
-        host.call_fails(&format!("sysctl.get {name}"), "is no name of a kernel setting");
+        host.assert_call_fails(&format!("sysctl.get {name}"), "is no name of a kernel setting");
     }
 }
 
@@ -84,8 +84,8 @@ fn locale_and_description_leave_other_variables_alone() {
         "Arch",
         r"printf 'LANG=C\nLC_TIME=C\n' > etc/locale.conf; echo CHASSIS=vm > etc/machine-info",
     );
-    host.converges("locale.system", json!({"name": "de_DE.UTF-8"}));
-    answers(
+    host.assert_converges("locale.system", json!({"name": "de_DE.UTF-8"}));
+    assert_calls_return(
         &host,
         json!({
             "system.set_computer_desc 'a \"$b\"'": true,
@@ -98,20 +98,24 @@ fn locale_and_description_leave_other_variables_alone() {
 }
 
 #[test]
-fn names_and_aliases_come_and_go() {
+fn host_names_and_mail_aliases_are_added_and_removed() {
     let host = host(
         "Debian",
         r"printf '# a: b\n::1 a b\n' > etc/hosts; printf '# a: b\na: b,\n  c\nd:  e # f\n' > etc/aliases",
     );
-    host.converges(
+    host.assert_converges(
         "host.present",
         json!({"name": "b", "ip": ["192.0.2.1", "192.0.2.2"], "clean": true}),
     );
-    host.converges("host.absent", json!({"name": "b", "ip": "192.0.2.1"}));
-    host.refuses("host.present", json!({"name": "b", "ip": "c"}), "ip has to be an IP address");
-    host.holds("alias.present", json!({"name": "a", "target": ["b", "c"]}));
-    host.converges("alias.absent", json!({"name": "a"}));
-    host.converges("alias.present", json!({"name": "d", "target": "g"}));
+    host.assert_converges("host.absent", json!({"name": "b", "ip": "192.0.2.1"}));
+    host.assert_fails_unchanged(
+        "host.present",
+        json!({"name": "b", "ip": "c"}),
+        "ip has to be an IP address",
+    );
+    host.assert_in_sync("alias.present", json!({"name": "a", "target": ["b", "c"]}));
+    host.assert_converges("alias.absent", json!({"name": "a"}));
+    host.assert_converges("alias.present", json!({"name": "d", "target": "g"}));
     assert_eq!(
         host.sh("cat etc/hosts etc/aliases").trim(),
         "# a: b\n::1\t\ta\n192.0.2.2\t\tb\n# a: b\nd: g # f"
@@ -122,21 +126,21 @@ fn names_and_aliases_come_and_go() {
 fn a_hashed_host_is_found_again() {
     let host =
         host("Debian", "mkdir etc/ssh; echo 'other,a ssh-rsa AAAA' > etc/ssh/ssh_known_hosts");
-    host.converges("ssh_known_hosts.absent", json!({"name": "a"}));
-    host.converges(
+    host.assert_converges("ssh_known_hosts.absent", json!({"name": "a"}));
+    host.assert_converges(
         "ssh_known_hosts.present",
         json!({"name": "example.org", "enc": "ssh-ed25519", "key": KEY}),
     );
     assert_eq!(host.sh("cd etc/ssh; grep -c example *.old; stat -c %a *.old; rm *.old"), "1\n600");
     assert!(!host.sh("cat etc/ssh/*").contains("example"));
 
-    host.holds(
+    host.assert_in_sync(
         "ssh_known_hosts.present",
         json!({"name": "example.org", "fingerprint": FINGERPRINT}),
     );
-    host.converges("ssh_known_hosts.absent", json!({"name": "example.org"}));
+    host.assert_converges("ssh_known_hosts.absent", json!({"name": "example.org"}));
     assert_eq!(host.sh("cat etc/ssh/*").trim(), "other ssh-rsa AAAA");
-    host.refuses(
+    host.assert_fails_unchanged(
         "ssh_known_hosts.absent",
         json!({"name": "a", "config": "b"}),
         "without a user, config has to be absolute",
@@ -154,32 +158,36 @@ fn a_kernel_module_is_listed_for_the_boot_once_it_is_loaded() {
         echo "sed -i /^\$1/d $PWD/proc/modules" > usr/bin/rmmod; chmod +x usr/bin/*"#,
     );
 
-    host.holds("kmod.present", json!({"name": "ext4"}));
-    host.converges("kmod.present", json!({"name": "loop"}));
+    host.assert_in_sync("kmod.present", json!({"name": "ext4"}));
+    host.assert_converges("kmod.present", json!({"name": "loop"}));
     let both = json!({"name": "both", "mods": ["loop", "dm-crypt"], "persist": true});
-    host.converges("kmod.present", both.clone());
-    host.refuses("kmod.present", json!({"name": "nonesuch", "persist": true}), "modprobe failed");
-    host.converges("kmod.absent", json!({"name": "loop", "persist": true}));
+    host.assert_converges("kmod.present", both.clone());
+    host.assert_fails_unchanged(
+        "kmod.present",
+        json!({"name": "nonesuch", "persist": true}),
+        "modprobe failed",
+    );
+    host.assert_converges("kmod.absent", json!({"name": "loop", "persist": true}));
     assert_eq!(host.sh("cat etc/modules proc/modules"), "#loop\ndm-crypt\ndm_crypt 1 0");
-    assert_eq!(host.converges("kmod.present", both), json!({"loop": "loaded"}));
+    assert_eq!(host.assert_converges("kmod.present", both), json!({"loop": "loaded"}));
     assert_eq!(host.sh("cat etc/modules"), "loop\ndm-crypt");
 }
 
 #[test]
 fn an_address_gets_exactly_its_names() {
     let host = host("Debian", r"printf '::1 a\n127.0.0.1   localhost\n::1 b\n' > etc/hosts");
-    host.converges("host.only", json!({"name": "::1", "hostnames": ["b", "c"]}));
+    host.assert_converges("host.only", json!({"name": "::1", "hostnames": ["b", "c"]}));
     assert_eq!(host.sh("cat etc/hosts"), "::1\t\tb c\n127.0.0.1   localhost");
-    host.converges("host.only", json!({"name": "::1", "hostnames": []}));
+    host.assert_converges("host.only", json!({"name": "::1", "hostnames": []}));
 }
 
 #[test]
 fn a_killed_newaliases_fails_one_state_and_is_called_until_it_succeeds() {
     let host = host("Debian", "echo 'kill -9 $$' > usr/bin/newaliases; chmod +x usr/bin/*");
     let alias = json!({"name": "a", "target": "b"});
-    host.fails("alias.present", alias.clone(), "newaliases was killed by signal 9");
+    host.assert_fails("alias.present", alias.clone(), "newaliases was killed by signal 9");
     let report = host.run("alias.present", &alias, false);
     assert!(report.result == Some(true) && report.warnings.len() == 1, "{report:?}");
     host.sh("echo true > usr/bin/newaliases");
-    host.converges("alias.present", alias);
+    host.assert_converges("alias.present", alias);
 }

@@ -14,7 +14,7 @@ fn host_with_ada(script: &str) -> Sandbox {
 }
 
 #[test]
-fn authorized_keys_come_change_and_go_and_other_lines_stay() {
+fn authorized_keys_are_added_updated_and_removed_and_other_lines_stay() {
     let host = host_with_ada(r"printf '# two\nssh-rsa BBBB b\nCCCC\n' > srv/keys; touch srv/none");
     let key = json!({
         "name": "AAAA",
@@ -22,21 +22,21 @@ fn authorized_keys_come_change_and_go_and_other_lines_stay() {
         "enc": "ed25519",
         "options": [r#"command="ssh-add \"a b\"""#],
     });
-    assert_eq!(host.converges("ssh_auth.present", key.clone()), json!({"AAAA": "New"}));
+    assert_eq!(host.assert_converges("ssh_auth.present", key.clone()), json!({"AAAA": "New"}));
     assert_eq!(
         host.sh(r"stat -c %a ada/.ssh ada/.ssh/*; printf '# \377' >> ada/.ssh/authorized_keys"),
         "700\n600"
     );
 
     // Keys can come from a file, and `name` can be a whole line that updates a key.
-    host.converges(
+    host.assert_converges(
         "ssh_auth.present",
         json!({"name": "any", "user": "ada", "source": "salt://keys"}),
     );
     let whole_line = json!({"name": "no-pty ssh-ed25519 AAAA at work", "user": "ada"});
-    assert_eq!(host.converges("ssh_auth.present", whole_line), json!({"AAAA": "Updated"}));
+    assert_eq!(host.assert_converges("ssh_auth.present", whole_line), json!({"AAAA": "Updated"}));
 
-    host.converges("ssh_auth.absent", json!({"name": "CCCC", "user": "ada"}));
+    host.assert_converges("ssh_auth.absent", json!({"name": "CCCC", "user": "ada"}));
     assert_eq!(
         host.sh("cat -v ada/.ssh/*"),
         "no-pty ssh-ed25519 AAAA at work\n# M-^?\nssh-rsa BBBB b"
@@ -44,25 +44,25 @@ fn authorized_keys_come_change_and_go_and_other_lines_stay() {
 
     // `ssh_auth.manage` removes every key that the state does not list.
     let only = json!({"name": "only", "user": "ada", "ssh_keys": ["ssh-rsa BBBB b", "DDDD"]});
-    host.refuses(
+    host.assert_fails_unchanged(
         "ssh_auth.manage",
         with(&only, json!({"ssh_keys": null})),
         "write [] to remove every key",
     );
     assert_eq!(
-        host.converges("ssh_auth.manage", only.clone()),
+        host.assert_converges("ssh_auth.manage", only.clone()),
         json!({"AAAA": "Removed", "DDDD": "New"})
     );
 
     let with_source = with(&only, json!({"source": "salt://keys"}));
     assert_eq!(
-        host.converges("ssh_auth.manage", with_source),
+        host.assert_converges("ssh_auth.manage", with_source),
         json!({"CCCC": "New"}),
         "listed keys stay"
     );
 
     // A missing user has no keys to remove, but invalid input cannot add any.
-    host.holds("ssh_auth.absent", json!({"name": "AAAA", "user": "nonesuch"}));
+    host.assert_in_sync("ssh_auth.absent", json!({"name": "AAAA", "user": "nonesuch"}));
     for (overrides, expected_error) in [
         (json!({"user": "nonesuch"}), "User nonesuch does not exist"),
         (json!({"comment": "a\nssh-rsa EEEE"}), "has to be a single line"),
@@ -71,11 +71,11 @@ fn authorized_keys_come_change_and_go_and_other_lines_stay() {
         (json!({"enc": "rot13"}), "is no type of key"),
         (json!({"source": "salt://none"}), "No keys detected in"),
     ] {
-        host.refuses("ssh_auth.present", with(&key, overrides), expected_error);
+        host.assert_fails_unchanged("ssh_auth.present", with(&key, overrides), expected_error);
     }
 
     host.sh("rm -r ada");
-    host.refuses("ssh_auth.present", key, "is not there: make it first");
+    host.assert_fails_unchanged("ssh_auth.present", key, "is not there: make it first");
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn a_link_does_not_get_a_users_key_into_the_file_of_another() {
             let host = host_with_ada(&format!(
                 "mkdir -p other $(dirname {link}); ln -s {target} {link}; chown -h 1 {link}"
             ));
-            host.refuses(
+            host.assert_fails_unchanged(
                 "ssh_auth.present",
                 json!({"name": "AAAA", "user": "ada"}),
                 "that belongs to uid 1",

@@ -1,8 +1,8 @@
 //! Filters for IP addresses and networks.
 
-use super::{Result, filter};
-use crate::data::{Value, ValueKind, error, items, list_of, text};
-use crate::matcher::network;
+use super::{Result, add_filter};
+use crate::data::{Value, ValueKind, items, list_of, python_str, template_error};
+use crate::matcher::parse_network;
 use ipnet::IpNet;
 use minijinja::Environment;
 use std::net::Ipv6Addr;
@@ -12,26 +12,26 @@ use std::net::Ipv6Addr;
 const HOST_BITS_MAX: u8 = 20;
 
 /// Registers the filters for IP addresses and networks.
-pub(super) fn add(environment: &mut Environment<'_>) {
+pub(super) fn register(environment: &mut Environment<'_>) {
     // Each address family has one filter that tests a value, and one that selects the valid
     // addresses.
     for (test_name, select_name, bits) in
         [("is_ip", "ipaddr", None), ("is_ipv4", "ipv4", Some(32)), ("is_ipv6", "ipv6", Some(128))]
     {
         let is_valid = move |value: &Value| {
-            network(&text(value))
+            parse_network(&python_str(value))
                 .is_some_and(|net| bits.is_none_or(|bits| bits == net.max_prefix_len()))
         };
-        filter(environment, &[test_name], move |value, _| Ok(is_valid(&value).into()));
-        filter(environment, &[select_name], move |value, _| {
+        add_filter(environment, &[test_name], move |value, _| Ok(is_valid(&value).into()));
+        add_filter(environment, &[select_name], move |value, _| {
             let mut found = items(&value).into_iter().filter(is_valid);
             Ok(if value.kind() == ValueKind::String { found.next().into() } else { list_of(found) })
         });
     }
 
-    filter(environment, &["ipwrap"], |value, _| {
+    add_filter(environment, &["ipwrap"], |value, _| {
         let wrap = |value: Value| {
-            if text(&value).parse::<Ipv6Addr>().is_ok() {
+            if python_str(&value).parse::<Ipv6Addr>().is_ok() {
                 format!("[{value}]").into()
             } else {
                 value
@@ -45,21 +45,23 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         })
     });
 
-    filter(environment, &["network_size"], |value, _| {
-        Ok(2_u128.saturating_pow(host_bits(subnet(&text(&value))?).into()).into())
+    add_filter(environment, &["network_size"], |value, _| {
+        Ok(2_u128.saturating_pow(host_bits(parse_subnet(&python_str(&value))?).into()).into())
     });
 
-    filter(environment, &["network_hosts"], |value, _| match subnet(&text(&value))? {
-        net if host_bits(net) > HOST_BITS_MAX => {
-            Err(error(format!("{net} has too many hosts to list them")))
+    add_filter(environment, &["network_hosts"], |value, _| {
+        match parse_subnet(&python_str(&value))? {
+            net if host_bits(net) > HOST_BITS_MAX => {
+                Err(template_error(format!("{net} has too many hosts to list them")))
+            }
+            net => Ok(list_of(net.hosts().map(|host| host.to_string()))),
         }
-        net => Ok(list_of(net.hosts().map(|host| host.to_string()))),
     });
 }
 
 /// Parses an IP network or a single address, and fails with a template error if `text` is neither.
-pub(in crate::jinja) fn subnet(text: &str) -> Result<IpNet> {
-    network(text).ok_or_else(|| error(format!("'{text}' is no network")))
+pub(in crate::jinja) fn parse_subnet(text: &str) -> Result<IpNet> {
+    parse_network(text).ok_or_else(|| template_error(format!("'{text}' is no network")))
 }
 
 fn host_bits(net: IpNet) -> u8 {

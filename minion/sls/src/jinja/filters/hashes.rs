@@ -1,7 +1,7 @@
 //! Filters for digests and encodings.
 
-use super::{Result, filter};
-use crate::data::{Value, ValueKind, error, text};
+use super::{Result, add_filter};
+use crate::data::{Value, ValueKind, python_str, template_error};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use hmac::{Hmac, KeyInit, Mac};
 use minijinja::Environment;
@@ -11,21 +11,21 @@ use sha2::{Digest, Sha256, Sha512};
 const UUID_NAMESPACE: u128 = 0x91633ebf_1c86_5e33_935a_28061f4b480e;
 
 /// Registers the filters for digests, HMACs, UUIDs, Base64 and URL encoding.
-pub(super) fn add(environment: &mut Environment<'_>) {
+pub(super) fn register(environment: &mut Environment<'_>) {
     for name in ["md5", "sha1", "sha256", "sha512"] {
-        filter(environment, &[name], move |value, _| digest(name, &bytes(&value)));
+        add_filter(environment, &[name], move |value, _| digest(name, &bytes(&value)));
     }
 
-    filter(environment, &["hmac"], |value, arguments| {
+    add_filter(environment, &["hmac"], |value, arguments| {
         let signature = BASE64_STANDARD.encode(hmac(&value, &arguments.text(0, "shared_secret")?)?);
         Ok((signature == arguments.text(1, "challenge_hmac")?).into())
     });
-    filter(environment, &["hmac_compute"], |value, arguments| {
+    add_filter(environment, &["hmac_compute"], |value, arguments| {
         Ok(hex::encode(hmac(&value, &arguments.text(0, "shared_secret")?)?).into())
     });
 
     // A name-based UUID, which is version 5 in RFC 9562.
-    filter(environment, &["uuid"], |value, _| {
+    add_filter(environment, &["uuid"], |value, _| {
         let mut id = sha1::Sha1::new_with_prefix(UUID_NAMESPACE.to_be_bytes())
             .chain_update(bytes(&value))
             .finalize()
@@ -37,19 +37,19 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         Ok([0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex::encode(&id[part])).join("-").into())
     });
 
-    filter(environment, &["to_bytes"], |value, _| Ok(Value::from_bytes(bytes(&value))));
-    filter(environment, &["base64_encode"], |value, _| {
+    add_filter(environment, &["to_bytes"], |value, _| Ok(Value::from_bytes(bytes(&value))));
+    add_filter(environment, &["base64_encode"], |value, _| {
         Ok(BASE64_STANDARD.encode(bytes(&value)).into())
     });
 
-    filter(environment, &["base64_decode"], |value, _| {
-        let decoded = crate::data::yaml::decode(&text(&value))
-            .ok_or_else(|| error("the text is not base64"))?;
+    add_filter(environment, &["base64_decode"], |value, _| {
+        let decoded = crate::data::yaml::decode_base64(&python_str(&value))
+            .ok_or_else(|| template_error("the text is not base64"))?;
         Ok(String::from_utf8(decoded)
             .map_or_else(|binary| Value::from_bytes(binary.into_bytes()), Value::from))
     });
 
-    filter(environment, &["urlencode"], |value, _| {
+    add_filter(environment, &["urlencode"], |value, _| {
         let encoded = minijinja::filters::urlencode(&value)?.to_string();
 
         // Python encodes a map as a query string, with `+` for a space and with slashes escaped.
@@ -71,7 +71,7 @@ pub(in crate::jinja) fn digest(algorithm: &str, bytes: &[u8]) -> Result {
         "sha256" => hex::encode(Sha256::digest(bytes)),
         "sha512" => hex::encode(Sha512::digest(bytes)),
         other => {
-            return Err(error(format!(
+            return Err(template_error(format!(
                 "the digest '{other}' is none of md5, sha1, sha256, sha512"
             )));
         }
@@ -80,12 +80,12 @@ pub(in crate::jinja) fn digest(algorithm: &str, bytes: &[u8]) -> Result {
 
 /// Returns the bytes of a string or bytes value. Any other value is converted to a string first.
 fn bytes(value: &Value) -> Vec<u8> {
-    value.as_bytes().map_or_else(|| text(value).into_bytes(), Vec::from)
+    value.as_bytes().map_or_else(|| python_str(value).into_bytes(), Vec::from)
 }
 
 /// Computes the HMAC-SHA256 of `value` with the key `secret`.
 fn hmac(value: &Value, secret: &str) -> Result<Vec<u8>> {
     let mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes())
-        .map_err(|cause| error(cause.to_string()))?;
+        .map_err(|cause| template_error(cause.to_string()))?;
     Ok(mac.chain_update(bytes(value)).finalize().into_bytes().to_vec())
 }

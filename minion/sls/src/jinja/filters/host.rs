@@ -1,7 +1,7 @@
 //! Filters that need the [`Host`] for the time, for random numbers or to find a program.
 
-use super::{Arguments, Result, filter};
-use crate::data::{Value, error, from_json, iterate, list_of, text};
+use super::{Arguments, Result, add_filter};
+use crate::data::{Value, from_json, iterate, list_of, python_str, template_error};
 use crate::error::Error;
 use crate::jinja::{Host, current_host};
 use jiff::civil::DateTime;
@@ -11,29 +11,31 @@ use minijinja::Environment;
 use saltern_wire::function::Invocation;
 
 /// Registers the filters that need the host: date formatting, random choices and `which`.
-pub(super) fn add(environment: &mut Environment<'_>) {
+pub(super) fn register(environment: &mut Environment<'_>) {
     // Registers a filter that gets the host of the current rendering as its first argument.
     let mut add_host_filter =
         |names: &[&'static str], apply: fn(&dyn Host, Value, &Arguments) -> Result| {
-            filter(environment, names, move |value, arguments| {
+            add_filter(environment, names, move |value, arguments| {
                 apply(&*current_host()?, value, arguments)
             });
         };
 
     add_host_filter(&["strftime", "date_format"], |host, value, arguments| {
-        let time = moment(host.now(), &value)
-            .map_err(|cause| error(format!("'{value}' is no date: {cause}")))?;
+        let time = parse_time(host.now(), &value)
+            .map_err(|cause| template_error(format!("'{value}' is no date: {cause}")))?;
         strftime(&time, &arguments.text_or(0, "format", "%Y-%m-%d"))
     });
 
     add_host_filter(&["random"], |host, value, _| {
-        Ok(pick(host, &iterate(&value)?).unwrap_or_default())
+        Ok(pick_random(host, &iterate(&value)?).unwrap_or_default())
     });
-    add_host_filter(&["random_str"], |host, value, _| random_text(host, &Arguments::of(&[value])));
+    add_host_filter(&["random_str"], |host, value, _| {
+        random_string(host, &Arguments::from_values(&[value]))
+    });
 
     add_host_filter(&["random_shuffle"], |host, value, arguments| {
-        if arguments.given(0, "seed").is_some() {
-            return Err(error(
+        if arguments.truthy(0, "seed").is_some() {
+            return Err(template_error(
                 "random_shuffle with a seed needs Python's generator, which is not built in",
             ));
         }
@@ -46,7 +48,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     add_host_filter(&["which"], |host, value, _| {
         let call = Invocation {
             function: "cmd.which".into(),
-            arguments: vec![text(&value).into()],
+            arguments: vec![python_str(&value).into()],
             ..Invocation::default()
         };
         Ok(from_json(&host.call(call).map_err(Error::into_jinja)?, false))
@@ -59,12 +61,12 @@ pub(in crate::jinja) fn strftime(time: &Zoned, format: &str) -> Result {
     // Python's `%f` always has six digits.
     let text =
         BrokenDownTime::from(time).to_string_with_config(&config, format.replace("%f", "%6f"));
-    text.map(Value::from).map_err(|cause| error(cause.to_string()))
+    text.map(Value::from).map_err(|cause| template_error(cause.to_string()))
 }
 
 /// Implements `random.get_str`, which returns a random string. The arguments give its length and
 /// the characters that it may contain.
-pub(in crate::jinja) fn random_text(host: &dyn Host, arguments: &Arguments) -> Result {
+pub(in crate::jinja) fn random_string(host: &dyn Host, arguments: &Arguments) -> Result {
     let allowed = |c: &char| match c {
         'a'..='z' => arguments.flag(2, "lowercase", true),
         'A'..='Z' => arguments.flag(3, "uppercase", true),
@@ -76,19 +78,19 @@ pub(in crate::jinja) fn random_text(host: &dyn Host, arguments: &Arguments) -> R
     let default_chars: String = (' '..='~').filter(allowed).collect();
     let alphabet: Vec<char> = arguments.text_or(1, "chars", &default_chars).chars().collect();
     let drawn: Option<String> =
-        (0..arguments.number(0, "length", 20)).map(|_| pick(host, &alphabet)).collect();
-    drawn.map(Value::from).ok_or_else(|| error("there are no characters to choose from"))
+        (0..arguments.number(0, "length", 20)).map(|_| pick_random(host, &alphabet)).collect();
+    drawn.map(Value::from).ok_or_else(|| template_error("there are no characters to choose from"))
 }
 
 /// Returns a random element of `items`, or `None` if there are none.
-fn pick<T: Clone>(host: &dyn Host, items: &[T]) -> Option<T> {
+fn pick_random<T: Clone>(host: &dyn Host, items: &[T]) -> Option<T> {
     items.get(host.random().checked_rem(items.len() as u64)? as usize).cloned()
 }
 
 /// Converts `value` to a time in the zone of `now`. The value may be none or `"now"`, a number of
 /// seconds since 1970, or a date as a string.
-fn moment(now: Zoned, value: &Value) -> std::result::Result<Zoned, jiff::Error> {
-    let written = text(value);
+fn parse_time(now: Zoned, value: &Value) -> std::result::Result<Zoned, jiff::Error> {
+    let written = python_str(value);
     let zone = now.time_zone().clone();
     match written.parse::<f64>() {
         Ok(seconds) => Ok(Timestamp::from_microsecond((seconds * 1e6) as i64)?.to_zoned(zone)),

@@ -1,18 +1,19 @@
 //! Filters for lists.
 
-use super::{Result, filter, is_list};
+use super::{Result, add_filter, is_list};
 use crate::data::values::sort;
 use crate::data::{
-    List, Value, ValueKind, error, find, iterate, list_of, map_of, pairs, text, tuple,
+    List, Value, ValueKind, iterate, list_of, lookup_path, map_of, pairs, python_str,
+    template_error, tuple,
 };
-use crate::jinja::arguments::NAMED;
+use crate::jinja::arguments::KEYWORD_ONLY;
 use minijinja::value::Rest;
 use minijinja::{Environment, State};
 
 /// Registers the filters that convert, combine and sort lists.
-pub(super) fn add(environment: &mut Environment<'_>) {
-    add_sets(environment);
-    add_choices(environment);
+pub(super) fn register(environment: &mut Environment<'_>) {
+    add_set_filters(environment);
+    add_selection_filters(environment);
     environment.add_filter("list", |value: Value| iterate(&value).map(List::value));
 
     environment.add_filter("items", |value: Value| {
@@ -36,7 +37,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         }
     });
 
-    filter(environment, &["flatten"], |value, arguments| {
+    add_filter(environment, &["flatten"], |value, arguments| {
         let levels = arguments.number(0, "levels", usize::MAX);
         let mut out = Vec::new();
         flatten(&value, levels, &mut out)?;
@@ -46,10 +47,10 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         Ok(List::value(out))
     });
 
-    filter(environment, &["zip_longest"], |value, arguments| {
+    add_filter(environment, &["zip_longest"], |value, arguments| {
         let left = iterate(&value)?;
         let right = iterate(&arguments.get(0, "other").unwrap_or_default())?;
-        let fill = arguments.get(NAMED, "fillvalue").unwrap_or(Value::from(()));
+        let fill = arguments.get(KEYWORD_ONLY, "fillvalue").unwrap_or(Value::from(()));
         let item = |list: &[Value], index: usize| list.get(index).unwrap_or(&fill).clone();
         Ok((0..left.len().max(right.len()))
             .map(|index| tuple([item(&left, index), item(&right, index)]))
@@ -57,15 +58,16 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
 
     // `join` can take a nested attribute of each item instead of the item itself.
-    filter(environment, &["join"], |value, arguments| {
-        let separator = arguments.get(0, "d").map(|separator| text(&separator)).unwrap_or_default();
+    add_filter(environment, &["join"], |value, arguments| {
+        let separator =
+            arguments.get(0, "d").map(|separator| python_str(&separator)).unwrap_or_default();
         let attribute = arguments.get(1, "attribute");
         let part = |item: Value| match &attribute {
-            Some(name) => find(&item, name, ".")
-                .map(|part| text(&part))
-                .ok_or_else(|| error(format!("no attribute {name}"))),
-            None if item.is_undefined() => Err(error("an item to join is undefined")),
-            None => Ok(text(&item)),
+            Some(name) => lookup_path(&item, name, ".")
+                .map(|part| python_str(&part))
+                .ok_or_else(|| template_error(format!("no attribute {name}"))),
+            None if item.is_undefined() => Err(template_error("an item to join is undefined")),
+            None => Ok(python_str(&item)),
         };
 
         Ok(iterate(&value)?
@@ -77,19 +79,21 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
 
     // `sort` ignores case by default. Its `attribute` may list several keys, separated by commas.
-    filter(environment, &["sort"], |value, arguments| {
-        let reverse = arguments.given(0, "reverse").is_some();
-        let case_sensitive = arguments.given(1, "case_sensitive").is_some();
-        let names = arguments.get(2, "attribute").map(|names| text(&names));
+    add_filter(environment, &["sort"], |value, arguments| {
+        let reverse = arguments.truthy(0, "reverse").is_some();
+        let case_sensitive = arguments.truthy(1, "case_sensitive").is_some();
+        let names = arguments.get(2, "attribute").map(|names| python_str(&names));
         let names: Vec<Value> =
             names.iter().flat_map(|names| names.split(',')).map(Value::from).collect();
         let mut items = iterate(&value)?;
 
         let key = |item: &Value| match &names[..] {
-            [] => folded(item, case_sensitive),
+            [] => sort_key(item, case_sensitive),
             names => names
                 .iter()
-                .map(|name| folded(&find(item, name, ".").unwrap_or_default(), case_sensitive))
+                .map(|name| {
+                    sort_key(&lookup_path(item, name, ".").unwrap_or_default(), case_sensitive)
+                })
                 .collect(),
         };
 
@@ -98,19 +102,23 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
 
     // `dictsort` returns a map's pairs, sorted by key or by value.
-    filter(environment, &["dictsort"], |value, arguments| {
+    add_filter(environment, &["dictsort"], |value, arguments| {
         if value.kind() != ValueKind::Map {
-            return Err(error(format!("dictsort takes a dictionary, not {}", value.kind())));
+            return Err(template_error(format!(
+                "dictsort takes a dictionary, not {}",
+                value.kind()
+            )));
         }
 
-        let case_sensitive = arguments.given(0, "case_sensitive").is_some();
-        let index = usize::from(arguments.get(1, "by").is_some_and(|by| text(&by) == "value"));
-        let reverse = arguments.given(2, "reverse").is_some();
+        let case_sensitive = arguments.truthy(0, "case_sensitive").is_some();
+        let index =
+            usize::from(arguments.get(1, "by").is_some_and(|by| python_str(&by) == "value"));
+        let reverse = arguments.truthy(2, "reverse").is_some();
         let mut items: Vec<Value> =
             pairs(&value).into_iter().map(|(key, value)| tuple([key, value])).collect();
         sort(
             &mut items,
-            |pair| folded(&pair.get_item_by_index(index).unwrap_or_default(), case_sensitive),
+            |pair| sort_key(&pair.get_item_by_index(index).unwrap_or_default(), case_sensitive),
             reverse,
         )?;
         Ok(List::value(items))
@@ -132,7 +140,7 @@ fn flatten(value: &Value, levels: usize, out: &mut Vec<Value>) -> Result<()> {
 
 /// Returns the sort key for `value`. A string is converted to lower case unless `case_sensitive` is
 /// set.
-fn folded(value: &Value, case_sensitive: bool) -> Value {
+fn sort_key(value: &Value, case_sensitive: bool) -> Value {
     value
         .as_str()
         .filter(|_| !case_sensitive)
@@ -141,11 +149,11 @@ fn folded(value: &Value, case_sensitive: bool) -> Value {
 
 /// Registers the filters that treat lists as sets, such as `union` and `difference`, and those that
 /// count true items.
-fn add_sets(environment: &mut Environment<'_>) {
+fn add_set_filters(environment: &mut Environment<'_>) {
     // Registers a filter that combines the filtered list with the list in its argument.
     let mut add_binary_filter = |name, combine: fn(Vec<Value>, Vec<Value>) -> Value| {
-        filter(environment, &[name], move |value, arguments| {
-            Ok(combine(iterate(&value)?, iterate(&arguments.needed(0, "lst2")?)?))
+        add_filter(environment, &[name], move |value, arguments| {
+            Ok(combine(iterate(&value)?, iterate(&arguments.required(0, "lst2")?)?))
         });
     };
 
@@ -160,8 +168,8 @@ fn add_sets(environment: &mut Environment<'_>) {
         map_of(sides.into_iter().filter(|(_, items)| items.is_true()))
     });
 
-    filter(environment, &["unique"], |value, _| iterate(&value).map(unique));
-    filter(environment, &["exactly_n_true", "exactly_one_true"], |value, arguments| {
+    add_filter(environment, &["unique"], |value, _| iterate(&value).map(unique));
+    add_filter(environment, &["exactly_n_true", "exactly_one_true"], |value, arguments| {
         let true_count = iterate(&value)?.iter().filter(|item| item.is_true()).count();
         Ok((true_count == arguments.number(0, "amount", 1)).into())
     });
@@ -185,13 +193,16 @@ fn unique(items: Vec<Value>) -> Value {
 
 /// Registers the filters that select items from a list: `min`, `max`, `selectattr` and
 /// `rejectattr`.
-fn add_choices(environment: &mut Environment<'_>) {
+fn add_selection_filters(environment: &mut Environment<'_>) {
     // Salt replaces Jinja's `min` and `max` with case-sensitive versions.
     for (name, reverse) in [("min", false), ("max", true)] {
-        filter(environment, &[name], move |value, _| {
+        add_filter(environment, &[name], move |value, _| {
             let mut items = iterate(&value)?;
             sort(&mut items, Value::clone, reverse)?;
-            items.into_iter().next().ok_or_else(|| error(format!("{name} of an empty list")))
+            items
+                .into_iter()
+                .next()
+                .ok_or_else(|| template_error(format!("{name} of an empty list")))
         });
     }
 
@@ -206,10 +217,13 @@ fn add_choices(environment: &mut Environment<'_>) {
                   -> Result {
                 let mut chosen = Vec::new();
                 for item in if list.is_none() { Vec::new() } else { iterate(&list)? } {
-                    let attribute = find(&item, &text(&path).into(), ".").unwrap_or_default();
+                    let attribute =
+                        lookup_path(&item, &python_str(&path).into(), ".").unwrap_or_default();
                     let passed = match test.split_first() {
-                        Some((test, test_arguments)) => state
-                            .perform_test(&text(test), &[&[attribute], test_arguments].concat())?,
+                        Some((test, test_arguments)) => state.perform_test(
+                            &python_str(test),
+                            &[&[attribute], test_arguments].concat(),
+                        )?,
 
                         // Formatting an undefined value fails unless undefined values are allowed.
                         None if attribute.is_undefined() => {

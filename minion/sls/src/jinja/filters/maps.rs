@@ -1,18 +1,18 @@
 //! Filters that compare, query and change maps.
 
-use super::{Arguments, Result, filter};
+use super::{Arguments, Result, add_filter};
 use crate::data::{
-    Map, Value, deep_copy, error, from_json, get, iterate, list_of, map_of, pairs, to_json,
+    Map, Value, deep_copy, from_json, get, iterate, list_of, map_of, pairs, template_error, to_json,
 };
 use indexmap::IndexSet;
 use minijinja::Environment;
 
 /// Registers the filters that compare, query and change maps.
-pub(super) fn add(environment: &mut Environment<'_>) {
+pub(super) fn register(environment: &mut Environment<'_>) {
     // `compare_dicts` returns the old and the new value of each key that differs. A missing value
     // is shown as an empty string.
-    filter(environment, &["compare_dicts"], |old, arguments| {
-        let new = arguments.needed(0, "new")?;
+    add_filter(environment, &["compare_dicts"], |old, arguments| {
+        let new = arguments.required(0, "new")?;
         let keys: IndexSet<Value> =
             pairs(&new).into_iter().chain(pairs(&old)).map(|(key, _)| key).collect();
         Ok(map_of(keys.into_iter().filter_map(|key| {
@@ -23,42 +23,47 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         })))
     });
 
-    filter(environment, &["json_query"], |value, arguments| {
+    add_filter(environment, &["json_query"], |value, arguments| {
         let found = jmespath::compile(&arguments.text(0, "expr")?)
             .and_then(|query| query.search(to_json(&value)));
-        Ok(from_json(&serde_json::json!(found.map_err(|cause| error(cause.to_string()))?), false))
+        Ok(from_json(
+            &serde_json::json!(found.map_err(|cause| template_error(cause.to_string()))?),
+            false,
+        ))
     });
 
     // These two convert between a map and a list of `{key, value}` entries.
-    filter(environment, &["to_entries"], |value, _| {
+    add_filter(environment, &["to_entries"], |value, _| {
         Ok(list_of(
             pairs(&value).into_iter().map(|(key, value)| map_of([("key", key), ("value", value)])),
         ))
     });
-    filter(environment, &["from_entries"], |value, _| {
+    add_filter(environment, &["from_entries"], |value, _| {
         Ok(map_of(
             iterate(&value)?.iter().map(|entry| (get(entry, "key"), get(entry, "value").into())),
         ))
     });
 
     // The remaining filters change the value at a nested key in place.
-    filter(environment, &["set_dict_key_value"], |map, arguments| {
-        change(map, arguments, |_, new| Ok(new))
+    add_filter(environment, &["set_dict_key_value"], |map, arguments| {
+        update_nested_key(map, arguments, |_, new| Ok(new))
     });
-    filter(environment, &["append_dict_key_value"], |map, arguments| {
-        change(map, arguments, |old, new| joined(old, vec![new]))
+    add_filter(environment, &["append_dict_key_value"], |map, arguments| {
+        update_nested_key(map, arguments, |old, new| concat_lists(old, vec![new]))
     });
-    filter(environment, &["extend_dict_key_value"], |map, arguments| {
-        change(map, arguments, |old, new| joined(old, iterate(&new)?))
+    add_filter(environment, &["extend_dict_key_value"], |map, arguments| {
+        update_nested_key(map, arguments, |old, new| concat_lists(old, iterate(&new)?))
     });
-    filter(environment, &["update_dict_key_value"], |map, arguments| {
-        change(map, arguments, |old, new| Ok(map_of(old.iter().chain([&new]).flat_map(pairs))))
+    add_filter(environment, &["update_dict_key_value"], |map, arguments| {
+        update_nested_key(map, arguments, |old, new| {
+            Ok(map_of(old.iter().chain([&new]).flat_map(pairs)))
+        })
     });
 }
 
 /// Returns a list of the items of `old`, if there is an old value, followed by `new`. Fails if
 /// `old` is not iterable.
-fn joined(old: Option<Value>, new: Vec<Value>) -> Result {
+fn concat_lists(old: Option<Value>, new: Vec<Value>) -> Result {
     Ok(list_of(old.as_ref().map(iterate).transpose()?.into_iter().flatten().chain(new)))
 }
 
@@ -66,7 +71,7 @@ fn joined(old: Option<Value>, new: Vec<Value>) -> Result {
 /// the way. Changes `root` in place and returns it.
 ///
 /// `combine` computes the replacement from the old value, if any, and the argument `value`.
-fn change(
+fn update_nested_key(
     root: Value,
     arguments: &Arguments,
     combine: fn(Option<Value>, Value) -> Result,
@@ -76,13 +81,13 @@ fn change(
     let mut keys = path.split(&delimiter).peekable();
     let mut current = root.clone();
     while let Some(key) = keys.next() {
-        let map = current
-            .downcast_object::<Map>()
-            .ok_or_else(|| error(format!("there is no dictionary for '{key}' of '{path}'")))?;
+        let map = current.downcast_object::<Map>().ok_or_else(|| {
+            template_error(format!("there is no dictionary for '{key}' of '{path}'"))
+        })?;
         let old = map.get(&key.into()).filter(|old| !old.is_none());
         current = match keys.peek() {
             Some(_) => old.unwrap_or_else(|| map_of::<&str>([])),
-            None => combine(old, deep_copy(&arguments.needed(1, "value")?))?,
+            None => combine(old, deep_copy(&arguments.required(1, "value")?))?,
         };
         map.insert(key.into(), current.clone());
     }

@@ -9,14 +9,15 @@ mod numbers;
 mod patterns;
 mod strings;
 
-pub(super) use addresses::subnet;
+pub(super) use addresses::parse_subnet;
 pub(super) use hashes::digest;
-pub(super) use host::{random_text, strftime};
+pub(super) use host::{random_string, strftime};
 
 use super::arguments::Arguments;
-use crate::data::python::{Json, json, json_text};
+use crate::data::python::{JsonStyle, json_dumps, json_string};
 use crate::data::{
-    Style, Value, ValueKind, changeable, dump, error, find, from_json, iterate, load, text,
+    Value, ValueKind, YamlStyle, dump, from_json, iterate, load, lookup_path, python_str,
+    template_error, to_mutable,
 };
 use minijinja::value::{Kwargs, Rest};
 use minijinja::{Environment, Error, State};
@@ -25,34 +26,34 @@ use std::sync::Arc;
 type Result<T = Value> = std::result::Result<T, Error>;
 
 /// The implementation of a filter, which takes the filtered value and the filter's arguments.
-type Filter = dyn Fn(Value, &Arguments) -> Result + Send + Sync;
+type FilterFn = dyn Fn(Value, &Arguments) -> Result + Send + Sync;
 
 /// Registers all of this crate's filters and tests.
-pub(super) fn add(environment: &mut Environment<'_>) {
+pub(super) fn register_all(environment: &mut Environment<'_>) {
     // Register the host's filters first, so that a built-in filter of the same name replaces them.
     super::foreign::add_filters(environment);
-    add_data(environment);
+    add_data_filters(environment);
     add_tests(environment);
-    addresses::add(environment);
-    hashes::add(environment);
-    host::add(environment);
-    lists::add(environment);
-    maps::add(environment);
-    numbers::add(environment);
-    patterns::add(environment);
-    strings::add(environment);
+    addresses::register(environment);
+    hashes::register(environment);
+    host::register(environment);
+    lists::register(environment);
+    maps::register(environment);
+    numbers::register(environment);
+    patterns::register(environment);
+    strings::register(environment);
 }
 
 /// Registers `apply` as a filter under each of `names`. Templates may pass its arguments by
 /// position or by keyword.
-fn filter(
+fn add_filter(
     environment: &mut Environment<'_>,
     names: &[&'static str],
     apply: impl Fn(Value, &Arguments) -> Result + Send + Sync + 'static,
 ) {
-    let apply: Arc<Filter> = Arc::new(apply);
+    let apply: Arc<FilterFn> = Arc::new(apply);
     for name in names {
-        register(environment, name, apply.clone());
+        add_wrapped_filter(environment, name, apply.clone());
     }
 }
 
@@ -61,7 +62,7 @@ fn filter(
 /// arguments.
 ///
 /// This function is not generic, so that minijinja's argument conversion is compiled only once.
-fn register(environment: &mut Environment<'_>, name: &'static str, apply: Arc<Filter>) {
+fn add_wrapped_filter(environment: &mut Environment<'_>, name: &'static str, apply: Arc<FilterFn>) {
     environment.add_filter(
         name,
         move |state: &mut State<'_, '_>,
@@ -75,7 +76,7 @@ fn register(environment: &mut Environment<'_>, name: &'static str, apply: Arc<Fi
             }
 
             values.push(named.into());
-            let arguments = Arguments::of(&values);
+            let arguments = Arguments::from_values(&values);
             let result = apply(value.clone(), &arguments)?;
 
             // Track secrets and untrusted strings, unless the filter only selects values without
@@ -83,8 +84,8 @@ fn register(environment: &mut Environment<'_>, name: &'static str, apply: Arc<Fi
             let only_picks = matches!(name, "default" | "d" | "traverse" | "json_query")
                 || (name == "join" && value.as_str().is_none());
             if !only_picks {
-                super::secrets::follow(Some(&value), &values, &result);
-                super::secrets::follow_collection(name, &value, &result);
+                super::secrets::track_derived(Some(&value), &values, &result);
+                super::secrets::track_stringified_collection(name, &value, &result);
             }
 
             // JSON quotes every string, so a list or map that was serialized to it is safe to
@@ -96,23 +97,23 @@ fn register(environment: &mut Environment<'_>, name: &'static str, apply: Arc<Fi
                 renderer.0.untrusted.add_serialized(json);
             }
 
-            arguments.end().map(|()| result)
+            arguments.reject_unused().map(|()| result)
         },
     );
 }
 
 /// Registers the filters that serialize, parse and look up data.
-fn add_data(environment: &mut Environment<'_>) {
-    filter(environment, &["json"], |value, arguments| {
+fn add_data_filters(environment: &mut Environment<'_>) {
+    add_filter(environment, &["json"], |value, arguments| {
         let sort_keys = arguments.get(0, "sort_keys").is_none_or(|value| value.is_true());
         let indent = arguments.get(1, "indent").and_then(|value| value.as_usize());
-        json(&value, Json { sort_keys, indent, ascii: false }).map(Value::from)
+        json_dumps(&value, JsonStyle { sort_keys, indent, ascii: false }).map(Value::from)
     });
 
-    filter(environment, &["tojson"], |value, arguments| {
+    add_filter(environment, &["tojson"], |value, arguments| {
         let indent = arguments.get(0, "indent").filter(|value| !value.is_none());
         let indent = indent.map(|value| value.as_usize().unwrap_or(usize::from(value.is_true())));
-        let mut out = json(&value, Json { sort_keys: false, indent, ascii: true })?;
+        let mut out = json_dumps(&value, JsonStyle { sort_keys: false, indent, ascii: true })?;
 
         // Jinja's `tojson` escapes the characters that are special in HTML.
         for character in ['<', '>', '&', '\''] {
@@ -121,44 +122,48 @@ fn add_data(environment: &mut Environment<'_>) {
         Ok(out.into())
     });
 
-    filter(environment, &["yaml"], |value, arguments| {
+    add_filter(environment, &["yaml"], |value, arguments| {
         let flow_style = Some(arguments.get(0, "flow_style").is_none_or(|value| value.is_true()));
-        Ok(dump(&value, Style { brackets: flow_style, ..Style::default() })?.trim_end().into())
+        Ok(dump(&value, YamlStyle { flow_style, ..YamlStyle::default() })?.trim_end().into())
     });
 
-    environment.add_filter("load_yaml", |text: String| read("yaml", &text));
-    environment.add_filter("load_json", |text: String| read("json", &text));
+    environment.add_filter("load_yaml", |text: String| parse_content("yaml", &text));
+    environment.add_filter("load_json", |text: String| parse_content("json", &text));
     environment.add_filter("load_text", |text: String| text);
-    filter(environment, &["yaml_dquote"], |value, _| Ok(json_text(&text(&value), false).into()));
-    filter(environment, &["yaml_squote"], |value, _| {
-        Ok(format!("'{}'", text(&value).replace('\'', "''").replace('\n', "\n\n")).into())
+    add_filter(environment, &["yaml_dquote"], |value, _| {
+        Ok(json_string(&python_str(&value), false).into())
+    });
+    add_filter(environment, &["yaml_squote"], |value, _| {
+        Ok(format!("'{}'", python_str(&value).replace('\'', "''").replace('\n', "\n\n")).into())
     });
 
     environment.add_filter("yaml_encode", |value: Value| match value.kind() {
         ValueKind::Map | ValueKind::Seq => {
-            Err(error("yaml_encode() only works with YAML scalar data"))
+            Err(template_error("yaml_encode() only works with YAML scalar data"))
         }
-        _ => json(&value, Json::default()),
+        _ => json_dumps(&value, JsonStyle::default()),
     });
 
-    filter(environment, &["default", "d"], |value, arguments| {
+    add_filter(environment, &["default", "d"], |value, arguments| {
         let default = arguments.get(0, "default_value").unwrap_or_else(|| "".into());
-        let replace_falsy = arguments.given(1, "boolean").is_some();
+        let replace_falsy = arguments.truthy(1, "boolean").is_some();
         Ok(if value.is_undefined() || replace_falsy && !value.is_true() {
-            changeable(&default)
+            to_mutable(&default)
         } else {
             value
         })
     });
 
-    filter(environment, &["traverse"], |value, arguments| {
+    add_filter(environment, &["traverse"], |value, arguments| {
         let delimiter = arguments.delimiter(2);
-        let found = find(&value, &arguments.get(0, "key").unwrap_or_default(), &delimiter);
+        let found = lookup_path(&value, &arguments.get(0, "key").unwrap_or_default(), &delimiter);
         Ok(found.or(arguments.get(1, "default")).into())
     });
 
     environment.add_filter("to_bool", |value: Value| match value.kind() {
-        ValueKind::String => ["yes", "1", "true"].contains(&text(&value).to_lowercase().as_str()),
+        ValueKind::String => {
+            ["yes", "1", "true"].contains(&python_str(&value).to_lowercase().as_str())
+        }
         ValueKind::Number => f64::try_from(value).is_ok_and(|number| number >= 1.0),
         _ => value.is_true(),
     });
@@ -169,14 +174,14 @@ fn add_data(environment: &mut Environment<'_>) {
 ///
 /// Fails if the content is invalid, or if a string that the minion controls would change the
 /// structure of the data.
-pub(super) fn read(kind: &str, content: &str) -> Result {
+pub(super) fn parse_content(kind: &str, content: &str) -> Result {
     let data = match kind {
         "text" => return Ok(content.into()),
         "json" => serde_json::from_str(content)
             .map(|json| from_json(&json, false))
-            .map_err(|cause| error(format!("JSON: {cause}")))?,
-        "yaml" => load(content, false).map_err(|cause| error(cause.to_string()))?,
-        other => return Err(error(format!("the serializer '{other}' is not built in"))),
+            .map_err(|cause| template_error(format!("JSON: {cause}")))?,
+        "yaml" => load(content, false).map_err(|cause| template_error(cause.to_string()))?,
+        other => return Err(template_error(format!("the serializer '{other}' is not built in"))),
     };
 
     super::outline::check_loaded(content, &data)?;

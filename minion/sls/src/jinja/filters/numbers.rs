@@ -1,13 +1,13 @@
 //! Filters that parse, convert and round numbers.
 
-use super::{Result, filter};
-use crate::data::{Value, ValueKind, error, items, text};
+use super::{Result, add_filter};
+use crate::data::{Value, ValueKind, items, python_str, template_error};
 use minijinja::Environment;
 
 /// Registers the filters that parse, convert and round numbers.
-pub(super) fn add(environment: &mut Environment<'_>) {
+pub(super) fn register(environment: &mut Environment<'_>) {
     // `int` returns its `default` argument for anything that it cannot convert.
-    filter(environment, &["int"], |value, arguments| {
+    add_filter(environment, &["int"], |value, arguments| {
         let default = arguments.get(0, "default").unwrap_or_else(|| 0.into());
         let radix = arguments.number(1, "base", 10) as u32;
         if !(2..=36).contains(&radix) {
@@ -32,7 +32,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             .map_or(default, Value::from))
     });
 
-    filter(environment, &["float"], |value, arguments| {
+    add_filter(environment, &["float"], |value, arguments| {
         let default = arguments.get(0, "default").unwrap_or_else(|| 0.0.into());
         let number = value
             .as_str()
@@ -40,9 +40,10 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         Ok(number.map_or(default, Value::from))
     });
 
-    filter(environment, &["round"], |value, arguments| {
-        let method =
-            arguments.get(1, "method").map_or_else(|| "common".into(), |method| text(&method));
+    add_filter(environment, &["round"], |value, arguments| {
+        let method = arguments
+            .get(1, "method")
+            .map_or_else(|| "common".into(), |method| python_str(&method));
 
         let precision = arguments.get(0, "precision").map_or(Ok(0), u8::try_from)?;
         let number = f64::try_from(value.clone())?;
@@ -58,8 +59,8 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
 
     // `to_num` leaves a value unchanged if it is not a number.
-    filter(environment, &["to_num", "str_to_num"], |value, _| {
-        let text = text(&value);
+    add_filter(environment, &["to_num", "str_to_num"], |value, _| {
+        let text = python_str(&value);
         Ok(text
             .parse::<i64>()
             .map(Value::from)
@@ -67,28 +68,28 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             .unwrap_or(value))
     });
 
-    filter(environment, &["is_hex"], |value, _| {
-        let text = text(&value);
+    add_filter(environment, &["is_hex"], |value, _| {
+        let text = python_str(&value);
         Ok((!text.is_empty()
             && text.trim_start_matches("0x").bytes().all(|c| c.is_ascii_hexdigit()))
         .into())
     });
 
-    filter(environment, &["avg"], |value, _| {
+    add_filter(environment, &["avg"], |value, _| {
         let numbers = items(&value).into_iter().map(f64::try_from).collect::<Result<Vec<_>>>()?;
         Ok((numbers.iter().sum::<f64>() / numbers.len() as f64).into())
     });
 
-    filter(environment, &["human_to_bytes"], |value, _| {
-        size(&text(&value).to_uppercase())
+    add_filter(environment, &["human_to_bytes"], |value, _| {
+        parse_size(&python_str(&value).to_uppercase())
             .map(Value::from)
-            .ok_or_else(|| error(format!("'{value}' is no size like 2M")))
+            .ok_or_else(|| template_error(format!("'{value}' is no size like 2M")))
     });
 }
 
 /// Parses an upper-case size such as `2M` or `1.5 GB` into bytes, with units that are powers
 /// of 1024. Returns `None` if the number or the unit is invalid.
-fn size(text: &str) -> Option<u64> {
+fn parse_size(text: &str) -> Option<u64> {
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
     let power = "BKMGTPE".find(unit.chars().next().unwrap_or('B'))?;
     Some((number.trim().parse::<f64>().ok()? * 1024_f64.powi(power as i32)) as u64)

@@ -1,7 +1,7 @@
 //! Filters and tests that use Python's regular expressions.
 
-use super::{Arguments, Result, filter};
-use crate::data::{Value, error, text, tuple};
+use super::{Arguments, Result, add_filter};
+use crate::data::{Value, python_str, template_error, tuple};
 use fancy_regex::{Expander, Regex};
 use minijinja::Environment;
 use minijinja::value::{Kwargs, Rest};
@@ -19,13 +19,17 @@ thread_local! {
 }
 
 /// Registers the `regex_*` filters and the test `match`.
-pub(super) fn add(environment: &mut Environment<'_>) {
-    filter(environment, &["regex_search"], |value, arguments| groups(&value, arguments, ""));
-    filter(environment, &["regex_match"], |value, arguments| groups(&value, arguments, r"\A"));
+pub(super) fn register(environment: &mut Environment<'_>) {
+    add_filter(environment, &["regex_search"], |value, arguments| {
+        first_match_groups(&value, arguments, "")
+    });
+    add_filter(environment, &["regex_match"], |value, arguments| {
+        first_match_groups(&value, arguments, r"\A")
+    });
 
-    filter(environment, &["regex_replace"], |value, arguments| {
-        let regex = compiled(arguments, 2, "")?;
-        let subject = text(&value);
+    add_filter(environment, &["regex_replace"], |value, arguments| {
+        let regex = compile_regex(arguments, 2, "")?;
+        let subject = python_str(&value);
 
         // As Python does, turn `\n`, `\t` and `\r` in the replacement into control characters,
         // unless their backslash is itself escaped.
@@ -39,7 +43,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         let mut out = String::new();
         let mut copied_to = 0;
         for captures in regex.captures_iter(subject.as_str()) {
-            let captures = captures.map_err(|cause| error(cause.to_string()))?;
+            let captures = captures.map_err(|cause| template_error(cause.to_string()))?;
             let Some(matched) = captures.get(0) else { continue };
             out += &subject[copied_to..matched.start()];
             out += &Expander::python().expansion(&template, &captures);
@@ -50,16 +54,17 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
 
     // `regex_escape` escapes the same characters as Python's `re.escape`.
-    filter(environment, &["regex_escape"], |value, _| {
+    add_filter(environment, &["regex_escape"], |value, _| {
         let escaped = |c| {
             "()[]{}?*+-|^$\\.&~# \t\n\r\x0b\x0c".contains(c).then_some('\\').into_iter().chain([c])
         };
-        Ok(text(&value).chars().flat_map(escaped).collect::<String>().into())
+        Ok(python_str(&value).chars().flat_map(escaped).collect::<String>().into())
     });
 
     environment.add_test("match", |value: Value, mut values: Rest<Value>, named: Kwargs| {
         values.push(named.into());
-        groups(&value, &Arguments::of(&values), r"\A").map(|captures| !captures.is_none())
+        first_match_groups(&value, &Arguments::from_values(&values), r"\A")
+            .map(|captures| !captures.is_none())
     });
 }
 
@@ -67,7 +72,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
 /// this thread's cache.
 ///
 /// `flags_position` is the position of the argument `ignorecase`, which `multiline` follows.
-fn compiled(arguments: &Arguments, flags_position: usize, anchor: &str) -> Result<Rc<Regex>> {
+fn compile_regex(arguments: &Arguments, flags_position: usize, anchor: &str) -> Result<Rc<Regex>> {
     let case = if arguments.flag(flags_position, "ignorecase", false) { "(?i)" } else { "" };
     let lines = if arguments.flag(flags_position + 1, "multiline", false) { "(?m)" } else { "" };
     let pattern = format!("{case}{lines}{anchor}(?:{})", arguments.text(0, "rgx")?);
@@ -81,7 +86,7 @@ fn compiled(arguments: &Arguments, flags_position: usize, anchor: &str) -> Resul
 
         let regex = Rc::new(
             Regex::new(&translate(&pattern))
-                .map_err(|cause| error(format!("regular expression: {cause}")))?,
+                .map_err(|cause| template_error(format!("regular expression: {cause}")))?,
         );
         Ok(cache.entry(pattern).or_insert(regex).clone())
     })
@@ -129,11 +134,11 @@ fn translate(pattern: &str) -> String {
 ///
 /// Returns a tuple of the first match's groups, or of the entire match if the expression has no
 /// groups. Returns none if there is no match.
-fn groups(value: &Value, arguments: &Arguments, anchor: &str) -> Result {
-    let subject = text(value);
-    let found = compiled(arguments, 1, anchor)?
+fn first_match_groups(value: &Value, arguments: &Arguments, anchor: &str) -> Result {
+    let subject = python_str(value);
+    let found = compile_regex(arguments, 1, anchor)?
         .captures(subject.as_str())
-        .map_err(|cause| error(cause.to_string()))?;
+        .map_err(|cause| template_error(cause.to_string()))?;
     let Some(found) = found else { return Ok(().into()) };
     Ok(tuple(
         found

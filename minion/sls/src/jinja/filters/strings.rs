@@ -1,45 +1,49 @@
 //! Filters for strings.
 
-use super::filter;
-use crate::data::{Value, error, iterate, text};
+use super::add_filter;
+use crate::data::{Value, iterate, python_str, template_error};
 use crate::jinja::methods::{capitalize, center};
 use minijinja::Environment;
 use minijinja::value::{Kwargs, Rest};
 
 /// Registers the string filters. Most of them convert other values to strings first, as Python's
 /// `str()` does.
-pub(super) fn add(environment: &mut Environment<'_>) {
-    filter(environment, &["string"], |value, _| Ok(text(&value).into()));
-    filter(environment, &["lower"], |value, _| Ok(text(&value).to_lowercase().into()));
-    filter(environment, &["upper"], |value, _| Ok(text(&value).to_uppercase().into()));
-    filter(environment, &["capitalize"], |value, _| Ok(capitalize(&text(&value)).into()));
+pub(super) fn register(environment: &mut Environment<'_>) {
+    add_filter(environment, &["string"], |value, _| Ok(python_str(&value).into()));
+    add_filter(environment, &["lower"], |value, _| Ok(python_str(&value).to_lowercase().into()));
+    add_filter(environment, &["upper"], |value, _| Ok(python_str(&value).to_uppercase().into()));
+    add_filter(environment, &["capitalize"], |value, _| Ok(capitalize(&python_str(&value)).into()));
 
-    filter(environment, &["trim"], |value, arguments| {
-        let text = text(&value);
+    add_filter(environment, &["trim"], |value, arguments| {
+        let text = python_str(&value);
         Ok(match arguments.get(0, "chars").filter(|chars| !chars.is_none()) {
-            Some(chars) => text.trim_matches(|c| crate::data::text(&chars).contains(c)).into(),
+            Some(chars) => {
+                text.trim_matches(|c| crate::data::python_str(&chars).contains(c)).into()
+            }
             None => text.trim().into(),
         })
     });
 
-    filter(environment, &["replace"], |value, arguments| {
+    add_filter(environment, &["replace"], |value, arguments| {
         let part = |position, name| {
-            arguments.get(position, name).map(|part| text(&part)).unwrap_or_default()
+            arguments.get(position, name).map(|part| python_str(&part)).unwrap_or_default()
         };
         let old = part(0, "old");
         let new = part(1, "new");
         let count = arguments.number(2, "count", usize::MAX);
-        Ok(text(&value).replacen(&old, &new, count).into())
+        Ok(python_str(&value).replacen(&old, &new, count).into())
     });
 
     // `indent` skips the first line unless `first` is set, and empty lines unless `blank` is set.
     // Its `width` is a number of spaces or the prefix itself.
-    filter(environment, &["indent"], |value, arguments| {
-        let content =
-            value.as_str().ok_or_else(|| error("only text can be indented"))?.replace("\r\n", "\n");
+    add_filter(environment, &["indent"], |value, arguments| {
+        let content = value
+            .as_str()
+            .ok_or_else(|| template_error("only text can be indented"))?
+            .replace("\r\n", "\n");
         let width = arguments.get(0, "width").unwrap_or_else(|| 4.into());
-        let first = arguments.given(1, "first").is_some();
-        let blank = arguments.given(2, "blank").is_some();
+        let first = arguments.truthy(1, "first").is_some();
+        let blank = arguments.truthy(2, "blank").is_some();
         let prefix =
             width.as_str().map_or_else(|| " ".repeat(width.as_usize().unwrap_or(4)), str::to_owned);
         let lines = content.split('\n').enumerate().map(|(index, line)| {
@@ -49,12 +53,13 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         Ok(lines.collect::<Vec<_>>().join("\n").into())
     });
 
-    filter(environment, &["truncate"], |value, arguments| {
-        let text = text(&value);
+    add_filter(environment, &["truncate"], |value, arguments| {
+        let text = python_str(&value);
         let length = arguments.number(0, "length", 255);
-        let end =
-            arguments.get(2, "end").map_or_else(|| "...".into(), |end| crate::data::text(&end));
-        let whole_words = arguments.given(1, "killwords").is_none();
+        let end = arguments
+            .get(2, "end")
+            .map_or_else(|| "...".into(), |end| crate::data::python_str(&end));
+        let whole_words = arguments.truthy(1, "killwords").is_none();
 
         // A string that exceeds the length by at most `leeway` characters is left unchanged.
         if text.chars().count() <= length + arguments.number(3, "leeway", 5) {
@@ -86,18 +91,18 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         })
     });
 
-    add_words(environment);
+    add_formatting_filters(environment);
 }
 
 /// Registers the string filters for layout, letter case of identifiers, HTML escaping and
 /// searching.
-fn add_words(environment: &mut Environment<'_>) {
-    filter(environment, &["center"], |value, arguments| {
-        Ok(center(&text(&value), arguments.number(0, "width", 80), " ").into())
+fn add_formatting_filters(environment: &mut Environment<'_>) {
+    add_filter(environment, &["center"], |value, arguments| {
+        Ok(center(&python_str(&value), arguments.number(0, "width", 80), " ").into())
     });
 
     // minijinja's `wordwrap` takes only keyword arguments, so convert the positional ones.
-    filter(environment, &["wordwrap"], |value, arguments| {
+    add_filter(environment, &["wordwrap"], |value, arguments| {
         let names =
             ["width", "break_long_words", "wrapstring", "break_on_hyphens"].into_iter().enumerate();
         let options: Kwargs = names
@@ -106,8 +111,8 @@ fn add_words(environment: &mut Environment<'_>) {
         minijinja_contrib::filters::wordwrap(&value, options)
     });
 
-    filter(environment, &["to_snake_case"], |value, _| {
-        let chars: Vec<char> = text(&value).chars().collect();
+    add_filter(environment, &["to_snake_case"], |value, _| {
+        let chars: Vec<char> = python_str(&value).chars().collect();
         let is_lower = |index: usize| chars.get(index).is_some_and(|letter| letter.is_lowercase());
 
         // An upper-case letter next to a lower-case letter begins a new word.
@@ -125,28 +130,28 @@ fn add_words(environment: &mut Environment<'_>) {
             .into())
     });
 
-    filter(environment, &["to_camelcase"], |value, arguments| {
+    add_filter(environment, &["to_camelcase"], |value, arguments| {
         let upper = arguments.flag(0, "uppercamel", false);
         let word = |(index, word): (usize, &str)| {
             if index > 0 || upper { capitalize(word) } else { word.into() }
         };
-        Ok(text(&value).split('_').enumerate().map(word).collect::<String>().into())
+        Ok(python_str(&value).split('_').enumerate().map(word).collect::<String>().into())
     });
 
-    filter(environment, &["e", "escape", "forceescape"], |value, _| {
+    add_filter(environment, &["e", "escape", "forceescape"], |value, _| {
         let entities =
             [("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"), ("\"", "&#34;"), ("'", "&#39;")];
         Ok(entities
             .iter()
-            .fold(text(&value), |text, (character, entity)| text.replace(character, entity))
+            .fold(python_str(&value), |text, (character, entity)| text.replace(character, entity))
             .into())
     });
 
-    filter(environment, &["contains_whitespace"], |value, _| {
-        Ok(text(&value).contains(char::is_whitespace).into())
+    add_filter(environment, &["contains_whitespace"], |value, _| {
+        Ok(python_str(&value).contains(char::is_whitespace).into())
     });
-    filter(environment, &["substring_in_list"], |value, arguments| {
-        let contains_value = |item: &Value| text(item).contains(&text(&value));
-        Ok(iterate(&arguments.needed(0, "list_to_search")?)?.iter().any(contains_value).into())
+    add_filter(environment, &["substring_in_list"], |value, arguments| {
+        let contains_value = |item: &Value| python_str(item).contains(&python_str(&value));
+        Ok(iterate(&arguments.required(0, "list_to_search")?)?.iter().any(contains_value).into())
     });
 }

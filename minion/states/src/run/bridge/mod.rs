@@ -12,9 +12,11 @@
 mod state;
 mod sync;
 
-use super::engine::{HOST, SOURCES, Sources, failed};
-use saltern_bridge::{Bridge, OwnPython, Peer, Request, needs_daemons};
-use saltern_modules::{self as modules, FunctionError, Invocation, Outcomes, Returned, Tree as _};
+use super::engine::{HOST, RunContext, SOURCES, failed};
+use saltern_bridge::{Bridge, CustomModules, Peer, Request, needs_daemons};
+use saltern_modules::{
+    self as modules, FunctionError, FunctionOutput, FunctionResult, Invocation, Tree as _,
+};
 use saltern_sls::{BASE, Host, Minion, Tree};
 use saltern_wire::Value;
 use std::cell::{Ref, RefCell};
@@ -24,35 +26,35 @@ use std::sync::Arc;
 
 /// The state of the bridge to stock Salt during one function call.
 #[derive(Default)]
-pub(super) struct Bridged {
+pub(super) struct BridgeState {
     data_dir: PathBuf,
     /// The connection to the Salt process. `None` before the first request, during a request, and
     /// after new custom modules have been found.
     bridge: RefCell<Option<Bridge>>,
     /// The custom Python modules (`_modules`, `_states` and so on) found in the file tree.
-    own: RefCell<OwnPython>,
+    custom_python: RefCell<CustomModules>,
     /// The environments that have already been searched for custom Python modules.
-    environments: RefCell<Vec<String>>,
+    searched_environments: RefCell<Vec<String>>,
     progress: RefCell<state::Progress>,
 }
 
 /// The handler for the callbacks that the Salt process makes during one request.
-struct Answers<'a> {
-    sources: &'a Sources,
+struct SaltCallbacks<'a> {
+    sources: &'a RunContext,
     files: Arc<dyn Tree>,
-    own: Ref<'a, OwnPython>,
+    custom_python: Ref<'a, CustomModules>,
 }
 
-impl Bridged {
+impl BridgeState {
     pub(super) fn new(data_dir: PathBuf) -> Self {
         Self { data_dir, ..Self::default() }
     }
 }
 
-impl Sources {
+impl RunContext {
     /// Returns the run context of this thread's engine, or `None` if the thread has no engine or
     /// the bridge to stock Salt is disabled.
-    pub(super) fn with_bridge() -> Option<Rc<Self>> {
+    pub(super) fn current_if_bridged() -> Option<Rc<Self>> {
         SOURCES.with_borrow(Weak::upgrade).filter(|sources| sources.settings.salt.bridge)
     }
 
@@ -61,9 +63,11 @@ impl Sources {
     ///
     /// Returns `None` if there is no such custom function. The inner result is an error if the
     /// function fails or the bridge to stock Salt is disabled.
-    pub(super) fn call_own(call: &Invocation) -> Option<Result<Returned, saltern_sls::Error>> {
+    pub(super) fn call_custom_function(
+        call: &Invocation,
+    ) -> Option<Result<FunctionOutput, saltern_sls::Error>> {
         let sources = SOURCES.with_borrow(Weak::upgrade)?;
-        let definition = sources.own_python().ok()?.functions.get(&call.function)?.clone();
+        let definition = sources.custom_python().ok()?.functions.get(&call.function)?.clone();
         Some(match sources.call_salt(call) {
             Some(result) => result.map_err(saltern_sls::Error::other),
             None => Err(definition.needs_bridge("the tree's own version")),
@@ -78,32 +82,32 @@ impl Sources {
     pub(super) fn may_react(&self, module: &str) -> bool {
         !modules::all_states().any(|state| state.name.split('.').next() == Some(module))
             || self
-                .own_python()
+                .custom_python()
                 .is_ok_and(|own| own.states.contains_key(&format!("{module}.mod_watch")))
     }
 
     /// Returns the custom Python modules in `base` and in the environments of this run, loading
     /// them on first use.
-    pub(super) fn own_python(&self) -> Result<Ref<'_, OwnPython>, FunctionError> {
+    pub(super) fn custom_python(&self) -> Result<Ref<'_, CustomModules>, FunctionError> {
         self.load_python(BASE)?;
         // The `saltenv` of `saltutil.sync_*` may be a comma-separated list.
         self.environment().split(',').try_for_each(|environment| self.load_python(environment))?;
-        Ok(self.bridged.own.borrow())
+        Ok(self.bridged.custom_python.borrow())
     }
 
     /// Registers the custom Python modules of `environment`, unless they are already registered.
     pub(super) fn load_python(&self, environment: &str) -> Result<(), FunctionError> {
-        if self.bridged.environments.borrow().iter().any(|known| known == environment) {
+        if self.bridged.searched_environments.borrow().iter().any(|known| known == environment) {
             return Ok(());
         }
 
-        for dir in OwnPython::DIRS {
+        for dir in CustomModules::DIRS {
             for entry in
                 self.list(environment, dir)?.into_iter().flatten().filter(|entry| !entry.is_dir)
             {
                 let path = format!("{dir}/{}", entry.path);
                 self.bridged
-                    .own
+                    .custom_python
                     .borrow_mut()
                     .add(&*self.files(), environment, &path)
                     .map_err(failed)?;
@@ -113,7 +117,7 @@ impl Sources {
             }
         }
 
-        self.bridged.environments.borrow_mut().push(environment.into());
+        self.bridged.searched_environments.borrow_mut().push(environment.into());
         Ok(())
     }
 
@@ -121,9 +125,9 @@ impl Sources {
     ///
     /// Functions that need Salt's own daemons count as unavailable. If the query to Salt fails,
     /// this returns `true`, so that the actual call fails later and reports the reason.
-    pub(super) fn salt_has(&self, function: &str) -> bool {
+    pub(super) fn salt_has_function(&self, function: &str) -> bool {
         let is_missing = || {
-            self.ask_salt(&Request::Lacks { function, state: false })
+            self.request_salt(&Request::Lacks { function, state: false })
                 .is_ok_and(|reason| !reason.is_null())
         };
         !(needs_daemons(function) || is_missing())
@@ -133,36 +137,44 @@ impl Sources {
     ///
     /// Returns `None` if the bridge is disabled, the function needs Salt's own daemons, or this
     /// thread has no host.
-    pub(super) fn call_salt(&self, call: &Invocation) -> Option<Outcomes> {
+    pub(super) fn call_salt(&self, call: &Invocation) -> Option<FunctionResult> {
         let host = HOST
             .with_borrow(Weak::upgrade)
             .filter(|_| self.settings.salt.bridge && !needs_daemons(&call.function))?;
-        Some(host.change(|| self.ask_salt(&Request::Call(call))).map(|mut answer| Returned {
-            retcode: answer["retcode"].as_i64().map_or(0, |code| i32::try_from(code).unwrap_or(1)),
-            value: answer.get_mut("value").map(Value::take).unwrap_or_default(),
+        Some(host.change(|| self.request_salt(&Request::Call(call))).map(|mut answer| {
+            FunctionOutput {
+                retcode: answer["retcode"]
+                    .as_i64()
+                    .map_or(0, |code| i32::try_from(code).unwrap_or(1)),
+                value: answer.get_mut("value").map(Value::take).unwrap_or_default(),
+            }
         }))
     }
 
     /// Sends one request to stock Salt, with the grains and pillar of this run.
     ///
     /// If the run has installed software since Salt loaded its modules, Salt reloads them first.
-    pub(super) fn ask_salt(&self, request: &Request<'_>) -> Result<Value, FunctionError> {
+    pub(super) fn request_salt(&self, request: &Request<'_>) -> Result<Value, FunctionError> {
         let renderer = self.renderer()?;
-        let is_stale = self.bridged.progress.borrow_mut().take_stale();
+        let is_stale = self.bridged.progress.borrow_mut().take_needs_reload();
         if is_stale {
-            self.ask_salt_for(renderer.minion(), &Request::Reload)?;
+            self.request_salt_as(renderer.minion(), &Request::Reload)?;
         }
-        self.ask_salt_for(renderer.minion(), request)
+        self.request_salt_as(renderer.minion(), request)
     }
 
     /// Sends one request to stock Salt, with the grains, pillar and options in `minion`. Starts the
     /// Salt process if necessary.
-    pub(super) fn ask_salt_for(
+    pub(super) fn request_salt_as(
         &self,
         minion: &Minion,
         request: &Request<'_>,
     ) -> Result<Value, FunctionError> {
-        let callbacks = Answers { sources: self, files: self.files(), own: self.own_python()? };
+        let callbacks = SaltCallbacks {
+            sources: self,
+            files: self.files(),
+            custom_python: self.custom_python()?,
+        };
         let new_bridge = || {
             Bridge::new(self.settings.salt.process.clone(), self.templates.context.clock.clone())
         };
@@ -171,7 +183,7 @@ impl Sources {
 
         // The process has ended, so its successor must be sent the run's progress from the start.
         if !bridge.is_warm() {
-            self.bridged.progress.borrow_mut().told = None;
+            self.bridged.progress.borrow_mut().results_sent = None;
         }
 
         self.bridged.bridge.replace(Some(bridge));
@@ -179,7 +191,7 @@ impl Sources {
     }
 }
 
-impl Peer for Answers<'_> {
+impl Peer for SaltCallbacks<'_> {
     fn tree(&self) -> &dyn Tree {
         &*self.files
     }
@@ -188,8 +200,8 @@ impl Peer for Answers<'_> {
         self.sources.templates.log(level, message);
     }
 
-    fn own_files(&self) -> &[(String, String)] {
-        &self.own.files
+    fn custom_module_files(&self) -> &[(String, String)] {
+        &self.custom_python.files
     }
 
     fn file(&self, environment: &str, path: &str, _: &Path) -> Result<Option<PathBuf>, String> {

@@ -4,18 +4,18 @@
 //! slots and retries.
 
 use crate::run::engine::{Engine, failed};
-use saltern_bridge::{Request, exact, state_report};
+use saltern_bridge::{Request, parse_state_result, to_lossless_json};
 use saltern_modules::FunctionError;
 use saltern_sls::compile::{Low, State};
-use saltern_sls::data::{text, to_json};
-use saltern_sls::run::{Finished, StateCall};
+use saltern_sls::data::{python_str, to_json};
+use saltern_sls::run::{FinishedState, StateCall};
 use saltern_wire::{Map, StateResult, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
 
 /// The state arguments that Saltern's engine handles itself. They are removed before a state goes
 /// to stock Salt, which would otherwise handle them a second time.
-const DONE_HERE: [&str; 5] = ["onlyif", "unless", "creates", "retry", "parallel"];
+const ENGINE_ARGUMENTS: [&str; 5] = ["onlyif", "unless", "creates", "retry", "parallel"];
 
 /// The progress of a state run, which is shared with stock Salt's state modules.
 #[derive(Default)]
@@ -28,9 +28,9 @@ pub(super) struct Progress {
     results: Vec<(String, Value)>,
     /// The number of `results` that the Salt process has received. `None` if the process has
     /// received nothing yet, not even `lowstate`.
-    pub told: Option<usize>,
+    pub results_sent: Option<usize>,
     /// Whether software has been installed since Salt last loaded its modules.
-    stale: bool,
+    needs_reload: bool,
 }
 
 impl Engine {
@@ -39,7 +39,7 @@ impl Engine {
     ///
     /// Fails if Salt cannot be started. Also fails if `state_root` is set, because Salt would
     /// ignore that setting and change the real root directory.
-    pub(in crate::run) fn hand_to_salt(
+    pub(in crate::run) fn delegate_to_salt(
         &self,
         low: &Low,
         states: &[&State],
@@ -47,47 +47,47 @@ impl Engine {
         if let Some(state) = states.first().filter(|_| self.host.root().parent().is_some()) {
             return Err(failed(format!(
                 "{}: stock Salt would change / instead of state_root",
-                state.place
+                state.location
             )));
         }
 
-        let lowstate = low.states().map(chunk).collect();
-        let bridged = states.iter().copied().map(key).collect();
-        self.sources.bridged.progress.replace(Progress {
+        let lowstate = low.states().map(encode_chunk).collect();
+        let bridged = states.iter().copied().map(state_key).collect();
+        self.run_context.bridged.progress.replace(Progress {
             lowstate,
             bridged,
             ..Progress::default()
         });
-        self.tell_progress()
+        self.send_progress()
     }
 
     /// Returns whether `state` is run by stock Salt instead of a built-in function.
     pub(in crate::run) fn is_bridged(&self, state: &State) -> bool {
-        self.sources.settings.salt.bridge
-            && self.sources.bridged.progress.borrow().bridged.contains(&key(state))
+        self.run_context.settings.salt.bridge
+            && self.run_context.bridged.progress.borrow().bridged.contains(&state_key(state))
     }
 
     /// Records the results of newly finished states, to be sent to stock Salt with the next state.
     /// `finished` lists all states that have finished so far.
-    pub(in crate::run) fn note_for_salt(&self, finished: &[Finished]) {
-        if !self.sources.settings.salt.bridge {
+    pub(in crate::run) fn record_results_for_salt(&self, finished: &[FinishedState]) {
+        if !self.run_context.settings.salt.bridge {
             return;
         }
 
-        let mut progress = self.sources.bridged.progress.borrow_mut();
+        let mut progress = self.run_context.bridged.progress.borrow_mut();
 
         // The list shrinks when a plan is applied: the real run starts over after the dry run.
         if finished.len() < progress.results.len() {
-            (progress.results, progress.told) = (Vec::new(), None);
+            (progress.results, progress.results_sent) = (Vec::new(), None);
         }
 
-        for (number, Finished { state, report, .. }) in
+        for (number, FinishedState { state, report, .. }) in
             finished.iter().enumerate().skip(progress.results.len())
         {
             // Newly installed software may make more of Salt's modules available.
             let installs = matches!(state.module.as_str(), "pkg" | "pip")
                 || state.flag("reload_modules") == Some(true);
-            progress.stale |= installs && report.has_changes() && report.result.is_some();
+            progress.needs_reload |= installs && report.has_changes() && report.result.is_some();
             let result = json!({
                 "name": state.name,
                 "result": report.result,
@@ -115,7 +115,7 @@ impl Engine {
         let runs_check_cmd =
             matches!(state.full_function().as_str(), "file.managed" | "file.serialize");
         low.retain(|name, _| {
-            !DONE_HERE.contains(&name.as_str()) && (name != "check_cmd" || runs_check_cmd)
+            !ENGINE_ARGUMENTS.contains(&name.as_str()) && (name != "check_cmd" || runs_check_cmd)
         });
 
         // Plain JSON loses some YAML types. Send each argument that the engine has not changed in
@@ -124,7 +124,7 @@ impl Engine {
             if let Some(original) =
                 state.chunk.get(name).filter(|original| to_json(original) == *value)
             {
-                *value = exact(original);
+                *value = to_lossless_json(original);
             }
         }
 
@@ -132,52 +132,56 @@ impl Engine {
             low.insert("__umask__".into(), umask);
         }
 
-        let watch = changed.map(|changed| changed.iter().map(|other| chunk(other)).collect());
-        self.tell_progress()?;
-        let response =
-            self.host.change(|| self.sources.ask_salt(&Request::State { low, test, watch }))?;
+        let watch =
+            changed.map(|changed| changed.iter().map(|other| encode_chunk(other)).collect());
+        self.send_progress()?;
+        let response = self
+            .host
+            .change(|| self.run_context.request_salt(&Request::State { low, test, watch }))?;
 
         // Record the inputs that Salt read for this state, so that a plan's hash covers them.
         for input in response["inputs"].as_array().into_iter().flatten() {
-            self.tree.note(format!("salt {input}"), String::new);
+            self.tree.record_read(format!("salt {input}"), String::new);
         }
 
         let returned = &response["returned"];
-        state_report(returned).ok_or_else(|| {
+        parse_state_result(returned).ok_or_else(|| {
             failed(format!(
                 "{} gave no result of a state: {:.200}",
                 state.full_function(),
-                self.sources.secrets.mask(&returned.to_string())
+                self.run_context.secrets.mask(&returned.to_string())
             ))
         })
     }
 
     /// Sends Salt the state results that it has not yet received. A new Salt process also gets the
     /// list of all states.
-    fn tell_progress(&self) -> Result<(), FunctionError> {
-        let mut progress = self.sources.bridged.progress.borrow_mut();
-        let running: Map = progress.results[progress.told.unwrap_or(0)..].iter().cloned().collect();
-        let lowstate = if progress.told.is_none() { progress.lowstate.clone() } else { Vec::new() };
-        progress.told = Some(progress.results.len());
+    fn send_progress(&self) -> Result<(), FunctionError> {
+        let mut progress = self.run_context.bridged.progress.borrow_mut();
+        let running: Map =
+            progress.results[progress.results_sent.unwrap_or(0)..].iter().cloned().collect();
+        let lowstate =
+            if progress.results_sent.is_none() { progress.lowstate.clone() } else { Vec::new() };
+        progress.results_sent = Some(progress.results.len());
         drop(progress);
-        self.sources.ask_salt(&Request::Progress { running, lowstate }).map(drop)
+        self.run_context.request_salt(&Request::Progress { running, lowstate }).map(drop)
     }
 }
 
 impl Progress {
     /// Returns whether Salt must reload its modules, and clears the flag.
-    pub(super) fn take_stale(&mut self) -> bool {
-        std::mem::take(&mut self.stale)
+    pub(super) fn take_needs_reload(&mut self) -> bool {
+        std::mem::take(&mut self.needs_reload)
     }
 }
 
 /// Returns the module, ID and name that identify `state`. Unlike the state's tag, this key is the
 /// same for a state and for its reaction to `listen`.
-fn key(state: &State) -> [String; 3] {
-    [state.module.clone(), text(&state.chunk["__id__"]), state.name.clone()]
+fn state_key(state: &State) -> [String; 3] {
+    [state.module.clone(), python_str(&state.chunk["__id__"]), state.name.clone()]
 }
 
 /// Returns the low chunk of `state` (its arguments and metadata), encoded for stock Salt.
-fn chunk(state: &State) -> Value {
-    state.chunk.iter().map(|(name, value)| (name.clone(), exact(value))).collect()
+fn encode_chunk(state: &State) -> Value {
+    state.chunk.iter().map(|(name, value)| (name.clone(), to_lossless_json(value))).collect()
 }

@@ -3,15 +3,15 @@
 //! Custom modules need no syncing, because every call loads them from its own revision of the
 //! files. Custom grains do, because the masters need them for targeting and for pillar.
 
-use crate::run::engine::{Engine, Site, Sources, failed};
+use crate::run::engine::{Engine, RunContext, RunLocation, failed};
 use crate::settings::StateSettings;
-use saltern_bridge::{OwnPython, Request};
-use saltern_modules::dir::Directory;
+use saltern_bridge::{CustomModules, Request};
+use saltern_modules::dir::MinionDataDir;
 use saltern_modules::grains;
-use saltern_modules::{Args, Context, FunctionError, Invocation, Outcomes, Stopper};
+use saltern_modules::{Args, Context, FunctionError, FunctionResult, Invocation, StopGuard};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_sls::data::from_json;
-use saltern_sls::{BASE, Minion, Place};
+use saltern_sls::{BASE, Minion, SourceLocation};
 use saltern_wire::catalog;
 use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 /// The name of the file in the data directory that holds the digest of each custom Python file, as
 /// of the last `saltutil.sync_*`.
-const SYNCED: &str = "synced";
+const SYNCED_DIGESTS_FILE: &str = "synced";
 
 impl Engine {
     /// Creates an engine for `call`. If the function is one that syncs grains, first runs the file
@@ -30,12 +30,12 @@ impl Engine {
     pub(in crate::run) fn with_tree_grains(
         mut context: Context,
         settings: StateSettings,
-        site: Site,
+        site: RunLocation,
         call: &Invocation,
-        register_stopper: impl Fn(Stopper),
+        register_stopper: impl Fn(StopGuard),
     ) -> Result<Self, FunctionError> {
         let engine = Self::at(context.clone(), settings.clone(), site.clone());
-        register_stopper(engine.host.stopper());
+        register_stopper(engine.host.stop_guard());
         if !catalog::syncs_grains(&call.function) {
             return Ok(engine);
         }
@@ -45,29 +45,29 @@ impl Engine {
             .and_then(|parameters| Args::bind(parameters, &call.arguments, &call.keywords).ok());
         let environment = args.and_then(|args| args.text("saltenv").ok()?);
         engine
-            .sources
+            .run_context
             .options
             .borrow_mut()
             .extend(environment.map(|name| ("saltenv".into(), name.into())));
 
-        let Some(grains) = engine.sources.sync_grains()? else { return Ok(engine) };
+        let Some(grains) = engine.run_context.sync_grains()? else { return Ok(engine) };
 
         // An engine's grains are fixed, so changed grains need a new engine.
         context.grains = Arc::new(grains);
         drop(engine);
         let engine = Self::at(context, settings, site);
-        register_stopper(engine.host.stopper());
+        register_stopper(engine.host.stop_guard());
         Ok(engine)
     }
 }
 
-impl Sources {
+impl RunContext {
     /// Implements `saltutil.sync_<kind>`: returns the names of the custom modules that changed
     /// since the last sync. For the kind `all`, returns a map from each kind to its names.
     ///
     /// Fails if an environment does not exist, if there are custom modules but the bridge to stock
     /// Salt is disabled, or if a file cannot be read or written.
-    pub(in crate::run) fn sync(&self, kind: &str) -> Outcomes {
+    pub(in crate::run) fn sync(&self, kind: &str) -> FunctionResult {
         let requested = self.environment();
         let known = self.files().environments();
         if let Some(environment) =
@@ -78,12 +78,13 @@ impl Sources {
             )));
         }
 
-        let custom_python = self.own_python()?;
-        let mut synced = self.dir().map(SYNCED).unwrap_or_default();
+        let custom_python = self.custom_python()?;
+        let mut synced = self.data_directory().load_map(SYNCED_DIGESTS_FILE).unwrap_or_default();
         let mut changed = Map::new();
 
         // The directories are named after their kind, with a leading underscore.
-        for dir in OwnPython::DIRS.into_iter().filter(|dir| kind == "all" || dir[1..] == *kind) {
+        for dir in CustomModules::DIRS.into_iter().filter(|dir| kind == "all" || dir[1..] == *kind)
+        {
             // If several environments have the same path, the last one wins. Forget deleted files.
             let latest: BTreeMap<_, _> =
                 custom_python.files.iter().map(|(environment, path)| (path, environment)).collect();
@@ -94,7 +95,7 @@ impl Sources {
             {
                 if !self.settings.salt.bridge {
                     return Err(failed(
-                        Place { file: path.clone(), line: 1 }.needs_bridge("Python"),
+                        SourceLocation { file: path.clone(), line: 1 }.needs_bridge("Python"),
                     ));
                 }
 
@@ -109,7 +110,7 @@ impl Sources {
             changed.insert(dir[1..].into(), names.into());
         }
 
-        self.keep(SYNCED, &synced)?;
+        self.store_map(SYNCED_DIGESTS_FILE, &synced)?;
         Ok(changed.shift_remove(kind).unwrap_or(changed.into()).into())
     }
 
@@ -120,15 +121,16 @@ impl Sources {
     fn sync_grains(&self) -> Result<Option<Map>, FunctionError> {
         let context = &self.templates.context;
         let salt = &self.settings.salt;
-        let stored = self.dir().map(grains::OF_TREE).unwrap_or_default();
-        let first_module = if salt.bridge { self.own_python()?.grains() } else { None };
+        let stored = self.data_directory().load_map(grains::CUSTOM_GRAINS_FILE).unwrap_or_default();
+        let first_module = if salt.bridge { self.custom_python()?.grains() } else { None };
         if first_module.is_none() && stored.is_empty() {
             return Ok(None);
         }
 
         let mut facts = grains::host_facts();
-        let assigned = self.dir().grains().unwrap_or_default();
-        let merged = |facts: &Map| grains::merged(&context.id, facts, &salt.grains, &assigned);
+        let assigned = self.data_directory().grains().unwrap_or_default();
+        let merged =
+            |facts: &Map| grains::merge_layers(&context.id, facts, &salt.grains, &assigned);
 
         // Run the modules without their own previous output. Otherwise a module that appends to a
         // list would append again on every run.
@@ -155,12 +157,12 @@ impl Sources {
     ///
     /// The modules see `known` as the existing grains. `first` is the location of one of the
     /// modules, for error messages.
-    fn run_grains(&self, first: &Place, known: &Map) -> Result<Map, FunctionError> {
+    fn run_grains(&self, first: &SourceLocation, known: &Map) -> Result<Map, FunctionError> {
         let [grains, pillar, options] = [known, &Map::new(), &*self.options.borrow()]
             .map(|map| from_json(&map.clone().into(), false));
-        let response = self.ask_salt_for(&Minion { grains, pillar, options }, &Request::Grains);
+        let response = self.request_salt_as(&Minion { grains, pillar, options }, &Request::Grains);
         Ok(response
-            .map_err(|reason| failed(first.refuse(reason.to_string())))?
+            .map_err(|reason| failed(first.error(reason.to_string())))?
             .as_object()
             .cloned()
             .unwrap_or_default())
@@ -172,29 +174,31 @@ impl Sources {
     /// A masterless minion only stores the grains.
     fn report_grains(&self, custom: &Map, previous: &Map) -> Result<(), FunctionError> {
         if let Some(masters) = &self.templates.masters {
-            self.keep(grains::OF_TREE, custom)?;
+            self.store_map(grains::CUSTOM_GRAINS_FILE, custom)?;
             let refresh =
                 Invocation { function: "saltutil.refresh_grains".into(), ..Invocation::default() };
             if let Err(reason) = masters.call_agent(refresh) {
                 // Restore the old grains, so that the next run sees a change and tries again.
-                return self.keep(grains::OF_TREE, previous).and(Err(failed(reason)));
+                return self
+                    .store_map(grains::CUSTOM_GRAINS_FILE, previous)
+                    .and(Err(failed(reason)));
             }
         } else if self.option("master").is_null() {
             // Ignore errors. A user who cannot write to the data directory still gets the grains
             // for this call.
-            let _ = self.keep(grains::OF_TREE, custom);
+            let _ = self.store_map(grains::CUSTOM_GRAINS_FILE, custom);
         }
         Ok(())
     }
 
-    fn dir(&self) -> Directory {
-        Directory::at(Arc::new(SystemDisk), &self.bridged.data_dir)
+    fn data_directory(&self) -> MinionDataDir {
+        MinionDataDir::at(Arc::new(SystemDisk), &self.bridged.data_dir)
     }
 
     /// Writes `map` to the file `name` in the data directory.
-    fn keep(&self, name: &str, map: &Map) -> Result<(), FunctionError> {
-        Directory::open(Arc::new(SystemDisk), &self.bridged.data_dir)
-            .and_then(|dir| dir.keep_map(name, map))
+    fn store_map(&self, name: &str, map: &Map) -> Result<(), FunctionError> {
+        MinionDataDir::open(Arc::new(SystemDisk), &self.bridged.data_dir)
+            .and_then(|dir| dir.store_map(name, map))
             .map_err(failed)
     }
 }

@@ -6,14 +6,14 @@
 //! **Caveats.** The record is written at the end of a run. If it is lost, every change counts as
 //! intended.
 
-use super::digest::{Digest, Key};
+use super::digest::{Digest, DigestKey};
 use super::inputs::Inputs;
-use super::{Observed, would_change};
+use super::{StateObservation, would_change};
 use saltern_modules::Host;
 use saltern_sls::compile::State;
-use saltern_sls::run::Finished;
+use saltern_sls::run::FinishedState;
 use saltern_wire::JobId;
-use saltern_wire::plan::Cause;
+use saltern_wire::plan::ChangeCause;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -32,12 +32,12 @@ const RESOURCES_MAX: usize = 20_000;
 const JOBS_MAX: usize = 256;
 
 /// The requisites that make a state run only because of another state's outcome.
-const TRIGGERS: [&str; 6] =
+const TRIGGER_REQUISITES: [&str; 6] =
     ["onchanges", "onchanges_any", "onfail", "onfail_any", "onfail_all", "prereq"];
 
 /// The record of the states, plans and deployments that were applied to this host.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Applied {
+pub(super) struct AppliedRecord {
     /// The managed resources, by the digest of their state module and name.
     resources: BTreeMap<Digest, Resource>,
     /// The job that began or finished a plan, or that last deployed a scope. The key is a digest of
@@ -55,7 +55,7 @@ struct Resource {
     content: Option<Digest>,
 }
 
-impl Applied {
+impl AppliedRecord {
     /// Reads the record from `data_dir`. Returns an empty record if the file is missing or
     /// unreadable.
     pub(super) fn load(data_dir: &Path) -> Self {
@@ -67,9 +67,13 @@ impl Applied {
 
     /// Records `jid` as the job for `subject` (the digest of a plan's step), and returns only once
     /// the record has been synced to disk.
-    pub(super) fn note_job_durably(data_dir: &Path, subject: Digest, jid: JobId) -> io::Result<()> {
+    pub(super) fn record_job_durably(
+        data_dir: &Path,
+        subject: Digest,
+        jid: JobId,
+    ) -> io::Result<()> {
         let mut applied = Self::load(data_dir);
-        applied.note_job(subject, jid);
+        applied.record_job(subject, jid);
         applied.save(data_dir)?;
         File::open(data_dir)?.sync_all()
     }
@@ -94,7 +98,7 @@ impl Applied {
     }
 
     /// Records `jid` as the job for `subject`. Drops the oldest job first if the record is full.
-    pub(super) fn note_job(&mut self, subject: Digest, jid: JobId) {
+    pub(super) fn record_job(&mut self, subject: Digest, jid: JobId) {
         if self.jobs.len() >= JOBS_MAX {
             let oldest = self.jobs.values().min().copied();
             self.jobs.retain(|_, recorded| Some(*recorded) != oldest);
@@ -103,11 +107,11 @@ impl Applied {
     }
 
     /// Updates the record with the finished states of a real run (not a dry run).
-    pub(super) fn note_run<'a>(
+    pub(super) fn record_run<'a>(
         &mut self,
-        key: &Key,
+        key: &DigestKey,
         host: &Host,
-        states: impl Iterator<Item = (&'a Finished, Observed)>,
+        states: impl Iterator<Item = (&'a FinishedState, StateObservation)>,
     ) {
         let mut by_resource = BTreeMap::<_, Vec<_>>::new();
         for (finished, observed) in states {
@@ -120,7 +124,7 @@ impl Applied {
         }
 
         for (resource, states) in by_resource {
-            self.resources.entry(resource).or_default().note(key, host, &states);
+            self.resources.entry(resource).or_default().record(key, host, &states);
         }
     }
 
@@ -128,35 +132,35 @@ impl Applied {
     /// intended. Returns `None` if the state would change nothing.
     pub(super) fn cause(
         &self,
-        key: &Key,
+        key: &DigestKey,
         host: &Host,
-        finished: &Finished,
-        observed: &Observed,
-    ) -> Option<Cause> {
-        let Finished { state, report, .. } = finished;
+        finished: &FinishedState,
+        observed: &StateObservation,
+    ) -> Option<ChangeCause> {
+        let FinishedState { state, report, .. } = finished;
         if !would_change(report) {
             return None;
         }
 
         let has_any = |names: &[&str]| names.iter().any(|name| state.chunk.contains_key(*name));
-        if observed.reacted || has_any(&TRIGGERS) {
-            return Some(Cause::Triggered);
+        if observed.reacted || has_any(&TRIGGER_REQUISITES) {
+            return Some(ChangeCause::Triggered);
         }
 
         // A resource that was never applied here cannot have drifted.
         let Some(resource) = self.resources.get(&resource_of(key, state)) else {
-            return Some(Cause::Intended);
+            return Some(ChangeCause::Intended);
         };
 
         // The inputs are the same as last time. So the host has drifted, unless the state is an
         // unconditional command that runs every time.
         if resource
             .states
-            .get(&key.bytes(state.tag()))
-            .is_some_and(|before| before.agree(&observed.inputs))
+            .get(&key.digest_bytes(state.tag()))
+            .is_some_and(|before| before.is_compatible_with(&observed.inputs))
         {
             let is_recurring = report.may_run && !has_any(&["unless", "creates"]);
-            return Some(if is_recurring { Cause::Recurring } else { Cause::Drift });
+            return Some(if is_recurring { ChangeCause::Recurring } else { ChangeCause::Drift });
         }
 
         // The inputs have changed. Check whether the change also overwrites a file that was edited
@@ -164,8 +168,10 @@ impl Applied {
         let replaces = matches!(state.function.as_str(), "managed" | "serialize")
             && report.changes.get("diff").is_some();
         let overwrites = replaces
-            && resource.content.is_some_and(|left| Some(left) != key.file(host, &state.name));
-        Some(if overwrites { Cause::IntendedOverDrift } else { Cause::Intended })
+            && resource
+                .content
+                .is_some_and(|left| Some(left) != key.digest_file(host, &state.name));
+        Some(if overwrites { ChangeCause::IntendedOverDrift } else { ChangeCause::Intended })
     }
 
     /// Replaces the record's file atomically, through a temporary file.
@@ -182,10 +188,16 @@ impl Applied {
 impl Resource {
     /// Records the inputs of those `states` that ran and succeeded. `states` are all states of one
     /// run that manage this resource.
-    fn note(&mut self, key: &Key, host: &Host, states: &[(&Finished, Observed)]) {
+    fn record(
+        &mut self,
+        key: &DigestKey,
+        host: &Host,
+        states: &[(&FinishedState, StateObservation)],
+    ) {
         let tags: Vec<Digest> =
-            states.iter().map(|(finished, _)| key.bytes(finished.state.tag())).collect();
-        for ((Finished { state, report, ran, .. }, observed), tag) in states.iter().zip(&tags) {
+            states.iter().map(|(finished, _)| key.digest_bytes(finished.state.tag())).collect();
+        for ((FinishedState { state, report, ran, .. }, observed), tag) in states.iter().zip(&tags)
+        {
             if !ran || report.is_failure() {
                 continue;
             }
@@ -199,13 +211,13 @@ impl Resource {
             if state.module == "file"
                 && (report.has_changes() || previous_inputs.as_ref() != Some(&observed.inputs))
             {
-                self.content = key.file(host, &state.name);
+                self.content = key.digest_file(host, &state.name);
             }
         }
     }
 }
 
 /// Returns the digest that identifies the resource that `state` manages.
-fn resource_of(key: &Key, state: &State) -> Digest {
-    key.bytes(format!("{} {}", state.module, state.name))
+fn resource_of(key: &DigestKey, state: &State) -> Digest {
+    key.digest_bytes(format!("{} {}", state.module, state.name))
 }

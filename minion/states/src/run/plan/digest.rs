@@ -16,9 +16,9 @@ const READ_BYTES_MAX: u64 = 1 << 20;
 pub(super) type Digest = u64;
 
 /// The minion's secret key for computing digests.
-pub(super) struct Key([u8; 32]);
+pub(super) struct DigestKey([u8; 32]);
 
-impl Key {
+impl DigestKey {
     /// Derives the key from the minion's private key in `data_dir`.
     ///
     /// A host without a private key gets a fixed key. Such a host has no masters, so there is
@@ -28,28 +28,28 @@ impl Key {
         Self(blake3::derive_key("saltern 2026 digests of states", &identity))
     }
 
-    pub(super) fn bytes(&self, bytes: impl AsRef<[u8]>) -> Digest {
+    pub(super) fn digest_bytes(&self, bytes: impl AsRef<[u8]>) -> Digest {
         let hash = blake3::keyed_hash(&self.0, bytes.as_ref());
         Digest::from_be_bytes(std::array::from_fn(|at| hash.as_bytes()[at]))
     }
 
     /// Returns the digest of `value` as JSON text.
-    pub(super) fn value(&self, value: &Value) -> Digest {
-        self.bytes(value.to_string())
+    pub(super) fn digest_value(&self, value: &Value) -> Digest {
+        self.digest_bytes(value.to_string())
     }
 
     /// Returns the digest of the file at `path` on the host, or `None` if the file is missing or
     /// unreadable. A very large file is identified by its length and modification time.
-    pub(super) fn file(&self, host: &Host, path: &str) -> Option<Digest> {
+    pub(super) fn digest_file(&self, host: &Host, path: &str) -> Option<Digest> {
         let metadata = host.metadata(path).ok()??;
         if metadata.len() > READ_BYTES_MAX {
-            return Some(self.bytes(format!(
+            return Some(self.digest_bytes(format!(
                 "{} {}.{}",
                 metadata.len(),
                 metadata.mtime(),
                 metadata.mtime_nsec()
             )));
         }
-        Some(self.bytes(host.read(path).ok()??))
+        Some(self.digest_bytes(host.read(path).ok()??))
     }
 }

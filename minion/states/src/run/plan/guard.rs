@@ -6,29 +6,29 @@
 //! states of the same run.
 
 use super::digest::Digest;
-use super::{Observed, Observer, would_change};
-use saltern_sls::run::{Finished, StateCall};
+use super::{Observer, StateObservation, would_change};
+use saltern_sls::run::{FinishedState, StateCall};
 use saltern_wire::StateResult;
 use saltern_wire::plan::REFUSED;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-const HOST_MOVED: &str = "the host has changed since the plan was made";
-const INPUTS_MOVED: &str = "the state asks for something else than in the plan (grains, secrets, \
+const HOST_CHANGED: &str = "the host has changed since the plan was made";
+const INPUTS_CHANGED: &str = "the state asks for something else than in the plan (grains, secrets, \
                             mine or a template's result)";
-const UNFORESEEN: &str = "the plan shows no change here, and now there would be one";
+const UNPLANNED_CHANGE: &str = "the plan shows no change here, and now there would be one";
 
 /// The fingerprint of one state in a plan. As text, it is four digests of 16 hex digits each.
 #[derive(Clone, Copy)]
-pub(super) struct Hash {
+pub(super) struct PlanStateHash {
     /// The digest of the tags of all states in the run.
     pub run: Digest,
     /// The digest of this state's tag.
     pub state: Digest,
     /// The digest of this state's inputs: its arguments, source files and pillar values.
-    pub wanted: Digest,
+    pub inputs: Digest,
     /// The digest of this state's dry-run result and of the files that it would overwrite.
-    pub found: Digest,
+    pub check_result: Digest,
 }
 
 /// The decisions on which states may make changes while a plan is applied.
@@ -36,22 +36,22 @@ pub(super) struct Hash {
 pub(super) struct Guard {
     /// The verdict for each state, by tag. `Ok` holds the state's observations from the start of
     /// the run. `Err` holds the reason why the state must not change anything.
-    verdicts: BTreeMap<String, Result<Observed, &'static str>>,
+    verdicts: BTreeMap<String, Result<StateObservation, &'static str>>,
     /// The names of the states (such as file paths) that this run has already applied.
     touched: BTreeSet<String>,
 }
 
-impl Hash {
+impl PlanStateHash {
     /// Parses the text form of a hash. Returns `None` if `text` is too short or not hexadecimal.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let part = |at: usize| Digest::from_str_radix(text.get(at * 16..at * 16 + 16)?, 16).ok();
-        Some(Self { run: part(0)?, state: part(1)?, wanted: part(2)?, found: part(3)? })
+        Some(Self { run: part(0)?, state: part(1)?, inputs: part(2)?, check_result: part(3)? })
     }
 }
 
-impl fmt::Display for Hash {
+impl fmt::Display for PlanStateHash {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        [self.run, self.state, self.wanted, self.found]
+        [self.run, self.state, self.inputs, self.check_result]
             .iter()
             .try_for_each(|part| write!(out, "{part:016x}"))
     }
@@ -61,22 +61,22 @@ impl Guard {
     /// Builds a guard by comparing the `planned` hashes with `dry_run`, a dry run that `observer`
     /// has just recorded. `run` is the digest of the set of states, which is the same in both.
     pub(super) fn new(
-        planned: &[Hash],
+        planned: &[PlanStateHash],
         run: Digest,
         observer: &Observer<'_>,
-        dry_run: &[Finished],
+        dry_run: &[FinishedState],
     ) -> Self {
-        let planned: BTreeMap<Digest, &Hash> =
+        let planned: BTreeMap<Digest, &PlanStateHash> =
             planned.iter().map(|hash| (hash.state, hash)).collect();
-        let verdict = |finished: &Finished| {
+        let verdict = |finished: &FinishedState| {
             let current = observer.hash(run, finished);
             match planned.get(&current.state) {
-                Some(in_plan) if in_plan.wanted != current.wanted => Err(INPUTS_MOVED),
-                Some(in_plan) if in_plan.found != current.found => Err(HOST_MOVED),
+                Some(in_plan) if in_plan.inputs != current.inputs => Err(INPUTS_CHANGED),
+                Some(in_plan) if in_plan.check_result != current.check_result => Err(HOST_CHANGED),
                 Some(_) if would_change(&finished.report) || finished.report.may_run => {
-                    Ok(observer.of(&finished.state))
+                    Ok(observer.observation_of(&finished.state))
                 }
-                Some(_) | None => Err(UNFORESEEN),
+                Some(_) | None => Err(UNPLANNED_CHANGE),
             }
         };
 
@@ -99,7 +99,7 @@ impl Guard {
         &mut self,
         call: &StateCall,
         check_result: StateResult,
-        current: &Observed,
+        current: &StateObservation,
     ) -> Option<StateResult> {
         if !would_change(&check_result) {
             return Some(check_result);
@@ -107,16 +107,18 @@ impl Guard {
 
         let is_touched = self.touched.contains(&call.state.name);
         let reason = match self.verdicts.get(&call.state.tag()) {
-            None => UNFORESEEN,
+            None => UNPLANNED_CHANGE,
             Some(Err(reason)) => reason,
-            Some(Ok(before)) if !before.inputs.agree(&current.inputs) => INPUTS_MOVED,
+            Some(Ok(before)) if !before.inputs.is_compatible_with(&current.inputs) => {
+                INPUTS_CHANGED
+            }
             // The file's content has changed, and no earlier state of this run explains that.
             Some(Ok(before))
                 if before.overwritten.is_some()
                     && before.overwritten != current.overwritten
                     && !is_touched =>
             {
-                HOST_MOVED
+                HOST_CHANGED
             }
             Some(Ok(_)) => {
                 if !call.test {

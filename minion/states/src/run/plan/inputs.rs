@@ -3,8 +3,8 @@
 //!
 //! Plans compare inputs to detect whether a state still describes the same desired result.
 
-use super::digest::{Digest, Key};
-use saltern_modules::{FunctionError, Invocation, Outcomes, Template, Tree, TreeEntry};
+use super::digest::{Digest, DigestKey};
+use saltern_modules::{FunctionError, FunctionResult, Invocation, Template, Tree, TreeEntry};
 use saltern_sls::compile::{State, is_requisite};
 use saltern_sls::data::to_json;
 use saltern_wire::{Map, Value};
@@ -23,19 +23,19 @@ pub(super) struct Inputs(BTreeSet<Digest>);
 /// A wrapper around a file tree that records the data that state functions read from it.
 pub(in crate::run) struct RecordingTree {
     tree: Rc<dyn Tree>,
-    pub(super) key: Key,
+    pub(super) key: DigestKey,
     /// Whether the tree's files are named by their content hash, as files cached from the masters
     /// are.
     is_cached: bool,
     /// The digest of each piece of data that the running state function has read, keyed by a
     /// description of the read. `None` while no state function is running.
-    answers: RefCell<Option<BTreeMap<String, Digest>>>,
+    reads: RefCell<Option<BTreeMap<String, Digest>>>,
 }
 
 impl Inputs {
     /// Returns the inputs of a state whose function was not called, which are just its declared
     /// arguments.
-    pub(super) fn declared(key: &Key, state: &State) -> Self {
+    pub(super) fn declared(key: &DigestKey, state: &State) -> Self {
         let chunk =
             state.chunk.iter().map(|(name, value)| (name.clone(), to_json(value))).collect();
         Self::of_arguments(key, &chunk)
@@ -45,44 +45,50 @@ impl Inputs {
     ///
     /// Requisites, `order` and metadata such as `__sls__` are left out, because they do not affect
     /// the state's desired result.
-    pub(super) fn of_arguments(key: &Key, arguments: &Map) -> Self {
+    pub(super) fn of_arguments(key: &DigestKey, arguments: &Map) -> Self {
         let matters =
             |name: &str| !name.starts_with("__") && name != "order" && !is_requisite(name);
         let sorted: BTreeMap<&String, &Value> =
             arguments.iter().filter(|(name, _)| matters(name)).collect();
-        Self([key.bytes(serde_json::to_vec(&sorted).unwrap_or_default())].into())
+        Self([key.digest_bytes(serde_json::to_vec(&sorted).unwrap_or_default())].into())
     }
 
     /// Returns whether two sets of inputs describe the same desired result.
     ///
     /// One set may be a subset of the other. For example, a dry run does not read the source of a
     /// file that it must not replace.
-    pub(super) fn agree(&self, other: &Self) -> bool {
+    pub(super) fn is_compatible_with(&self, other: &Self) -> bool {
         self.0.is_subset(&other.0) || other.0.is_subset(&self.0)
     }
 }
 
 impl RecordingTree {
     pub(in crate::run) fn new(tree: Rc<dyn Tree>, is_cached: bool, data_dir: &Path) -> Self {
-        Self { tree, key: Key::of_minion(data_dir), is_cached, answers: RefCell::default() }
+        Self { tree, key: DigestKey::of_minion(data_dir), is_cached, reads: RefCell::default() }
     }
 
     /// Runs a state function, and adds everything that it read from this tree to `inputs`.
     pub(super) fn record<T>(&self, inputs: &mut Inputs, function: impl FnOnce() -> T) -> T {
-        self.answers.replace(Some(BTreeMap::new()));
+        self.reads.replace(Some(BTreeMap::new()));
         let result = function();
-        let reads = self.answers.take().unwrap_or_default();
+        let reads = self.reads.take().unwrap_or_default();
         inputs.0.extend(
-            reads.iter().map(|(question, answer)| self.key.bytes(format!("{question} {answer}"))),
+            reads
+                .iter()
+                .map(|(question, answer)| self.key.digest_bytes(format!("{question} {answer}"))),
         );
         result
     }
 
     /// Records one read as an input of the running state function. `description` identifies the
     /// read, and `content` produces the data. Does nothing if no state function is running.
-    pub(in crate::run) fn note(&self, description: String, content: impl FnOnce() -> String) {
-        if let Some(reads) = &mut *self.answers.borrow_mut() {
-            reads.insert(description, self.key.bytes(content()));
+    pub(in crate::run) fn record_read(
+        &self,
+        description: String,
+        content: impl FnOnce() -> String,
+    ) {
+        if let Some(reads) = &mut *self.reads.borrow_mut() {
+            reads.insert(description, self.key.digest_bytes(content()));
         }
     }
 
@@ -105,7 +111,7 @@ impl RecordingTree {
 impl Tree for RecordingTree {
     fn file(&self, saltenv: &str, path: &str) -> Result<Option<PathBuf>, FunctionError> {
         let file = self.tree.file(saltenv, path)?;
-        self.note(format!("file {path}"), || {
+        self.record_read(format!("file {path}"), || {
             file.as_ref().and_then(|file| self.content_id(file)).unwrap_or_default()
         });
         Ok(file)
@@ -114,30 +120,30 @@ impl Tree for RecordingTree {
     fn mode(&self, saltenv: &str, path: &str) -> Result<Option<u32>, FunctionError> {
         self.tree
             .mode(saltenv, path)
-            .inspect(|mode| self.note(format!("mode {path}"), || format!("{mode:?}")))
+            .inspect(|mode| self.record_read(format!("mode {path}"), || format!("{mode:?}")))
     }
 
     fn list(&self, saltenv: &str, dir: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError> {
         self.tree
             .list(saltenv, dir)
-            .inspect(|all| self.note(format!("list {dir}"), || format!("{all:?}")))
+            .inspect(|all| self.record_read(format!("list {dir}"), || format!("{all:?}")))
     }
 
     /// Renders a template. Only the rendered text is recorded as an input, not the template or the
     /// data that the template read.
     fn render(&self, template: &Template<'_>) -> Result<String, FunctionError> {
-        let reads = self.answers.take();
+        let reads = self.reads.take();
         let text = self.tree.render(template);
-        self.answers.replace(reads);
+        self.reads.replace(reads);
         text.inspect(|text| {
-            self.note(format!("file {}", template.path.unwrap_or_default()), || text.clone())
+            self.record_read(format!("file {}", template.path.unwrap_or_default()), || text.clone())
         })
     }
 
-    fn call(&self, call: &Invocation) -> Option<Outcomes> {
+    fn call(&self, call: &Invocation) -> Option<FunctionResult> {
         let result = self.tree.call(call)?;
         if let (Ok(returned), "pillar.get") = (&result, call.function.as_str()) {
-            self.note(format!("pillar {}", Value::from(call.arguments.clone())), || {
+            self.record_read(format!("pillar {}", Value::from(call.arguments.clone())), || {
                 returned.value.to_string()
             });
         }

@@ -21,17 +21,17 @@ pub(super) use inputs::RecordingTree;
 
 use super::engine::Engine;
 use super::lock::RunLock;
-use applied::Applied;
-use digest::{Digest, Key};
-use guard::{Guard, Hash};
+use applied::AppliedRecord;
+use digest::{Digest, DigestKey};
+use guard::{Guard, PlanStateHash};
 use inputs::Inputs;
-use saltern_modules::{Args, FunctionError, Invocation, Returned};
+use saltern_modules::{Args, FunctionError, FunctionOutput, Invocation};
 use saltern_sls::compile::{Low, State};
-use saltern_sls::run::{Finished, StateCall};
+use saltern_sls::run::{FinishedState, StateCall};
 use saltern_wire::plan::{
     CAUSE_KEY, DEPLOY, DEPLOYMENT_PARAMETERS, HASH_KEY, PlanId, REFUSED, deployment_scope,
 };
-use saltern_wire::session::{Answer, Call};
+use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{JobId, StateResult};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -41,14 +41,14 @@ use std::collections::BTreeMap;
 pub(super) struct Observer<'a> {
     engine: &'a Engine,
     /// The observations of each state's latest call, by state tag.
-    states: BTreeMap<String, Observed>,
+    states: BTreeMap<String, StateObservation>,
     /// The plan to enforce, if the run applies one.
     guard: Option<Guard>,
 }
 
 /// The observations from the latest call of one state's function.
 #[derive(Clone, Default)]
-struct Observed {
+struct StateObservation {
     inputs: Inputs,
     /// Whether the call was a reaction to `watch` or `listen`.
     reacted: bool,
@@ -69,29 +69,32 @@ impl Engine {
         args: &Args,
         low: Low,
         lock: Option<&RunLock>,
-    ) -> Result<Returned, String> {
+    ) -> Result<FunctionOutput, String> {
         match verb {
             "plan" => Ok(self.plan(low, lock)),
             "apply_plan" => self.apply_plan(args, low, lock),
             "deploy" => self.deploy(args, low, lock),
-            _ => Ok(self.apply_and_remember(low, lock, None)),
+            _ => Ok(self.apply_and_record(low, lock, None)),
         }
     }
 
     /// Implements `state.plan`: does a dry run, and adds to each state's result its hash and the
     /// cause of its change.
-    fn plan(&self, low: Low, lock: Option<&RunLock>) -> Returned {
+    fn plan(&self, low: Low, lock: Option<&RunLock>) -> FunctionOutput {
         let run_digest = self.digest_of(&low);
         let mut observer = Observer::new(self, None);
         let (mut returned, run) = self.apply(low, lock, true, &mut observer);
 
-        let applied = Applied::load(&self.data_dir);
+        let applied = AppliedRecord::load(&self.data_dir);
         for finished in run.finished() {
             let entry = &mut returned.value[finished.state.tag()];
             entry[HASH_KEY] = observer.hash(run_digest, finished).to_string().into();
-            if let Some(cause) =
-                applied.cause(self.key(), &self.host, finished, &observer.of(&finished.state))
-            {
+            if let Some(cause) = applied.cause(
+                self.digest_key(),
+                &self.host,
+                finished,
+                &observer.observation_of(&finished.state),
+            ) {
                 entry[CAUSE_KEY] = json!(cause);
             }
         }
@@ -110,20 +113,20 @@ impl Engine {
         args: &Args,
         low: Low,
         lock: Option<&RunLock>,
-    ) -> Result<Returned, String> {
+    ) -> Result<FunctionOutput, String> {
         let id = args.get("plan").and_then(|id| id.as_str()?.parse::<PlanId>().ok());
         let (Some(id), Some(jid), Some(masters)) =
-            (id, self.host.context.job, &self.sources.templates.masters)
+            (id, self.host.context.job, &self.run_context.templates.masters)
         else {
             return Err("A plan is applied through the masters: use `saltern apply`".into());
         };
 
         // A plan is applied at most once. Look for an earlier job that finished or began it.
-        let [begun_key, done_key] =
-            ["begun", "done"].map(|step| self.key().bytes(format!("{step} {}", id.jid)));
-        let applied = Applied::load(&self.data_dir);
+        let [begun_key, done_key] = ["begun", "done"]
+            .map(|step| self.digest_key().digest_bytes(format!("{step} {}", id.jid)));
+        let applied = AppliedRecord::load(&self.data_dir);
         if let Some(earlier) = applied.job(done_key) {
-            return Ok(applied_before(id, earlier));
+            return Ok(already_applied_result(id, earlier));
         }
         if let Some(earlier) = applied.job(begun_key) {
             return Err(format!(
@@ -132,13 +135,14 @@ impl Engine {
         }
 
         // Fetch the plan's hashes, and check that the plan covers the same set of states.
-        let Answer::Plan(planned) =
-            masters.ask(Call::Plan(id)).map_err(|reason| format!("{REFUSED}{reason}"))?
+        let CallResponse::Plan(planned) =
+            masters.send_and_wait(Call::Plan(id)).map_err(|reason| format!("{REFUSED}{reason}"))?
         else {
             return Err("the master gave an answer to another question".into());
         };
 
-        let planned: Vec<Hash> = planned.iter().filter_map(|text| Hash::parse(text)).collect();
+        let planned: Vec<PlanStateHash> =
+            planned.iter().filter_map(|text| PlanStateHash::parse(text)).collect();
         let run_digest = self.digest_of(&low);
         let mut observer = Observer::new(self, None);
 
@@ -155,11 +159,11 @@ impl Engine {
 
         // Record the start before the first change, so that a crash cannot lead to a second
         // attempt.
-        Applied::note_job_durably(&self.data_dir, begun_key, jid)
+        AppliedRecord::record_job_durably(&self.data_dir, begun_key, jid)
             .map_err(|error| format!("{REFUSED}this minion cannot record the plan: {error}"))?;
-        let returned = self.apply_and_remember(low, lock, Some(guard));
+        let returned = self.apply_and_record(low, lock, Some(guard));
         if returned.retcode == 0 && !self.host.is_stopped() {
-            Applied::update(&self.data_dir, |applied| applied.note_job(done_key, jid));
+            AppliedRecord::update(&self.data_dir, |applied| applied.record_job(done_key, jid));
         }
 
         Ok(returned)
@@ -170,7 +174,12 @@ impl Engine {
     ///
     /// Masters offer deployments in order, but a master that is cut off from the cluster may still
     /// offer a superseded one.
-    fn deploy(&self, args: &Args, low: Low, lock: Option<&RunLock>) -> Result<Returned, String> {
+    fn deploy(
+        &self,
+        args: &Args,
+        low: Low,
+        lock: Option<&RunLock>,
+    ) -> Result<FunctionOutput, String> {
         let arguments =
             DEPLOYMENT_PARAMETERS.map(|name| args.get(name).cloned().unwrap_or_default()).into();
         let scope = deployment_scope(&Invocation {
@@ -179,35 +188,37 @@ impl Engine {
             ..Invocation::default()
         });
 
-        let scope_key = self.key().value(&scope.into());
+        let scope_key = self.digest_key().digest_value(&scope.into());
         if let Some(jid) = self.host.context.job {
             if let Some(newer) =
-                Applied::load(&self.data_dir).job(scope_key).filter(|last| *last > jid)
+                AppliedRecord::load(&self.data_dir).job(scope_key).filter(|last| *last > jid)
             {
                 return Err(format!("{REFUSED}the newer deployment {newer} has run here"));
             }
-            Applied::update(&self.data_dir, |applied| applied.note_job(scope_key, jid));
+            AppliedRecord::update(&self.data_dir, |applied| applied.record_job(scope_key, jid));
         }
 
-        Ok(self.apply_and_remember(low, lock, None))
+        Ok(self.apply_and_record(low, lock, None))
     }
 
     /// Runs the states in `low`, restricted by `guard` if there is one. Unless the `test` option is
     /// set, adds the run to the host's record of applied states.
-    fn apply_and_remember(
+    fn apply_and_record(
         &self,
         low: Low,
         lock: Option<&RunLock>,
         guard: Option<Guard>,
-    ) -> Returned {
-        let test = self.sources.option("test") == true;
+    ) -> FunctionOutput {
+        let test = self.run_context.option("test") == true;
         let mut observer = Observer::new(self, guard);
         let (returned, run) = self.apply(low, lock, test, &mut observer);
         if !test {
-            let states =
-                run.finished().iter().map(|finished| (finished, observer.of(&finished.state)));
-            Applied::update(&self.data_dir, |applied| {
-                applied.note_run(self.key(), &self.host, states)
+            let states = run
+                .finished()
+                .iter()
+                .map(|finished| (finished, observer.observation_of(&finished.state)));
+            AppliedRecord::update(&self.data_dir, |applied| {
+                applied.record_run(self.digest_key(), &self.host, states)
             });
         }
         returned
@@ -215,11 +226,11 @@ impl Engine {
 
     /// Returns a digest of the tags of all states in `low`, in order.
     fn digest_of(&self, low: &Low) -> Digest {
-        self.key().value(&low.states().map(|state| state.tag()).collect())
+        self.digest_key().digest_value(&low.states().map(|state| state.tag()).collect())
     }
 
     /// Returns this minion's key for computing digests.
-    fn key(&self) -> &Key {
+    fn digest_key(&self) -> &DigestKey {
         &self.tree.key
     }
 }
@@ -239,7 +250,7 @@ impl<'a> Observer<'a> {
     pub(super) fn call(&mut self, call: StateCall) -> Result<StateResult, FunctionError> {
         if self.is_guarded() {
             let check_result = self.observe(StateCall { test: true, ..call.clone() })?;
-            let observation = self.of(&call.state);
+            let observation = self.observation_of(&call.state);
             if let Some(report) = self
                 .guard
                 .as_mut()
@@ -257,10 +268,10 @@ impl<'a> Observer<'a> {
         let state = call.state.clone();
         let test = call.test;
         let reacted = call.changed.is_some();
-        let mut inputs = Inputs::of_arguments(engine.key(), &call.arguments);
+        let mut inputs = Inputs::of_arguments(engine.digest_key(), &call.arguments);
         let report = engine.tree.record(&mut inputs, || engine.call_state(call))?;
-        let overwritten = if test { self.overwritten(&state, &report) } else { None };
-        self.states.insert(state.tag(), Observed { inputs, reacted, overwritten });
+        let overwritten = if test { self.overwritten_digest(&state, &report) } else { None };
+        self.states.insert(state.tag(), StateObservation { inputs, reacted, overwritten });
         Ok(report)
     }
 
@@ -268,8 +279,8 @@ impl<'a> Observer<'a> {
     /// according to its dry run `check_result`.
     ///
     /// Returns `None` if `state` is not a `file` state, or if its file is new or still pending.
-    fn overwritten(&self, state: &State, check_result: &StateResult) -> Option<Digest> {
-        let key = self.engine.key();
+    fn overwritten_digest(&self, state: &State, check_result: &StateResult) -> Option<Digest> {
+        let key = self.engine.digest_key();
         let changes = check_result.changes.as_object()?;
         let has_any = |names: &[&str]| names.iter().any(|name| changes.contains_key(*name));
         if state.module != "file" || has_any(&["newfile", "pending"]) {
@@ -281,11 +292,11 @@ impl<'a> Observer<'a> {
         let nested_paths =
             changes.iter().filter(|(_, change)| change.get("diff").is_some()).map(|(path, _)| path);
         Some(
-            key.value(
+            key.digest_value(
                 &own_path
                     .into_iter()
                     .chain(nested_paths)
-                    .filter_map(|path| key.file(&self.engine.host, path))
+                    .filter_map(|path| key.digest_file(&self.engine.host, path))
                     .collect(),
             ),
         )
@@ -293,24 +304,28 @@ impl<'a> Observer<'a> {
 
     /// Returns the observations of `state`. If its function was never called, the inputs are just
     /// its declared arguments.
-    fn of(&self, state: &State) -> Observed {
-        let uncalled = || Observed {
-            inputs: Inputs::declared(self.engine.key(), state),
-            ..Observed::default()
+    fn observation_of(&self, state: &State) -> StateObservation {
+        let uncalled = || StateObservation {
+            inputs: Inputs::declared(self.engine.digest_key(), state),
+            ..StateObservation::default()
         };
         self.states.get(&state.tag()).cloned().unwrap_or_else(uncalled)
     }
 
     /// Returns the plan hash of a finished state. `run` is the digest of the run's set of states.
-    fn hash(&self, run: Digest, Finished { state, report, .. }: &Finished) -> Hash {
-        let key = self.engine.key();
-        let observed = self.of(state);
+    fn hash(
+        &self,
+        run: Digest,
+        FinishedState { state, report, .. }: &FinishedState,
+    ) -> PlanStateHash {
+        let key = self.engine.digest_key();
+        let observed = self.observation_of(state);
         let found = json!([report.result, report.changes, report.comment, observed.overwritten]);
-        Hash {
+        PlanStateHash {
             run,
-            state: key.bytes(state.tag()),
-            wanted: key.value(&json!(observed.inputs)),
-            found: key.value(&found),
+            state: key.digest_bytes(state.tag()),
+            inputs: key.digest_value(&json!(observed.inputs)),
+            check_result: key.digest_value(&found),
         }
     }
 }
@@ -318,7 +333,7 @@ impl<'a> Observer<'a> {
 /// Returns the result for a plan that the job `by` has already applied on this host.
 ///
 /// The result is a success, so that a plan can be applied to a few hosts first and then to all.
-fn applied_before(plan: PlanId, by: JobId) -> Returned {
+fn already_applied_result(plan: PlanId, by: JobId) -> FunctionOutput {
     let comment = format!("The job {by} has applied this plan here already");
     let entry = json!({
         "name": plan,

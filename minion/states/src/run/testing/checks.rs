@@ -14,10 +14,10 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 /// The pause between two attempts of a check that has `within`.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The time that one attempt of a port or HTTP check waits for the server.
-const PATIENCE: Duration = Duration::from_secs(10);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One entry of a test file's `check` section: a condition that must hold on the host.
 #[derive(Deserialize)]
@@ -30,17 +30,17 @@ pub(super) struct Check {
 
 /// The way in which a check inspects the host.
 enum Probe {
-    Port(Port),
-    Http(Http),
+    Port(PortProbe),
+    Http(HttpProbe),
     /// A call of the execution function with this name.
-    Function(String, Function),
+    Function(String, FunctionProbe),
 }
 
 /// The arguments of `port.open`, which passes if a TCP connection succeeds. The host defaults to
 /// `localhost`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Port {
+struct PortProbe {
     port: u16,
     host: Option<String>,
 }
@@ -49,7 +49,7 @@ struct Port {
 /// body must contain.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Http {
+struct HttpProbe {
     url: String,
     status: Option<u16>,
     contains: Option<String>,
@@ -58,7 +58,7 @@ struct Http {
 /// The arguments for an execution function, and the expectations about its return value.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Function {
+struct FunctionProbe {
     args: Vec<Value>,
     kwargs: Map,
     equals: Option<Value>,
@@ -94,9 +94,9 @@ impl TryFrom<Map> for Check {
             .and_then(|text| text.parse::<jiff::SignedDuration>().ok()?.try_into().ok());
 
         let probe = match name.as_str() {
-            "port.open" => Probe::Port(read(&name, fields)?),
-            "http.get" => Probe::Http(read(&name, fields)?),
-            _ => Probe::Function(name.clone(), read(&name, fields)?),
+            "port.open" => Probe::Port(parse_fields(&name, fields)?),
+            "http.get" => Probe::Http(parse_fields(&name, fields)?),
+            _ => Probe::Function(name.clone(), parse_fields(&name, fields)?),
         };
 
         Ok(Self {
@@ -107,18 +107,18 @@ impl TryFrom<Map> for Check {
     }
 }
 
-fn read<T: DeserializeOwned>(name: &str, fields: Value) -> Result<T, String> {
+fn parse_fields<T: DeserializeOwned>(name: &str, fields: Value) -> Result<T, String> {
     serde_json::from_value(fields).map_err(|error| format!("{name}: {error}"))
 }
 
 impl fmt::Display for Check {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.probe {
-            Probe::Port(Port { port, .. }) => write!(f, "port.open {port}"),
-            Probe::Http(Http { url, .. }) => {
+            Probe::Port(PortProbe { port, .. }) => write!(f, "port.open {port}"),
+            Probe::Http(HttpProbe { url, .. }) => {
                 write!(f, "http.get {}", modules::host::without_password(url))
             }
-            Probe::Function(name, Function { args, .. }) => {
+            Probe::Function(name, FunctionProbe { args, .. }) => {
                 f.write_str(name)?;
                 args.iter().try_for_each(|argument| write!(f, " {}", text(argument)))
             }
@@ -144,7 +144,7 @@ impl Check {
             // using cached results.
             if result.is_ok()
                 || clock.monotonic() >= deadline
-                || host.change(|| host.sleep(PAUSE)).is_err()
+                || host.change(|| host.sleep(RETRY_PAUSE)).is_err()
             {
                 return result;
             }
@@ -152,18 +152,19 @@ impl Check {
     }
 }
 
-impl Port {
+impl PortProbe {
     /// Tries each address of the host until a TCP connection succeeds.
     fn connect(&self) -> std::io::Result<()> {
         let mut result = Err(std::io::ErrorKind::AddrNotAvailable.into());
         for address in (self.host.as_deref().unwrap_or("localhost"), self.port).to_socket_addrs()? {
-            result = result.or_else(|_| TcpStream::connect_timeout(&address, PATIENCE).map(drop));
+            result =
+                result.or_else(|_| TcpStream::connect_timeout(&address, ATTEMPT_TIMEOUT).map(drop));
         }
         result
     }
 }
 
-impl Http {
+impl HttpProbe {
     /// Fetches the URL with `curl`, and checks the response's status and body.
     fn get(&self, host: &HostMut) -> Result<(), String> {
         let curl = Program::new("curl").args([
@@ -178,7 +179,7 @@ impl Http {
         // `-w` appends the status code to the body, on a line of its own.
         let curl = curl.args([
             "-m",
-            &PATIENCE.as_secs().to_string(),
+            &ATTEMPT_TIMEOUT.as_secs().to_string(),
             "-w",
             "\n%{http_code}",
             "--url",
@@ -194,11 +195,11 @@ impl Http {
             return Err(format!("the status is {status}"));
         }
 
-        contains(body, self.contains.as_deref())
+        require_substring(body, self.contains.as_deref())
     }
 }
 
-impl Function {
+impl FunctionProbe {
     /// Calls the execution function `name` and checks its result against `equals` and `contains`.
     ///
     /// Without `equals`, a command must exit with 0, and any other function must succeed and return
@@ -227,12 +228,12 @@ impl Function {
             ));
         }
 
-        contains(&text(&returned.value), self.contains.as_deref())
+        require_substring(&text(&returned.value), self.contains.as_deref())
     }
 }
 
 /// Fails if `expected` is given and `text` does not contain it.
-fn contains(text: &str, expected: Option<&str>) -> Result<(), String> {
+fn require_substring(text: &str, expected: Option<&str>) -> Result<(), String> {
     expected
         .filter(|expected| !text.contains(expected))
         .map_or(Ok(()), |expected| Err(format!("the answer lacks {expected:?}")))

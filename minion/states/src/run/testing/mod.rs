@@ -9,14 +9,14 @@
 mod checks;
 mod on_host;
 
-use super::engine::{Engine, Site};
+use super::engine::{Engine, RunLocation};
 use crate::settings::StateSettings;
 use checks::Check;
-use saltern_modules::{Context, Invocation, Outcomes};
+use saltern_modules::{Context, FunctionResult, Invocation};
 use saltern_sls::Error;
 use saltern_sls::compile::{High, Low};
 use saltern_sls::data::{self, to_json};
-use saltern_sls::top::Wanted;
+use saltern_sls::top::SlsSelection;
 use saltern_wire::migration::TestCase;
 use saltern_wire::{Map, MinionId, Value};
 use serde::Deserialize;
@@ -25,11 +25,11 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 /// The suffix that a test file has instead of `.sls`.
-const ENDING: &str = ".test.yaml";
+const TEST_SUFFIX: &str = ".test.yaml";
 
 /// A likely misspelling of the test file suffix. Such files are reported as errors, so that no test
 /// is silently left out.
-const WRONG_ENDING: &str = ".test.yml";
+const MISSPELLED_TEST_SUFFIX: &str = ".test.yml";
 
 /// A parsed `.test.yaml` file, which tests the SLS file of the same name.
 #[derive(Default, Deserialize)]
@@ -81,7 +81,7 @@ enum Twice {
 
 /// Builds the report for the expectation `name` in the test file `file`. An `Err` makes the case a
 /// failure, with the error as its comment.
-pub fn case(file: &str, name: impl Into<String>, result: Result<(), String>) -> TestCase {
+pub fn test_case_from(file: &str, name: impl Into<String>, result: Result<(), String>) -> TestCase {
     TestCase {
         file: file.into(),
         name: name.into(),
@@ -93,7 +93,10 @@ pub fn case(file: &str, name: impl Into<String>, result: Result<(), String>) -> 
 /// Returns the name of the SLS that the test file at `path` tests, such as `nginx` for
 /// `nginx/init.test.yaml`.
 pub fn sls_of(path: &str) -> String {
-    let stem = path.strip_suffix(ENDING).or(path.strip_suffix(WRONG_ENDING)).unwrap_or(path);
+    let stem = path
+        .strip_suffix(TEST_SUFFIX)
+        .or(path.strip_suffix(MISSPELLED_TEST_SUFFIX))
+        .unwrap_or(path);
     stem.strip_suffix("/init").unwrap_or(stem).replace('/', ".")
 }
 
@@ -111,7 +114,7 @@ impl StateTest {
         &self,
         mut context: Context,
         mut settings: StateSettings,
-        site: Site,
+        site: RunLocation,
         on_host: bool,
     ) -> Vec<TestCase> {
         // Override the minion's ID and grains with those that the test file gives.
@@ -139,33 +142,35 @@ impl StateTest {
                 register_stopper,
             );
             if let Ok(created) = &created {
-                created.sources.given_pillar.replace(self.given.pillar.clone());
+                created.run_context.pillar_override.replace(self.given.pillar.clone());
             }
             created.map_err(|reason| reason.to_string())
         };
 
         // Render the SLS. If that fails, no other step can run.
         let mut cases = match new_engine().and_then(|runner| runner.compile(&sls_of(&self.path))) {
-            Ok(low) => self.rendered(&low),
-            Err(reason) => return vec![case(&self.path, "renders", Err(reason))],
+            Ok(low) => self.check_rendered(&low),
+            Err(reason) => return vec![test_case_from(&self.path, "renders", Err(reason))],
         };
 
         // The remaining steps need a host. Without one, they are reported as skipped.
         let mut run_step = |name: String, work: &dyn Fn(&Engine) -> Result<(), String>| {
-            let skipped =
-                TestCase { result: None, ..case(&self.path, &name, Err("it needs a host".into())) };
+            let skipped = TestCase {
+                result: None,
+                ..test_case_from(&self.path, &name, Err("it needs a host".into()))
+            };
             cases.push(if on_host {
-                case(&self.path, name, new_engine().and_then(|runner| work(&runner)))
+                test_case_from(&self.path, name, new_engine().and_then(|runner| work(&runner)))
             } else {
                 skipped
             });
         };
 
         if let Some(Apply { twice }) = &self.apply {
-            run_step("applies".into(), &|runner| complaints(runner.call(&apply), false));
+            run_step("applies".into(), &|runner| check_run_result(runner.call(&apply), false));
             if let Some(Twice::Clean) = twice {
                 run_step("a second run changes nothing".into(), &|runner| {
-                    complaints(runner.call(&apply), true)
+                    check_run_result(runner.call(&apply), true)
                 });
             }
         }
@@ -178,8 +183,8 @@ impl StateTest {
 
     /// Checks the rendered states in `low` against the `render` section, and returns one case for
     /// each expectation.
-    fn rendered(&self, low: &Low) -> Vec<TestCase> {
-        let mut cases = vec![case(&self.path, "renders", Ok(()))];
+    fn check_rendered(&self, low: &Low) -> Vec<TestCase> {
+        let mut cases = vec![test_case_from(&self.path, "renders", Ok(()))];
         let Some(Render { has, lacks, count }) = &self.render else { return cases };
 
         let find = |wanted: &String| {
@@ -189,20 +194,20 @@ impl StateTest {
         for wanted in has {
             let result =
                 find(wanted).map(drop).ok_or_else(|| "no state has this ID or name".into());
-            cases.push(case(&self.path, format!("has {wanted}"), result));
+            cases.push(test_case_from(&self.path, format!("has {wanted}"), result));
         }
 
         for unwanted in lacks {
-            let result =
-                find(unwanted).map_or(Ok(()), |state| Err(format!("{} declares it", state.place)));
-            cases.push(case(&self.path, format!("lacks {unwanted}"), result));
+            let result = find(unwanted)
+                .map_or(Ok(()), |state| Err(format!("{} declares it", state.location)));
+            cases.push(test_case_from(&self.path, format!("lacks {unwanted}"), result));
         }
 
         let found = low.states().count();
         let counted = |count| if count == found { Ok(()) } else { Err(format!("it has {found}")) };
-        cases.extend(
-            count.map(|count| case(&self.path, format!("has {count} states"), counted(count))),
-        );
+        cases.extend(count.map(|count| {
+            test_case_from(&self.path, format!("has {count} states"), counted(count))
+        }));
         cases
     }
 }
@@ -213,10 +218,11 @@ impl Engine {
     ///
     /// Fails if the environment's files cannot be listed.
     pub fn test_files(&self, environment: &str) -> std::io::Result<Vec<String>> {
-        let paths = self.sources.files().list(environment)?;
+        let paths = self.run_context.files().list(environment)?;
         let has_sls = |stem: &str| paths.contains(&format!("{stem}.sls"));
         let is_test = |path: &&String| {
-            path.ends_with(ENDING) || path.strip_suffix(WRONG_ENDING).is_some_and(has_sls)
+            path.ends_with(TEST_SUFFIX)
+                || path.strip_suffix(MISSPELLED_TEST_SUFFIX).is_some_and(has_sls)
         };
         Ok(paths.iter().filter(is_test).cloned().collect())
     }
@@ -225,11 +231,13 @@ impl Engine {
     ///
     /// Fails if the file has the wrong name, cannot be read or parsed, or expects nothing.
     pub fn test_file(&self, environment: &str, path: &str) -> Result<StateTest, Error> {
-        if !path.ends_with(ENDING) {
-            return Err(Error::other(format!("rename it: the name of a test ends with {ENDING}")));
+        if !path.ends_with(TEST_SUFFIX) {
+            return Err(Error::other(format!(
+                "rename it: the name of a test ends with {TEST_SUFFIX}"
+            )));
         }
 
-        let bytes = self.sources.files().read(environment, path).map_err(Error::other)?;
+        let bytes = self.run_context.files().read(environment, path).map_err(Error::other)?;
         let data = data::load(&String::from_utf8_lossy(&bytes.unwrap_or_default()), true)
             .map_err(Error::other)?;
         let mut data = to_json(&data);
@@ -253,21 +261,21 @@ impl Engine {
     /// Fails with one line for each error that would prevent a real run from starting.
     fn compile(&self, sls: &str) -> Result<Low, String> {
         let renderer = self.renderer().map_err(|failure| failure.to_string())?;
-        let wanted = Wanted {
-            environment: self.sources.environment(),
+        let wanted = SlsSelection {
+            environment: self.run_context.environment(),
             sls: sls.into(),
-            ..Wanted::default()
+            ..SlsSelection::default()
         };
         let low = High::gather(&renderer, &[wanted])
             .and_then(High::compile)
-            .and_then(|low| self.check(&low).map(|()| low));
+            .and_then(|low| self.validate(&low).map(|()| low));
         low.map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
     }
 }
 
 /// Checks that all states of a run succeeded and, if `expect_no_changes` is set, that none changed
 /// anything. The error has one line for each offending state.
-fn complaints(returned: Outcomes, expect_no_changes: bool) -> Result<(), String> {
+fn check_run_result(returned: FunctionResult, expect_no_changes: bool) -> Result<(), String> {
     let value = returned.map_err(|failure| failure.to_string())?.value;
     let states = value.as_object().ok_or_else(|| value.to_string())?.values();
     let offending = states.filter(|state| {

@@ -3,9 +3,9 @@
 //!
 //! A call that finds nothing to check fails.
 
-use super::{ENDING, sls_of};
+use super::{TEST_SUFFIX, sls_of};
 use crate::run::engine::{Engine, failed};
-use saltern_modules::{Args, FunctionError, Outcomes, Returned};
+use saltern_modules::{Args, FunctionError, FunctionOutput, FunctionResult};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ impl Engine {
     /// runs those of every SLS in the highstate. The retcode is 1 if any check failed.
     ///
     /// Fails if a test file is missing or invalid, or if there is nothing to check.
-    pub(in crate::run) fn run_checks(&self, args: &Args) -> Outcomes {
+    pub(in crate::run) fn run_checks(&self, args: &Args) -> FunctionResult {
         // `mods` may be a list, a comma-separated string, or a mix of both.
         let names: BTreeSet<String> = args
             .texts("mods")?
@@ -50,11 +50,11 @@ impl Engine {
 
         if passed.is_empty() && failures.is_empty() {
             return Err(failed(format!(
-                "nothing was checked: no file *{ENDING} beside these SLS has `check`"
+                "nothing was checked: no file *{TEST_SUFFIX} beside these SLS has `check`"
             )));
         }
 
-        Ok(Returned {
+        Ok(FunctionOutput {
             retcode: (!failures.is_empty()).into(),
             value: json!({"passed": passed, "failed": failures}),
         })
@@ -63,12 +63,12 @@ impl Engine {
     /// Selects the SLS files `names` in the current environment. Fails if any of them has no test
     /// file.
     fn sls_with_tests(&self, names: BTreeSet<String>) -> Result<Selection, FunctionError> {
-        let environment = self.sources.environment();
+        let environment = self.run_context.environment();
         let files = self.test_files(&environment).map_err(failed)?;
         if let Some(name) =
             names.iter().find(|name| !files.iter().any(|path| sls_of(path) == **name))
         {
-            return Err(failed(format!("no file *{ENDING} stands beside the SLS '{name}'")));
+            return Err(failed(format!("no file *{TEST_SUFFIX} stands beside the SLS '{name}'")));
         }
         Ok([(environment, names)].into())
     }
@@ -77,7 +77,7 @@ impl Engine {
     /// files, as the `init.sls` of most formulas does.
     fn sls_of_highstate(&self, args: &Args) -> Result<Selection, FunctionError> {
         let mut selection = Selection::new();
-        for (environment, sls) in self.reached(args)? {
+        for (environment, sls) in self.reachable_sls(args)? {
             selection.entry(environment).or_default().insert(sls);
         }
         Ok(selection)

@@ -4,9 +4,9 @@
 use super::{CliError, Session};
 use crate::output::style::{self, BAD, HEAD, TEXT};
 use crate::output::table::Table;
-use crate::output::{Page, document, nested};
+use crate::output::{Printable, document, nested};
 use saltern_client::query;
-use saltern_wire::api::{Candidate, Forecast, Outlook};
+use saltern_wire::api::{Forecast, LeaderCandidate, Outlook};
 use saltern_wire::time::latency;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -17,7 +17,7 @@ use serde_json::json;
 pub(super) async fn run(lose: &[String], session: &mut Session) -> Result<u8, CliError> {
     let parameters = query(&[("lose", &lose.join(","))]);
     let response = session.client.get("/v1/cluster/forecast", &parameters).await?;
-    let forecast: Forecast = session.fresh(response)?;
+    let forecast: Forecast = session.unwrap_response(response)?;
     let keeps_quorum = forecast.after.quorum;
     session.screen.show(&ForecastPage(forecast))?;
     Ok(if keeps_quorum { 0 } else { 1 })
@@ -28,16 +28,17 @@ struct ForecastPage(Forecast);
 impl ForecastPage {
     /// Returns the first two lines of the output: the lost masters, and whether writes would
     /// continue.
-    fn lead(&self) -> String {
+    fn headline(&self) -> String {
         let forecast = &self.0;
         let lost = if forecast.lost.is_empty() { "none".into() } else { forecast.lost.join(", ") };
 
         let (verdict, color) = match forecast.write_gap_ms {
             None => ("NO: writes would stop".to_owned(), BAD),
             Some((0, 0)) => ("yes: no pause in writes".to_owned(), TEXT),
-            Some((from, to)) => {
-                (format!("yes: no writes for {} to {} s", seconds(from), seconds(to)), TEXT)
-            }
+            Some((from, to)) => (
+                format!("yes: no writes for {} to {} s", format_seconds(from), format_seconds(to)),
+                TEXT,
+            ),
         };
 
         format!(
@@ -50,12 +51,12 @@ impl ForecastPage {
 }
 
 /// Formats milliseconds as seconds with one decimal, rounded down.
-fn seconds(ms: u64) -> String {
+fn format_seconds(ms: u64) -> String {
     format!("{}.{}", ms / 1_000, ms % 1_000 / 100)
 }
 
 /// Formats the commit latency that the cluster would have with `candidate` as its leader.
-fn commit(candidate: &Candidate) -> String {
+fn commit_latency(candidate: &LeaderCandidate) -> String {
     match candidate.commit_us {
         Some(us) => latency(us, 1),
         None => "not known".into(),
@@ -63,7 +64,7 @@ fn commit(candidate: &Candidate) -> String {
 }
 
 /// Returns the leader's name, or a list of the candidates if an election has to decide.
-fn leads(outlook: &Outlook) -> String {
+fn describe_leader(outlook: &Outlook) -> String {
     match (&outlook.leader, outlook.candidates.as_slice()) {
         (Some(leader), _) => leader.clone(),
         (None, []) => "none".into(),
@@ -76,31 +77,31 @@ fn leads(outlook: &Outlook) -> String {
 }
 
 /// Returns the fields that the nested format shows for the cluster before or after the loss.
-fn facts(outlook: &Outlook) -> Value {
+fn outlook_fields(outlook: &Outlook) -> Value {
     let commits: Map = outlook
         .candidates
         .iter()
-        .map(|candidate| (candidate.name.clone(), commit(candidate).into()))
+        .map(|candidate| (candidate.name.clone(), commit_latency(candidate).into()))
         .collect();
 
     json!({
         "quorum": outlook.quorum,
         "failure tolerance": outlook.failure_tolerance,
-        "leader": leads(outlook),
+        "leader": describe_leader(outlook),
         "commit, by leader": commits,
     })
 }
 
-impl Page for ForecastPage {
+impl Printable for ForecastPage {
     fn document(&self) -> Value {
         document(&self.0)
     }
 
     fn nested(&self) -> String {
         let forecast = &self.0;
-        let mut out = self.lead();
-        out += &nested::entry("before", &facts(&forecast.before), nested::ORDERED);
-        out += &nested::entry("after", &facts(&forecast.after), nested::ORDERED);
+        let mut out = self.headline();
+        out += &nested::entry("before", &outlook_fields(&forecast.before), nested::ORDERED);
+        out += &nested::entry("after", &outlook_fields(&forecast.after), nested::ORDERED);
 
         let mut rest = Map::new();
         rest.insert(
@@ -121,20 +122,32 @@ impl Page for ForecastPage {
     fn table(&self) -> Table {
         let mut table =
             Table::new(&["", "QUORUM", "TOLERANCE", "LEADER", "MAY LEAD", "REGION", "COMMIT"]);
-        table.lead(style::plain(&self.lead()).lines());
+        table.add_preamble(style::strip_colors(&self.headline()).lines());
 
         for (when, outlook) in [("before", &self.0.before), ("after", &self.0.after)] {
             let quorum = if outlook.quorum { "yes" } else { "NO" };
             let row = |name: String, region: String, commit: String| {
                 let tolerance = outlook.failure_tolerance.to_string();
-                [when.into(), quorum.into(), tolerance, leads(outlook), name, region, commit]
+                [
+                    when.into(),
+                    quorum.into(),
+                    tolerance,
+                    describe_leader(outlook),
+                    name,
+                    region,
+                    commit,
+                ]
             };
             if outlook.candidates.is_empty() {
                 table.row(row(String::new(), String::new(), String::new()));
             }
 
             for candidate in &outlook.candidates {
-                table.row(row(candidate.name.clone(), candidate.region.clone(), commit(candidate)));
+                table.row(row(
+                    candidate.name.clone(),
+                    candidate.region.clone(),
+                    commit_latency(candidate),
+                ));
             }
         }
 
@@ -147,8 +160,8 @@ mod tests {
     use super::*;
     use crate::output::{Format, text};
 
-    fn told() -> ForecastPage {
-        let candidate = |name: &str, region: &str, us| Candidate {
+    fn sample_forecast() -> ForecastPage {
+        let candidate = |name: &str, region: &str, us| LeaderCandidate {
             name: name.into(),
             region: region.into(),
             commit_us: Some(us),
@@ -182,8 +195,8 @@ mod tests {
     }
 
     #[test]
-    fn the_verdict_comes_first_and_the_reasons_after_it() {
-        let nested = style::plain(&text(&told(), Format::Nested));
+    fn verdict_is_printed_before_the_details() {
+        let nested = style::strip_colors(&text(&sample_forecast(), Format::Nested));
         assert!(
             nested.starts_with("lost: m1\ngoes on: yes: no writes for 4.9 to 5.9 s\nbefore:\n"),
             "{nested}"
@@ -198,16 +211,16 @@ before  yes     1          m1             m1        eu      80.4 ms
 after   yes     0          one of m2, m3  m2        us      220.0 ms
 after   yes     0          one of m2, m3  m3        ap      220.0 ms
 ";
-        assert_eq!(text(&told(), Format::Table), expect);
+        assert_eq!(text(&sample_forecast(), Format::Table), expect);
     }
 
     #[test]
-    fn the_end_of_writes_is_said_plainly() {
-        let mut forecast = told();
+    fn loss_of_quorum_is_reported_as_writes_stopping() {
+        let mut forecast = sample_forecast();
         forecast.0.after =
             Outlook { quorum: false, failure_tolerance: 0, leader: None, candidates: vec![] };
         forecast.0.write_gap_ms = None;
-        let nested = style::plain(&text(&forecast, Format::Nested));
+        let nested = style::strip_colors(&text(&forecast, Format::Nested));
         assert!(nested.contains("goes on: NO: writes would stop"), "{nested}");
         assert!(text(&forecast, Format::Table).contains("none"));
     }

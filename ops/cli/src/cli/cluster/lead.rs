@@ -2,9 +2,9 @@
 
 use super::{CliError, Session};
 use crate::output::table::Table;
-use crate::output::{Page, document};
+use crate::output::{Printable, document};
 use saltern_wire::Value;
-use saltern_wire::api::member::{TransferAnswer, TransferRequest};
+use saltern_wire::api::member::{TransferRequest, TransferResponse};
 
 /// Transfers leadership to the master `to`, or to a master that the leader chooses, and returns the
 /// exit code 0.
@@ -17,7 +17,7 @@ pub(super) async fn run(
 ) -> Result<u8, CliError> {
     let mut request = TransferRequest { to, dry_run: true };
     if !yes {
-        let planned: TransferAnswer = ask(&request, session).await?;
+        let planned: TransferResponse = request_transfer(&request, session).await?;
         if planned.from != planned.to {
             let question = format!(
                 "{} leads and will hand over to {}; writes wait for a moment.",
@@ -28,25 +28,28 @@ pub(super) async fn run(
     }
 
     request.dry_run = false;
-    let response = ask(&request, session).await?;
-    session.screen.show(&Transfer(response))?;
+    let response = request_transfer(&request, session).await?;
+    session.screen.show(&TransferOutput(response))?;
     Ok(0)
 }
 
-async fn ask(request: &TransferRequest, session: &mut Session) -> Result<TransferAnswer, CliError> {
+async fn request_transfer(
+    request: &TransferRequest,
+    session: &mut Session,
+) -> Result<TransferResponse, CliError> {
     let response = session.client.post("/v1/cluster/transfer-leader", request).await?;
-    session.fresh(response)
+    session.unwrap_response(response)
 }
 
-struct Transfer(TransferAnswer);
+struct TransferOutput(TransferResponse);
 
-impl Page for Transfer {
+impl Printable for TransferOutput {
     fn document(&self) -> Value {
         document(&self.0)
     }
 
     fn nested(&self) -> String {
-        let TransferAnswer { from, to, changed, took_ms } = &self.0;
+        let TransferResponse { from, to, changed, took_ms } = &self.0;
         if *changed {
             format!("{to} leads in the place of {from}; it took {took_ms} ms\n")
         } else {

@@ -6,11 +6,11 @@
 //! error explains why. Every command is idempotent.
 
 use super::{CliError, Session};
-use crate::output::Page;
+use crate::output::Printable;
 use crate::output::table::Table;
 use saltern_wire::Value;
 use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberPlan, MemberRequest};
+use saltern_wire::api::member::{MemberChange, MemberPlan, MemberRequest, MemberResponse};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::fmt::Write as _;
@@ -20,15 +20,15 @@ use std::time::Duration;
 const PATH: &str = "/v1/cluster/members";
 
 /// The interval between two polls of a change that is in progress.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The maximum number of polls before the command stops waiting. They take ten minutes, which is
 /// enough for a learner to catch up or for the largest master to drain.
-const LOOKS_MAX: u32 = 1_200;
+const POLLS_MAX: u32 = 1_200;
 
 /// The maximum number of attempts at a change that conflicts with concurrent updates of the master
 /// list, as long as its plan stays the same.
-const SAME_PLANS_MAX: u32 = 4;
+const ATTEMPTS_MAX: u32 = 4;
 
 /// Arguments that name a master and control how its membership change is made.
 #[derive(Debug, Clone, clap::Args)]
@@ -66,7 +66,7 @@ pub(super) async fn remove(
         dry_run: true,
     };
 
-    let master = ask(&request, session).await?.plan.master;
+    let master = send_member_request(&request, session).await?.plan.master;
 
     // The number 0 means that no master has this name.
     if master.0 == 0 {
@@ -75,7 +75,7 @@ pub(super) async fn remove(
         return Err(CliError::Usage(format!("there is no master {}: {remedy}", arguments.master)));
     }
 
-    let (change, code) = carry_out(MemberChange::Remove, arguments, session).await?;
+    let (change, code) = plan_and_apply(MemberChange::Remove, arguments, session).await?;
     session.screen.note(&change.outcome())?;
     session.screen.note(&format!(
         "What came in by {} (master {master}), newest first, without jobs:",
@@ -91,7 +91,7 @@ pub(super) async fn run(
     arguments: &MemberArguments,
     session: &mut Session,
 ) -> Result<u8, CliError> {
-    let (change, code) = carry_out(change, arguments, session).await?;
+    let (change, code) = plan_and_apply(change, arguments, session).await?;
     session.screen.show(&change)?;
     Ok(code)
 }
@@ -101,7 +101,7 @@ pub(super) async fn run(
 ///
 /// Returns the result to print and the exit code. The code is 75 if the change is still in
 /// progress, the code for a conflict if a dry run is refused, and otherwise 0.
-async fn carry_out(
+async fn plan_and_apply(
     change: MemberChange,
     arguments: &MemberArguments,
     session: &mut Session,
@@ -114,7 +114,7 @@ async fn carry_out(
     };
 
     // Fetch the plan. With `--dry-run`, that is the whole result.
-    let planned = ask(&request, session).await?;
+    let planned = send_member_request(&request, session).await?;
     if arguments.dry_run {
         let refused = planned.plan.refused.is_some();
         let code = if refused { ApiErrorCode::Conflict.exit_code() } else { 0 };
@@ -127,19 +127,19 @@ async fn carry_out(
         return Ok((Change { answer: planned, dry_run: false }, 0));
     }
     if plan.refused.is_none() && !arguments.yes {
-        session.screen.note(text_of(plan).trim_end())?;
+        session.screen.note(format_plan(plan).trim_end())?;
         session.confirm(&format!("{change} {}:", plan.name))?;
     }
 
     // A refused plan is submitted too, so that the command fails with the master's own error
     // message and exit code.
-    let mut response = make(&mut request, plan, session).await?;
+    let mut response = submit_change(&mut request, plan, session).await?;
     let applied_plan = response.plan.clone();
 
     // Poll with dry runs until the change is complete, and report each new reason for waiting.
     let mut last_reported = None;
     let mut polls = 0;
-    while !response.complete && !arguments.no_wait && polls < LOOKS_MAX {
+    while !response.complete && !arguments.no_wait && polls < POLLS_MAX {
         polls += 1;
         if response.waits_for != last_reported {
             last_reported.clone_from(&response.waits_for);
@@ -149,9 +149,9 @@ async fn carry_out(
             ))?;
         }
 
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         request.dry_run = true;
-        response = ask(&request, session).await?;
+        response = send_member_request(&request, session).await?;
     }
 
     // Show the plan that was applied, not the plan of the last poll.
@@ -165,19 +165,21 @@ async fn carry_out(
 /// If the list has changed, for example because a joining master was activated, fetches the plan
 /// again. Retries only if the new plan is identical to the one that the operator confirmed.
 /// Otherwise fails with the conflict.
-async fn make(
+async fn submit_change(
     request: &mut MemberRequest,
     plan: &MemberPlan,
     session: &mut Session,
-) -> Result<MemberAnswer, CliError> {
+) -> Result<MemberResponse, CliError> {
     let mut master_list = plan.master_list;
-    for retries_left in (0..SAME_PLANS_MAX).rev() {
+    for retries_left in (0..ATTEMPTS_MAX).rev() {
         request.master_list = Some(master_list);
         request.dry_run = false;
-        match ask(request, session).await {
-            Err(error) if retries_left > 0 && error.refusal() == Some(ApiErrorCode::Conflict) => {
+        match send_member_request(request, session).await {
+            Err(error)
+                if retries_left > 0 && error.api_error_code() == Some(ApiErrorCode::Conflict) =>
+            {
                 request.dry_run = true;
-                let new_plan = ask(request, session).await?.plan;
+                let new_plan = send_member_request(request, session).await?.plan;
                 master_list = new_plan.master_list;
                 if new_plan.refused.is_some()
                     || new_plan != (MemberPlan { master_list, ..plan.clone() })
@@ -193,14 +195,17 @@ async fn make(
 }
 
 /// Sends a membership request, which may be a dry run, to a master.
-async fn ask(request: &MemberRequest, session: &mut Session) -> Result<MemberAnswer, CliError> {
+async fn send_member_request(
+    request: &MemberRequest,
+    session: &mut Session,
+) -> Result<MemberResponse, CliError> {
     let response = session.client.post(PATH, request).await?;
-    session.fresh(response)
+    session.unwrap_response(response)
 }
 
 /// Formats a plan for the operator: its steps or the reason for refusing it, the change in voters,
 /// and any warnings.
-fn text_of(plan: &MemberPlan) -> String {
+fn format_plan(plan: &MemberPlan) -> String {
     let mut out = format!("{} {}:\n", plan.change, plan.name);
     if let Some(cause) = &plan.refused {
         let _ = writeln!(out, "  refused: {cause}");
@@ -235,7 +240,7 @@ fn text_of(plan: &MemberPlan) -> String {
 #[derive(Serialize, JsonSchema)]
 pub(in crate::cli) struct Change {
     #[serde(flatten)]
-    answer: MemberAnswer,
+    answer: MemberResponse,
     dry_run: bool,
 }
 
@@ -257,13 +262,13 @@ impl Change {
     }
 }
 
-impl Page for Change {
+impl Printable for Change {
     fn document(&self) -> Value {
         crate::output::document(self)
     }
 
     fn nested(&self) -> String {
-        format!("{}{}\n", text_of(&self.answer.plan), self.outcome())
+        format!("{}{}\n", format_plan(&self.answer.plan), self.outcome())
     }
 
     fn table(&self) -> Table {
@@ -280,7 +285,7 @@ impl Page for Change {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::style::plain;
+    use crate::output::style::strip_colors;
     use crate::output::{Format, text};
     use saltern_wire::MasterId;
 
@@ -302,8 +307,8 @@ mod tests {
     }
 
     #[test]
-    fn the_plan_says_what_will_be_done_and_what_the_cluster_bears_then() {
-        let answer = MemberAnswer {
+    fn plan_shows_steps_and_resulting_failure_tolerance() {
+        let answer = MemberResponse {
             plan: plan(),
             complete: false,
             waits_for: Some("m1 still leads".into()),
@@ -317,11 +322,11 @@ demote m1:
   note: the cluster bears the loss of 0 more voters instead of 1
 under way: m1 still leads
 ";
-        assert_eq!(plain(&text(&Change { answer, dry_run: false }, Format::Nested)), expect);
+        assert_eq!(strip_colors(&text(&Change { answer, dry_run: false }, Format::Nested)), expect);
     }
 
     #[test]
-    fn a_refusal_says_why_and_nothing_else() {
+    fn refused_plan_shows_only_the_reason() {
         let refused = MemberPlan {
             steps: Vec::new(),
             warnings: Vec::new(),
@@ -329,8 +334,8 @@ under way: m1 still leads
             ..plan()
         };
 
-        let answer = MemberAnswer { plan: refused, complete: false, waits_for: None };
-        let shown = plain(&text(&Change { answer, dry_run: true }, Format::Nested));
+        let answer = MemberResponse { plan: refused, complete: false, waits_for: None };
+        let shown = strip_colors(&text(&Change { answer, dry_run: true }, Format::Nested));
         assert_eq!(shown, "demote m1:\n  refused: no\nnothing was changed (--dry-run)\n");
     }
 }

@@ -3,7 +3,7 @@
 
 use super::{CliError, Session};
 use crate::output::table::Table;
-use crate::output::{Page, document};
+use crate::output::{Printable, document};
 use saltern_wire::Value;
 use saltern_wire::api::member::{SecretsView, WrongDealer};
 
@@ -14,8 +14,8 @@ use saltern_wire::api::member::{SecretsView, WrongDealer};
 pub(super) async fn run(show: bool, yes: bool, session: &mut Session) -> Result<u8, CliError> {
     if show {
         let response = session.client.get("/v1/cluster/secrets", "").await?;
-        let view: SecretsView = session.fresh(response)?;
-        session.screen.show(&Secrets(view))?;
+        let view: SecretsView = session.unwrap_response(response)?;
+        session.screen.show(&RotationOutput(view))?;
         return Ok(0);
     }
 
@@ -28,15 +28,15 @@ pub(super) async fn run(show: bool, yes: bool, session: &mut Session) -> Result<
 
     let response =
         session.client.post("/v1/cluster/rotate-secrets", &serde_json::json!({})).await?;
-    let view: SecretsView = session.fresh(response)?;
+    let view: SecretsView = session.unwrap_response(response)?;
     let in_progress = view.wanted > view.epoch;
-    session.screen.show(&Secrets(view))?;
+    session.screen.show(&RotationOutput(view))?;
     Ok(if in_progress { 75 } else { 0 })
 }
 
-struct Secrets(SecretsView);
+struct RotationOutput(SecretsView);
 
-impl Page for Secrets {
+impl Printable for RotationOutput {
     fn document(&self) -> Value {
         document(&self.0)
     }

@@ -4,7 +4,7 @@
 use super::{CliError, Session};
 use crate::output::style::{self, BAD, HEAD, TEXT};
 use crate::output::table::Table;
-use crate::output::{Page, nested};
+use crate::output::{Printable, nested};
 use saltern_wire::Value;
 use saltern_wire::api::{BackupStatus, ClusterStatus, MemberStatus, TimingStatus};
 use saltern_wire::master::MasterState;
@@ -17,7 +17,7 @@ use serde_json::json;
 pub(super) async fn run(session: &mut Session) -> Result<u8, CliError> {
     let response = session.client.get("/v1/cluster/status", "").await?;
     let master = response.master.clone();
-    let status: ClusterStatus = session.fresh(response)?;
+    let status: ClusterStatus = session.unwrap_response(response)?;
 
     let mut warnings =
         Vec::from_iter(status.timing.as_ref().and_then(|timing| timing.latency_warning.clone()));
@@ -45,7 +45,7 @@ pub(in crate::cli) struct Status {
 impl Status {
     /// Returns the first two lines of the output, which matter most in an incident: the quorum and
     /// the failure tolerance.
-    fn lead(&self) -> String {
+    fn headline(&self) -> String {
         let (quorum, color) = if self.status.quorum { ("yes", TEXT) } else { ("NO", BAD) };
         let tolerance = self.status.failure_tolerance;
         let tolerance_color = if tolerance > 0 { TEXT } else { BAD };
@@ -60,7 +60,7 @@ impl Status {
 }
 
 /// Formats a number, or returns an empty string if it is unknown.
-fn known(number: Option<u64>) -> String {
+fn number_or_empty(number: Option<u64>) -> String {
     number.map(|number| number.to_string()).unwrap_or_default()
 }
 
@@ -73,14 +73,14 @@ fn round_trip(member: &MemberStatus) -> String {
     }
 }
 
-impl Page for Status {
+impl Printable for Status {
     fn document(&self) -> Value {
         crate::output::document(self)
     }
 
     fn nested(&self) -> String {
         let status = &self.status;
-        let mut out = self.lead();
+        let mut out = self.headline();
 
         let coverage = status.coverage.map(|coverage| format!(" ({coverage})")).unwrap_or_default();
         let facts = json!({
@@ -93,8 +93,8 @@ impl Page for Status {
                 status.minions_connected, status.minions_accepted
             ),
             "open jobs": status.jobs_open,
-            "profile": status.timing.as_ref().map_or_else(|| "not known".into(), profile),
-            "preferred region": preferred(status),
+            "profile": status.timing.as_ref().map_or_else(|| "not known".into(), describe_profile),
+            "preferred region": preferred_region(status),
             "feature level": status.level,
             "master_list": format!(
                 "generation {}, version {}",
@@ -105,11 +105,14 @@ impl Page for Status {
 
         out += &nested::text(&facts, nested::ORDERED);
         if let Some(backup) = &status.backup {
-            out += &nested::entry("backups", &backup_of(backup), nested::ORDERED);
+            out += &nested::entry("backups", &backup_fields(backup), nested::ORDERED);
         }
 
-        let members: saltern_wire::Map =
-            status.members.iter().map(|member| (member.name.clone(), facts_of(member))).collect();
+        let members: saltern_wire::Map = status
+            .members
+            .iter()
+            .map(|member| (member.name.clone(), member_fields(member)))
+            .collect();
         out + &nested::entry("members", &members.into(), nested::ORDERED)
     }
 
@@ -129,19 +132,19 @@ impl Page for Status {
             "API",
         ]);
 
-        table.lead(style::plain(&self.lead()).lines());
+        table.add_preamble(style::strip_colors(&self.headline()).lines());
         for member in &status.members {
             table.row([
                 member.name.clone(),
-                part_of(member),
+                describe_role(member),
                 if member.reachable { "yes" } else { "NO" }.into(),
                 status.term.to_string(),
-                known(member.last_log),
-                known(member.lag),
+                number_or_empty(member.last_log),
+                number_or_empty(member.lag),
                 round_trip(member),
                 member.version.clone().unwrap_or_default(),
                 member.region.clone(),
-                known(member.minions),
+                number_or_empty(member.minions),
                 member.endpoints.api.to_string(),
             ]);
         }
@@ -159,7 +162,7 @@ fn version(member: &MemberStatus) -> String {
 }
 
 /// Returns the fields that describe the scheduled backups of the master that responded.
-fn backup_of(backup: &BackupStatus) -> Value {
+fn backup_fields(backup: &BackupStatus) -> Value {
     let age =
         backup.age_seconds.map_or_else(|| "there is none yet".to_owned(), |age| format!("{age} s"));
     let last_attempt = match &backup.failure {
@@ -177,7 +180,7 @@ fn backup_of(backup: &BackupStatus) -> Value {
 }
 
 /// Formats the cluster's timing profile, and names the masters that do not use it yet.
-fn profile(timing: &TimingStatus) -> String {
+fn describe_profile(timing: &TimingStatus) -> String {
     let chosen = if timing.profile.fixed().is_none() { " (auto)" } else { "" };
     let other = if timing.mismatched_masters.is_empty() {
         String::new()
@@ -187,16 +190,16 @@ fn profile(timing: &TimingStatus) -> String {
     format!("{}{chosen}{other}", timing.timing)
 }
 
-fn preferred(status: &ClusterStatus) -> &str {
+fn preferred_region(status: &ClusterStatus) -> &str {
     let region = status.timing.as_ref().map_or("", |timing| timing.preferred_region.as_str());
     if region.is_empty() { "none" } else { region }
 }
 
 /// Formats a master's Raft role. Appends its catch-up progress, and whether it is draining or lacks
 /// files, where these apply.
-fn part_of(member: &MemberStatus) -> String {
+fn describe_role(member: &MemberStatus) -> String {
     let mut role = member.role.clone();
-    if let Some((percent, _)) = catching_up(member) {
+    if let Some((percent, _)) = catch_up_progress(member) {
         role += &format!(" {percent} %");
     }
     if member.state == MasterState::Draining {
@@ -212,12 +215,12 @@ fn part_of(member: &MemberStatus) -> String {
 /// text with entry counts.
 ///
 /// Returns `None` for other roles, or if the lag is unknown or negligible.
-fn catching_up(member: &MemberStatus) -> Option<(u64, String)> {
+fn catch_up_progress(member: &MemberStatus) -> Option<(u64, String)> {
     /// The largest lag, in log entries, that is not shown, because it is replicated within a
     /// moment.
-    const FEW: u64 = 500;
+    const NEGLIGIBLE_LAG: u64 = 500;
     let last = member.last_log?;
-    let lag = member.lag.filter(|lag| *lag > FEW)?;
+    let lag = member.lag.filter(|lag| *lag > NEGLIGIBLE_LAG)?;
     if !matches!(member.role.as_str(), "joining" | "learner") {
         return None;
     }
@@ -231,7 +234,7 @@ fn catching_up(member: &MemberStatus) -> Option<(u64, String)> {
 
 /// Returns the fields that the nested format shows for one master, the most important first. A
 /// quarantined master gets the cause and the remedy instead of its statistics.
-fn facts_of(member: &MemberStatus) -> Value {
+fn member_fields(member: &MemberStatus) -> Value {
     let or_unknown = |text: String| if text.is_empty() { "not known".to_owned() } else { text };
     if let Some(cause) = &member.quarantined {
         return json!({
@@ -249,17 +252,17 @@ fn facts_of(member: &MemberStatus) -> Value {
         .round_trip
         .map_or_else(String::new, |stats| format!(" (p99 {})", latency(stats.p99_us, 2)));
     let mut fields = json!({
-        "role": part_of(member),
+        "role": describe_role(member),
         "reachable": member.reachable,
         "state": member.state,
-        "catching up": catching_up(member).map_or_else(|| "no".to_owned(), |(_, text)| text),
-        "last index": or_unknown(known(member.last_log)),
-        "lag": or_unknown(known(member.lag)),
+        "catching up": catch_up_progress(member).map_or_else(|| "no".to_owned(), |(_, text)| text),
+        "last index": or_unknown(number_or_empty(member.last_log)),
+        "lag": or_unknown(number_or_empty(member.lag)),
         "round trip": or_unknown(round_trip(member) + &p99),
         "version": or_unknown(version(member)),
         "region": member.region,
         "zone": member.zone,
-        "minions": or_unknown(known(member.minions)),
+        "minions": or_unknown(number_or_empty(member.minions)),
         "api": member.endpoints.api,
     });
 
@@ -353,7 +356,7 @@ mod tests {
         };
 
         page.status.backup = Some(BackupStatus { age_seconds: Some(75), ..backup.clone() });
-        let nested = style::plain(&text(&page, Format::Nested));
+        let nested = style::strip_colors(&text(&page, Format::Nested));
         assert!(
             nested.contains("age:\n        75 s") && nested.contains("last attempt:\n        done"),
             "{nested}"
@@ -361,7 +364,7 @@ mod tests {
 
         page.status.backup =
             Some(BackupStatus { failure: Some("the disk is full".into()), ..backup });
-        let nested = style::plain(&text(&page, Format::Nested));
+        let nested = style::strip_colors(&text(&page, Format::Nested));
         assert!(
             nested.contains("there is none yet") && nested.contains("FAILED: the disk is full"),
             "{nested}"
@@ -369,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_that_catches_up_says_how_far_it_is() {
+    fn lagging_joiner_shows_its_catch_up_progress() {
         let far = MemberStatus {
             role: "joining".into(),
             last_log: Some(1_000),
@@ -378,14 +381,14 @@ mod tests {
             ..member("m3", true)
         };
 
-        assert_eq!(part_of(&far), "joining 25 %, draining");
-        assert_eq!(catching_up(&far), Some((25, "1000 of 4000 entries, lacks 3000".into())));
-        assert_eq!(part_of(&member("m1", true)), "leader");
+        assert_eq!(describe_role(&far), "joining 25 %, draining");
+        assert_eq!(catch_up_progress(&far), Some((25, "1000 of 4000 entries, lacks 3000".into())));
+        assert_eq!(describe_role(&member("m1", true)), "leader");
     }
 
     #[test]
     fn quorum_and_tolerance_come_first() {
-        let nested = style::plain(&text(&page(), Format::Nested));
+        let nested = style::strip_colors(&text(&page(), Format::Nested));
         assert!(
             nested.starts_with(
                 "quorum: NO\nfailure tolerance: 0\nleader:\n    none known\nterm:\n    7\n"

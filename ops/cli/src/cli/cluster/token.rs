@@ -2,7 +2,7 @@
 
 use super::{CliError, Session};
 use crate::output::table::Table;
-use crate::output::{Format, Page, document};
+use crate::output::{Format, Printable, document};
 use saltern_wire::Value;
 use saltern_wire::api::{JoinTokenRequest, JoinTokenView};
 use saltern_wire::cast;
@@ -13,9 +13,9 @@ use std::time::Duration;
 pub(super) async fn run(ttl: Duration, uses: u32, session: &mut Session) -> Result<u8, CliError> {
     let body = JoinTokenRequest { ttl_ms: cast::millis(ttl), uses };
     let response = session.client.post("/v1/cluster/join-token", &body).await?;
-    let token: JoinTokenView = session.fresh(response)?;
+    let token: JoinTokenView = session.unwrap_response(response)?;
     let expires = token.expires;
-    session.screen.show(&Token(token))?;
+    session.screen.show(&JoinTokenOutput(token))?;
 
     if session.screen.format() == Format::Nested {
         session.screen.note(&format!(
@@ -28,9 +28,9 @@ pub(super) async fn run(ttl: Duration, uses: u32, session: &mut Session) -> Resu
 }
 
 /// The output of `join-token`. The default format prints only the token, so that it can be piped.
-struct Token(JoinTokenView);
+struct JoinTokenOutput(JoinTokenView);
 
-impl Page for Token {
+impl Printable for JoinTokenOutput {
     fn document(&self) -> Value {
         document(&self.0)
     }

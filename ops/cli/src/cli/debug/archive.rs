@@ -28,7 +28,7 @@ mod tests {
     use std::process::Command;
 
     #[test]
-    fn the_systems_tar_reads_it() {
+    fn system_tar_extracts_the_archive() {
         let files = [
             ("one.txt".to_owned(), b"first\n".to_vec()),
             ("two.bin".to_owned(), vec![7; 1_000]),

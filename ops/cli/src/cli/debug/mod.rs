@@ -14,9 +14,9 @@ mod archive;
 mod redact;
 
 use super::doctor::{self, DoctorArguments};
-use super::{CliError, Global};
+use super::{CliError, GlobalOptions};
 use crate::output::table::Table;
-use crate::output::{Page, Screen, document, json as json_format, nested};
+use crate::output::{Printable, Screen, document, json as json_format, nested};
 use redact::{redact_text, redact_value};
 use saltern_client::Client;
 use saltern_pubsub::clock::SystemClock;
@@ -39,7 +39,7 @@ const TEXT_BYTES_MAX: usize = 16 * 1024 * 1024;
 const TEXT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 
 /// The number of recent jobs listed in the bundle, without their arguments.
-const JOBS: &str = "200";
+const JOBS_LIMIT: &str = "200";
 
 /// The subcommands of `saltern debug`, which collect information for support.
 #[derive(Debug, clap::Subcommand)]
@@ -65,7 +65,7 @@ pub enum DebugCommand {
 /// written.
 pub async fn run(
     command: DebugCommand,
-    global: &Global,
+    global: &GlobalOptions,
     entropy: Arc<dyn Entropy>,
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
@@ -82,8 +82,8 @@ pub async fn run(
     let mut parts = Vec::new();
     let mut client = global.client(Arc::clone(&entropy))?;
     parts.push(("about.json", about(now)));
-    ask(&mut client, screen, &mut parts).await?;
-    let arguments = DoctorArguments::at(data_dir);
+    collect_from_masters(&mut client, screen, &mut parts).await?;
+    let arguments = DoctorArguments::with_data_dir(data_dir);
     let findings = doctor::examine(&arguments, global, entropy, screen).await;
     parts.push((
         "doctor.json",
@@ -101,10 +101,10 @@ pub async fn run(
         files.push((name, text.into_bytes()));
     }
 
-    files.push(("logs.txt".to_owned(), LOGS.as_bytes().to_vec()));
+    files.push(("logs.txt".to_owned(), LOGS_NOTE.as_bytes().to_vec()));
 
     let bytes = archive::pack(&files, now / 1_000_000).map_err(CliError::Output)?;
-    write(&file, &bytes).map_err(|error| {
+    write_private_file(&file, &bytes).map_err(|error| {
         CliError::Output(std::io::Error::new(error.kind(), format!("{}: {error}", file.display())))
     })?;
 
@@ -115,16 +115,16 @@ pub async fn run(
 
 /// The text of `logs.txt`, which explains how to collect the logs. The bundle omits the logs
 /// themselves, because they may contain the commands that the operator ran.
-const LOGS: &str = "Logs are not part of this archive. Look through them before you add them:\n\n\
+const LOGS_NOTE: &str = "Logs are not part of this archive. Look through them before you add them:\n\n\
                     journalctl -u saltern-master --since -2h -o short-iso-precise > master.log\n\
                     journalctl -u saltern-minion --since -2h -o short-iso-precise > minion.log\n";
 
 /// The content of one file in the bundle, or the reason why it could not be collected.
-type Part = Result<Value, String>;
+type BundlePart = Result<Value, String>;
 
 /// Describes this program: its version, its platform, and the names (not the values) of the
 /// `SALTERN_` environment variables that are set. `now` is in Unix microseconds.
-fn about(now: u64) -> Part {
+fn about(now: u64) -> BundlePart {
     let variables = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let mut variables: Vec<String> =
         variables.filter(|name| name.starts_with("SALTERN_")).collect();
@@ -142,10 +142,10 @@ fn about(now: u64) -> Part {
 /// appends each to `parts` with its file name.
 ///
 /// Fails if the cluster status cannot be fetched. Any other failed request is recorded in its part.
-async fn ask(
+async fn collect_from_masters(
     client: &mut Client,
     screen: &mut Screen,
-    parts: &mut Vec<(&'static str, Part)>,
+    parts: &mut Vec<(&'static str, BundlePart)>,
 ) -> Result<(), CliError> {
     screen.progress("asking the masters …")?;
     let status = client.get::<ClusterStatus>("/v1/cluster/status", "").await?;
@@ -167,17 +167,20 @@ async fn ask(
     let minions = client.get::<MinionList>("/v1/minions", "").await;
     parts.push((
         "minions.json",
-        minions.map(|response| presence(&response.value)).map_err(|error| error.to_string()),
+        minions
+            .map(|response| count_by_presence(&response.value))
+            .map_err(|error| error.to_string()),
     ));
 
-    let jobs = client.get::<JobPage>("/v1/jobs", &format!("limit={JOBS}")).await;
+    let jobs = client.get::<JobPage>("/v1/jobs", &format!("limit={JOBS_LIMIT}")).await;
     parts.push((
         "jobs.json",
-        jobs.map(|response| jobs_without_words(&response.value)).map_err(|error| error.to_string()),
+        jobs.map(|response| jobs_without_arguments(&response.value))
+            .map_err(|error| error.to_string()),
     ));
 
     for (name, path) in [("metrics.txt", "/metrics"), ("readyz.txt", "/readyz?verbose")] {
-        parts.push((name, text(client, path).await));
+        parts.push((name, download_text(client, path).await));
     }
 
     screen.progress("")?;
@@ -185,7 +188,7 @@ async fn ask(
 }
 
 /// Downloads the plain-text API resource at `path`.
-async fn text(client: &mut Client, path: &str) -> Part {
+async fn download_text(client: &mut Client, path: &str) -> BundlePart {
     let reply = client.download(path).await.map_err(|error| error.to_string())?;
     let bytes =
         reply.bytes(TEXT_BYTES_MAX, TEXT_TIMEOUT).await.map_err(|error| format!("{error:?}"))?;
@@ -193,7 +196,7 @@ async fn text(client: &mut Client, path: &str) -> Part {
 }
 
 /// Counts the minions by connection state and master. Their grains are left out.
-fn presence(list: &MinionList) -> Value {
+fn count_by_presence(list: &MinionList) -> Value {
     let mut counts = Map::new();
     let mut count = |name: String| {
         let before = counts.get(&name).and_then(Value::as_u64).unwrap_or(0);
@@ -218,7 +221,7 @@ fn presence(list: &MinionList) -> Value {
 }
 
 /// Lists each job's function, user and progress, but not its arguments.
-fn jobs_without_words(page: &JobPage) -> Value {
+fn jobs_without_arguments(page: &JobPage) -> Value {
     let job = |job: &saltern_wire::api::JobSummary| {
         json!({
             "jid": job.jid,
@@ -235,7 +238,7 @@ fn jobs_without_words(page: &JobPage) -> Value {
 }
 
 /// Creates `file` with mode 0600, writes `bytes` and syncs it. Fails if the file already exists.
-fn write(file: &std::path::Path, bytes: &[u8]) -> std::io::Result<()> {
+fn write_private_file(file: &std::path::Path, bytes: &[u8]) -> std::io::Result<()> {
     let mut out =
         std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?;
     out.write_all(bytes)?;
@@ -250,7 +253,7 @@ pub(in crate::cli) struct Bundled {
     parts: Vec<String>,
 }
 
-impl Page for Bundled {
+impl Printable for Bundled {
     fn document(&self) -> Value {
         document(self)
     }

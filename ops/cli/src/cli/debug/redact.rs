@@ -11,7 +11,7 @@ use saltern_wire::{Map, Value};
 const REDACTED: &str = "(redacted)";
 
 /// Substrings that mark a field or variable name as holding a secret.
-const SPEAKING: [&str; 9] = [
+const SECRET_NAME_PARTS: [&str; 9] = [
     "secret",
     "token",
     "password",
@@ -25,7 +25,7 @@ const SPEAKING: [&str; 9] = [
 
 /// Fields whose values look like keys but are public: the cluster id and the fingerprints that
 /// minions pin.
-const PUBLIC: [&str; 3] = ["cluster", "ca_fingerprint", "fingerprint"];
+const PUBLIC_FIELDS: [&str; 3] = ["cluster", "ca_fingerprint", "fingerprint"];
 
 /// The longest run of letters and digits that is never treated as a key. A 128-bit key has 32
 /// hexadecimal digits, or 22 characters in base64. A job id has 20 digits.
@@ -38,7 +38,7 @@ pub fn redact_value(value: &Value) -> Value {
     match value {
         Value::Object(map) => map
             .iter()
-            .map(|(name, value)| (name.clone(), field(name, value)))
+            .map(|(name, value)| (name.clone(), redact_field(name, value)))
             .collect::<Map>()
             .into(),
         Value::Array(items) => items.iter().map(redact_value).collect(),
@@ -48,14 +48,14 @@ pub fn redact_value(value: &Value) -> Value {
 }
 
 /// Redacts the value of the object field `name`, taking the name into account.
-fn field(name: &str, value: &Value) -> Value {
+fn redact_field(name: &str, value: &Value) -> Value {
     let lower = name.to_lowercase();
-    let has_secret_name = SPEAKING.iter().any(|part| lower.contains(part));
+    let has_secret_name = SECRET_NAME_PARTS.iter().any(|part| lower.contains(part));
     match value {
         // Numbers about secrets, such as a token count or a lifetime, are not secret themselves.
         Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
         Value::String(_) | Value::Array(_) | Value::Object(_) if has_secret_name => REDACTED.into(),
-        Value::String(text) if PUBLIC.contains(&lower.as_str()) => text.as_str().into(),
+        Value::String(text) if PUBLIC_FIELDS.contains(&lower.as_str()) => text.as_str().into(),
         Value::String(_) | Value::Array(_) | Value::Object(_) => redact_value(value),
     }
 }
@@ -91,15 +91,15 @@ fn redact_line(line: &str) -> String {
         if c.is_ascii_alphanumeric() || matches!(c, '+' | '/' | '-' | '_') {
             run.push(c);
         } else {
-            out.push_str(&kept(&run));
+            out.push_str(&redact_if_key_like(&run));
             run.clear();
             out.push(c);
         }
     }
 
-    out.push_str(&kept(&run));
+    out.push_str(&redact_if_key_like(&run));
 
-    match spoken(&out) {
+    match secret_value_offset(&out) {
         Some(at) => {
             format!("{}{REDACTED}{}", &out[..at], if out.ends_with('\n') { "\n" } else { "" })
         }
@@ -109,12 +109,12 @@ fn redact_line(line: &str) -> String {
 
 /// Returns the byte offset of the value if `line` has the form `NAME=VALUE` or `NAME: VALUE` and
 /// the last word of the name suggests a secret. Returns `None` if the value is empty or a number.
-fn spoken(line: &str) -> Option<usize> {
+fn secret_value_offset(line: &str) -> Option<usize> {
     let at = line.find(['=', ':'])?;
     let name = line[..at].trim().to_lowercase();
     let word = name.rsplit([' ', '\t']).next().unwrap_or_default();
     let value = line[at + 1..].trim();
-    let is_secret = SPEAKING.iter().any(|part| word.contains(part))
+    let is_secret = SECRET_NAME_PARTS.iter().any(|part| word.contains(part))
         && !value.is_empty()
         && value.parse::<f64>().is_err();
     is_secret.then_some(at + 1)
@@ -126,7 +126,7 @@ fn spoken(line: &str) -> Option<usize> {
 /// A key contains both letters and digits, and has a stretch of more than [`RUN_MAX`] characters
 /// without `_`, `-` or `/`. Metric names and paths pass, because they have no digits or consist of
 /// short words.
-fn kept(run: &str) -> String {
+fn redact_if_key_like(run: &str) -> String {
     let digits = run.bytes().filter(u8::is_ascii_digit).count();
     let letters = run.bytes().filter(u8::is_ascii_alphabetic).count();
     let longest = run.split(['_', '-', '/']).map(str::len).max().unwrap_or_default();
@@ -139,7 +139,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn secrets_are_taken_out_wherever_they_stand() {
+    fn secrets_are_redacted_at_any_depth() {
         let hex = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
         let base = "q83vEjRWeJq83vEjRWeJASNFZ4mrze8BI0VniavN7w";
         let value = json!({
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_keep_what_is_no_secret() {
+    fn text_that_is_not_secret_is_kept() {
         for (text, expect) in [
             (
                 "saltern_raft_append_entries_seconds_bucket{le=\"0.005\"} 12\n",

@@ -11,27 +11,27 @@ use std::collections::BTreeMap;
 
 /// The replication lag, in log entries, above which a master gets a warning. A cluster under load
 /// commits this many entries in a few seconds.
-const LAG_NOTE: u64 = 10_000;
+const LAG_WARNING: u64 = 10_000;
 
 /// The p99 fsync latency, in microseconds, from which the disk gets a warning, because it slows
 /// down every write.
-const SYNC_NOTE_US: u64 = 20_000;
+const SYNC_WARNING_US: u64 = 20_000;
 
 /// The p99 fsync latency, in microseconds, from which the disk gets an error, because it delays
 /// heartbeats on the LAN timing profile.
-const SYNC_WRONG_US: u64 = 100_000;
+const SYNC_ERROR_US: u64 = 100_000;
 
 /// The percentage of free disk space below which a warning is given. A snapshot and its copy must
 /// fit next to the data.
-const FREE_NOTE_PERCENT: u64 = 15;
+const FREE_WARNING_PERCENT: u64 = 15;
 
 /// The percentage of free disk space below which an error is given, because the master will soon
 /// refuse writes.
-const FREE_WRONG_PERCENT: u64 = 5;
+const FREE_ERROR_PERCENT: u64 = 5;
 
 /// The number of file descriptors that a master needs without any minions, for its log, tables,
 /// mesh and API.
-const DESCRIPTORS_OWN: u64 = 2_048;
+const DESCRIPTORS_BASE: u64 = 2_048;
 
 /// The number of file descriptors that each connected minion uses on a master: one for its session
 /// and one for its fan-out subscription.
@@ -39,13 +39,13 @@ const DESCRIPTORS_PER_MINION: u64 = 2;
 
 /// The clock difference, in seconds, above which a warning is given. It is small because operators
 /// compare the timestamps in lists.
-const CLOCK_NOTE_S: u64 = 2;
+const CLOCK_WARNING_S: u64 = 2;
 
 /// The clock difference, in seconds, above which an error is given.
-const CLOCK_WRONG_S: u64 = 60;
+const CLOCK_ERROR_S: u64 = 60;
 
 /// The remaining validity of a certificate, in days, below which a warning is given.
-const CERTIFICATE_NOTE_DAYS: i64 = 30;
+const CERTIFICATE_WARNING_DAYS: i64 = 30;
 
 /// The age, in seconds, above which the newest scheduled backup gets a warning. Scheduled backups
 /// run at least daily.
@@ -53,7 +53,7 @@ const BACKUP_OLD_S: u64 = 2 * 86_400;
 
 /// The results of probing one master's ports, certificate and clock from this machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Reached {
+pub struct MasterProbe {
     /// The master's name.
     pub name: String,
     /// The probed ports, each as its purpose, its address, and the connection error if it is
@@ -69,7 +69,7 @@ pub struct Reached {
 
 /// The measurements that doctor took on this machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Local {
+pub struct LocalMeasurements {
     /// The data directory whose disk was measured.
     pub dir: String,
     /// The median and 99th-percentile latency of a synced 4 KiB write, in microseconds, or the
@@ -127,27 +127,27 @@ pub fn judge_fanout(minions: &[MinionView]) -> Option<Finding> {
 /// `answered_by` names the master that reported `status`, and `own_version` is the version of this
 /// program.
 pub fn judge_cluster(status: &ClusterStatus, answered_by: &str, own_version: &str) -> Vec<Finding> {
-    let mut findings = vec![quorum(status)];
-    findings.extend(status.members.iter().map(member));
-    findings.extend(status.members.iter().filter_map(revisions));
-    findings.extend(status.members.iter().flat_map(sources));
-    findings.push(versions(status, own_version));
-    findings.push(round_trips(status, answered_by));
-    findings.extend(slowed_down(status));
-    findings.extend(backups(status, answered_by));
-    findings.extend(status.warnings.iter().map(warning));
+    let mut findings = vec![judge_quorum(status)];
+    findings.extend(status.members.iter().map(judge_member));
+    findings.extend(status.members.iter().filter_map(judge_revisions));
+    findings.extend(status.members.iter().flat_map(judge_sources));
+    findings.push(judge_versions(status, own_version));
+    findings.push(judge_round_trips(status, answered_by));
+    findings.extend(judge_profile(status));
+    findings.extend(judge_backups(status, answered_by));
+    findings.extend(status.warnings.iter().map(judge_warning));
     findings
 }
 
 /// Converts a warning that the cluster itself reports into a finding.
-fn warning(warning: &ClusterWarning) -> Finding {
+fn judge_warning(warning: &ClusterWarning) -> Finding {
     let finding = if warning.is_error { Finding::error } else { Finding::warning };
     finding(&warning.check, &warning.subject, warning.text.clone(), warning.remedy.clone())
 }
 
 /// Returns a warning if the cluster has switched itself from the LAN timing profile to a slower
 /// one. The cluster never switches back without an operator.
-fn slowed_down(status: &ClusterStatus) -> Option<Finding> {
+fn judge_profile(status: &ClusterStatus) -> Option<Finding> {
     let timing = status.timing.as_ref()?;
     let profile = timing.timing;
     if timing.profile != ProfileChoice::Auto || profile == Profile::Lan {
@@ -167,8 +167,8 @@ fn slowed_down(status: &ClusterStatus) -> Option<Finding> {
 
 /// Evaluates the quorum. No quorum is an error. A failure tolerance of 0 is an error too, except in
 /// a cluster with a single voter, where it is a warning.
-fn quorum(status: &ClusterStatus) -> Finding {
-    let voters = status.members.iter().filter(|member| votes(member)).count();
+fn judge_quorum(status: &ClusterStatus) -> Finding {
+    let voters = status.members.iter().filter(|member| is_voter(member)).count();
     let text = format!(
         "quorum {}, failure tolerance {}, {voters} voters, leader {}",
         if status.quorum { "yes" } else { "NO" },
@@ -199,13 +199,13 @@ fn quorum(status: &ClusterStatus) -> Finding {
     }
 }
 
-fn votes(member: &MemberStatus) -> bool {
+fn is_voter(member: &MemberStatus) -> bool {
     matches!(member.role.as_str(), "leader" | "follower")
 }
 
 /// Evaluates one master: an error if it is quarantined or unreachable, and a warning if it lags far
 /// behind the log.
-fn member(member: &MemberStatus) -> Finding {
+fn judge_member(member: &MemberStatus) -> Finding {
     let name = &member.name;
     if let Some(cause) = &member.quarantined {
         let text = format!("it no longer takes part: {cause}");
@@ -225,7 +225,7 @@ fn member(member: &MemberStatus) -> Finding {
     }
 
     match member.lag {
-        Some(lag) if lag > LAG_NOTE => {
+        Some(lag) if lag > LAG_WARNING => {
             let remedy =
                 "it catches up by itself, unless its disk or link is too slow for the load";
             Finding::warning(
@@ -241,7 +241,7 @@ fn member(member: &MemberStatus) -> Finding {
 
 /// Evaluates whether a master holds the file revisions that it should serve. Returns `None` if the
 /// master reported nothing about its files.
-fn revisions(member: &MemberStatus) -> Option<Finding> {
+fn judge_revisions(member: &MemberStatus) -> Option<Finding> {
     let name = &member.name;
     let files = member.files.as_ref()?;
     let text = format!("it {files}");
@@ -272,7 +272,7 @@ fn revisions(member: &MemberStatus) -> Option<Finding> {
 }
 
 /// Returns an error finding for each problem that a master has with its file sources.
-fn sources(member: &MemberStatus) -> impl Iterator<Item = Finding> {
+fn judge_sources(member: &MemberStatus) -> impl Iterator<Item = Finding> {
     let remedy = "mend that; until then the former revision is served";
     let problems = member.files.iter().flat_map(|files| &files.problems);
     problems.map(move |problem| Finding::error("sources", &member.name, problem.clone(), remedy))
@@ -280,7 +280,7 @@ fn sources(member: &MemberStatus) -> impl Iterator<Item = Finding> {
 
 /// Warns if the masters run different versions, or a version other than `own_version`, which is
 /// this program's.
-fn versions(status: &ClusterStatus, own_version: &str) -> Finding {
+fn judge_versions(status: &ClusterStatus, own_version: &str) -> Finding {
     let mut masters_by_version: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for member in &status.members {
         if let Some(version) = &member.version {
@@ -314,7 +314,7 @@ fn versions(status: &ClusterStatus, own_version: &str) -> Finding {
 
 /// Evaluates whether the latency between the masters suits the timing profile, and whether all
 /// masters use that profile. The round trips were measured from the master `answered_by`.
-fn round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
+fn judge_round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
     let worst = status
         .members
         .iter()
@@ -362,7 +362,7 @@ fn round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
 
 /// Evaluates the scheduled backups of the master `answered_by`. Returns `None` if that master
 /// reports no backup schedule.
-fn backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
+fn judge_backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
     let backup = status.backup.as_ref()?;
     if let Some(failure) = &backup.failure {
         let remedy =
@@ -401,7 +401,7 @@ fn backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
 
 /// Evaluates the probes of all masters, and returns findings about each master's ports, certificate
 /// and clock.
-pub fn judge_reached(probes: &[Reached]) -> Vec<Finding> {
+pub fn judge_probes(probes: &[MasterProbe]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for master in probes {
         let closed: Vec<String> = master
@@ -427,8 +427,8 @@ pub fn judge_reached(probes: &[Reached]) -> Vec<Finding> {
             )
         });
 
-        findings.extend(certificate(master));
-        findings.extend(clock_of(master));
+        findings.extend(judge_certificate(master));
+        findings.extend(judge_clock(master));
     }
 
     findings
@@ -439,7 +439,7 @@ pub fn judge_reached(probes: &[Reached]) -> Vec<Finding> {
 ///
 /// This is the case if the API responded over HTTPS at `server`, but no port at any master's own
 /// address is reachable. The closed ports then prove nothing about the masters.
-pub fn judge_outside(probes: &[Reached], server: &str) -> Option<Finding> {
+pub fn judge_outside(probes: &[MasterProbe], server: &str) -> Option<Finding> {
     let mut ports = probes.iter().flat_map(|master| &master.ports);
     let is_outside = server.starts_with("https://") && ports.all(|(_, _, error)| error.is_some());
 
@@ -454,7 +454,7 @@ pub fn judge_outside(probes: &[Reached], server: &str) -> Option<Finding> {
 
 /// Evaluates a master's certificate: an error if it is untrusted or expired, and a warning if it
 /// expires soon. Returns `None` if no certificate was obtained.
-fn certificate(master: &Reached) -> Option<Finding> {
+fn judge_certificate(master: &MasterProbe) -> Option<Finding> {
     let name = &master.name;
     Some(match master.certificate.as_ref()? {
         Err(cause) => {
@@ -467,7 +467,7 @@ fn certificate(master: &Reached) -> Option<Finding> {
                 remedy,
             )
         }
-        Ok(days) if *days < CERTIFICATE_NOTE_DAYS => {
+        Ok(days) if *days < CERTIFICATE_WARNING_DAYS => {
             let remedy = "give it a new certificate: see the runbook on certificates";
             if *days < 0 {
                 Finding::error(
@@ -495,7 +495,7 @@ fn certificate(master: &Reached) -> Option<Finding> {
 
 /// Evaluates the difference between a master's clock and this machine's. Returns `None` if the
 /// master did not report its time.
-fn clock_of(master: &Reached) -> Option<Finding> {
+fn judge_clock(master: &MasterProbe) -> Option<Finding> {
     let ahead = master.clock_ahead_s?;
     let text = match ahead {
         0 => "the same as here".to_owned(),
@@ -505,15 +505,15 @@ fn clock_of(master: &Reached) -> Option<Finding> {
     let remedy = "let chrony or systemd-timesyncd set both clocks; \
                   a single wrong clock does not change cluster time";
     Some(match ahead.unsigned_abs() {
-        0..=CLOCK_NOTE_S => Finding::ok("clock", &master.name, text),
-        apart if apart <= CLOCK_WRONG_S => Finding::warning("clock", &master.name, text, remedy),
+        0..=CLOCK_WARNING_S => Finding::ok("clock", &master.name, text),
+        apart if apart <= CLOCK_ERROR_S => Finding::warning("clock", &master.name, text, remedy),
         _ => Finding::error("clock", &master.name, text, remedy),
     })
 }
 
 /// Evaluates the measurements of this machine: clock synchronisation, fsync latency, free disk
 /// space and open-file limits.
-pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
+pub fn judge_local(local: &LocalMeasurements, status: &ClusterStatus) -> Vec<Finding> {
     let here = "this machine";
     let mut findings = Vec::new();
     match local.clock_synced {
@@ -532,7 +532,8 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
         None => {}
     }
 
-    findings.extend(local.sync_us.as_ref().map(|measured| sync(&local.dir, measured)));
+    findings
+        .extend(local.sync_us.as_ref().map(|measured| judge_sync_latency(&local.dir, measured)));
     if let Some((free, total)) = local.space.filter(|(_, total)| *total > 0) {
         let percent = free.saturating_mul(100) / total;
         let text =
@@ -540,14 +541,16 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
         let remedy =
             "free some, or lower keep_jobs_seconds: saltern config set keep_jobs_seconds 3600";
         findings.push(match percent {
-            0..FREE_WRONG_PERCENT => Finding::error("disk", here, text, remedy),
-            FREE_WRONG_PERCENT..FREE_NOTE_PERCENT => Finding::warning("disk", here, text, remedy),
+            0..FREE_ERROR_PERCENT => Finding::error("disk", here, text, remedy),
+            FREE_ERROR_PERCENT..FREE_WARNING_PERCENT => {
+                Finding::warning("disk", here, text, remedy)
+            }
             _ => Finding::ok("disk", here, text),
         });
     }
 
     // After a failover, a single master may have to hold the connections of all minions.
-    let needed = DESCRIPTORS_OWN + DESCRIPTORS_PER_MINION * status.minions_accepted;
+    let needed = DESCRIPTORS_BASE + DESCRIPTORS_PER_MINION * status.minions_accepted;
     for (process, files_max) in &local.files_max {
         let text = format!(
             "saltern-master (process {process}) may open {files_max} files; \
@@ -572,7 +575,7 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
 
 /// Evaluates the fsync latency in `dir`. `measured` holds the median and the 99th percentile in
 /// microseconds, or the reason why the measurement failed.
-fn sync(dir: &str, measured: &Result<(u64, u64), String>) -> Finding {
+fn judge_sync_latency(dir: &str, measured: &Result<(u64, u64), String>) -> Finding {
     let here = "this machine";
     match measured {
         Err(cause) => Finding::warning(
@@ -590,8 +593,8 @@ fn sync(dir: &str, measured: &Result<(u64, u64), String>) -> Finding {
             let remedy =
                 "give the log a disk of its own with power-loss protection, or fewer neighbours";
             match *p99 {
-                0..SYNC_NOTE_US => Finding::ok("disk", here, text),
-                SYNC_NOTE_US..SYNC_WRONG_US => Finding::warning("disk", here, text, remedy),
+                0..SYNC_WARNING_US => Finding::ok("disk", here, text),
+                SYNC_WARNING_US..SYNC_ERROR_US => Finding::warning("disk", here, text, remedy),
                 _ => Finding::error("disk", here, text, remedy),
             }
         }
@@ -645,7 +648,7 @@ mod tests {
 
     /// Asserts that one of the findings has the given check name and verdict, contains
     /// `expected_text`, and offers a remedy.
-    fn check(findings: &[Finding], check: &str, verdict: Verdict, expected_text: &str) {
+    fn assert_finding(findings: &[Finding], check: &str, verdict: Verdict, expected_text: &str) {
         let hit = findings.iter().any(|finding| {
             finding.check == check
                 && finding.verdict == verdict
@@ -661,55 +664,60 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_cluster_is_said_with_what_to_do() {
+    fn each_cluster_problem_yields_a_finding_with_a_remedy() {
         // Each case changes one thing in a healthy cluster's status.
         let judged =
             |change: fn(&mut serde_json::Value)| judge_cluster(&status(change), "m1", "0.1.0");
-        check(&judged(|s| s["quorum"] = json!(false)), "quorum", Verdict::Error, "quorum NO");
+        assert_finding(
+            &judged(|s| s["quorum"] = json!(false)),
+            "quorum",
+            Verdict::Error,
+            "quorum NO",
+        );
 
-        check(
+        assert_finding(
             &judged(|s| s["failure_tolerance"] = json!(0)),
             "quorum",
             Verdict::Error,
             "tolerance 0",
         );
 
-        check(
+        assert_finding(
             &judged(|s| s["members"][1]["reachable"] = json!(false)),
             "members",
             Verdict::Error,
             "does not answer",
         );
 
-        check(
+        assert_finding(
             &judged(|s| s["members"][1]["quarantined"] = json!("torn")),
             "members",
             Verdict::Error,
             "torn",
         );
 
-        check(
+        assert_finding(
             &judged(|s| s["members"][2]["lag"] = json!(20_000)),
             "members",
             Verdict::Warning,
             "lacks 20000",
         );
 
-        check(
+        assert_finding(
             &judged(|s| s["members"][2]["version"] = json!("0.2.0")),
             "versions",
             Verdict::Warning,
             "0.2.0 (m3)",
         );
 
-        check(
+        assert_finding(
             &judged(|s| s["timing"]["latency_warning"] = json!("too far")),
             "round_trips",
             Verdict::Error,
             "too far",
         );
 
-        check(
+        assert_finding(
             &judged(|s| s["timing"]["mismatched_masters"] = json!(["m3"])),
             "round_trips",
             Verdict::Warning,
@@ -719,30 +727,35 @@ mod tests {
         let failed_backup = |s: &mut serde_json::Value| {
             s["backup"] = json!({"dir": "/b", "bytes": 0, "kept": 0, "failure": "no space"});
         };
-        check(&judged(failed_backup), "backups", Verdict::Error, "no space");
+        assert_finding(&judged(failed_backup), "backups", Verdict::Error, "no space");
 
         let old_backup = |s: &mut serde_json::Value| {
             s["backup"] = json!({"dir": "/b", "bytes": 9, "kept": 1, "age_seconds": 999_999});
         };
-        check(&judged(old_backup), "backups", Verdict::Warning, "277 h old");
+        assert_finding(&judged(old_backup), "backups", Verdict::Warning, "277 h old");
 
         let single_master = |s: &mut serde_json::Value| {
             s["members"] = json!([member_of("m1", "leader")]);
             s["failure_tolerance"] = json!(0);
         };
-        check(&judged(single_master), "quorum", Verdict::Warning, "1 voters");
+        assert_finding(&judged(single_master), "quorum", Verdict::Warning, "1 voters");
     }
 
     #[test]
-    fn a_cluster_that_slowed_itself_is_reported_with_the_way_back() {
+    fn automatic_slowdown_is_reported_with_a_remedy() {
         let judged = |profile: &str| {
             let status = status(|s| s["timing"] = json!({"profile": profile, "timing": "geo"}));
             judge_cluster(&status, "m1", "0.1.0")
         };
 
         let slowed = judged("auto");
-        check(&slowed, "profile", Verdict::Warning, "slowed itself from the profile lan to geo");
-        check(&slowed, "profile", Verdict::Warning, "CPU load");
+        assert_finding(
+            &slowed,
+            "profile",
+            Verdict::Warning,
+            "slowed itself from the profile lan to geo",
+        );
+        assert_finding(&slowed, "profile", Verdict::Warning, "CPU load");
         assert!(
             slowed
                 .iter()
@@ -755,8 +768,8 @@ mod tests {
     #[test]
     fn ports_certificates_and_clocks_are_judged() {
         // Each case changes one thing in the probe of a healthy master.
-        let master = |change: fn(&mut Reached)| {
-            let mut reached = Reached {
+        let master = |change: fn(&mut MasterProbe)| {
+            let mut reached = MasterProbe {
                 name: "m2".into(),
                 ports: vec![("fan-out", "m:4505".into(), None)],
                 certificate: Some(Ok(900)),
@@ -764,40 +777,45 @@ mod tests {
             };
 
             change(&mut reached);
-            judge_reached(&[reached])
+            judge_probes(&[reached])
         };
 
         assert_eq!(faults(&master(|_| {})), []);
-        check(
+        assert_finding(
             &master(|m| m.ports[0].2 = Some("refused".into())),
             "ports",
             Verdict::Error,
             "m:4505 (refused)",
         );
 
-        check(
+        assert_finding(
             &master(|m| m.certificate = Some(Ok(9))),
             "certificates",
             Verdict::Warning,
             "in 9 days",
         );
 
-        check(
+        assert_finding(
             &master(|m| m.certificate = Some(Ok(-3))),
             "certificates",
             Verdict::Error,
             "ended 3 days ago",
         );
 
-        check(
+        assert_finding(
             &master(|m| m.certificate = Some(Err("unknown".into()))),
             "certificates",
             Verdict::Error,
             "unknown",
         );
 
-        check(&master(|m| m.clock_ahead_s = Some(30)), "clock", Verdict::Warning, "30 s ahead");
-        check(
+        assert_finding(
+            &master(|m| m.clock_ahead_s = Some(30)),
+            "clock",
+            Verdict::Warning,
+            "30 s ahead",
+        );
+        assert_finding(
             &master(|m| m.clock_ahead_s = Some(-3_600)),
             "clock",
             Verdict::Error,
@@ -806,10 +824,10 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_is_judged() {
+    fn local_disk_limits_and_clock_are_judged() {
         // Each case changes one of the measurements of a healthy machine.
-        let local = |change: fn(&mut Local)| {
-            let mut local = Local {
+        let local = |change: fn(&mut LocalMeasurements)| {
+            let mut local = LocalMeasurements {
                 dir: "/d".into(),
                 sync_us: Some(Ok((900, 4_000))),
                 space: Some((50 << 30, 100 << 30)),
@@ -822,38 +840,48 @@ mod tests {
         };
 
         assert_eq!(faults(&local(|_| {})), []);
-        check(
+        assert_finding(
             &local(|l| l.sync_us = Some(Ok((9_000, 30_000)))),
             "disk",
             Verdict::Warning,
             "p99 30.00 ms",
         );
 
-        check(
+        assert_finding(
             &local(|l| l.sync_us = Some(Ok((9_000, 300_000)))),
             "disk",
             Verdict::Error,
             "p99 300.00 ms",
         );
 
-        check(
+        assert_finding(
             &local(|l| l.sync_us = Some(Err("denied".into()))),
             "disk",
             Verdict::Warning,
             "denied",
         );
 
-        check(&local(|l| l.space = Some((10 << 30, 100 << 30))), "disk", Verdict::Warning, "10 %");
-        check(&local(|l| l.space = Some((1 << 30, 100 << 30))), "disk", Verdict::Error, "1 %");
+        assert_finding(
+            &local(|l| l.space = Some((10 << 30, 100 << 30))),
+            "disk",
+            Verdict::Warning,
+            "10 %",
+        );
+        assert_finding(
+            &local(|l| l.space = Some((1 << 30, 100 << 30))),
+            "disk",
+            Verdict::Error,
+            "1 %",
+        );
 
-        check(
+        assert_finding(
             &local(|l| l.files_max = [(7, 1_024)].into()),
             "limits",
             Verdict::Error,
             "needs 2248",
         );
 
-        check(
+        assert_finding(
             &local(|l| l.clock_synced = Some(false)),
             "clock",
             Verdict::Warning,

@@ -1,7 +1,7 @@
 //! Probes the masters and measures this machine for `saltern doctor`. The module `judge` evaluates
 //! the results.
 
-use super::judge::{Local, Reached};
+use super::judge::{LocalMeasurements, MasterProbe};
 use procfs::process::{LimitValue, Process, all_processes};
 use rustls::pki_types::ServerName;
 use saltern_client::tls::{self, Trust};
@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// The timeout for one probe. It allows a few round trips to the other side of the world.
-const PATIENCE: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The number of synced writes that are timed. At 20 ms each, they take one second.
 const SYNCS: usize = 50;
@@ -33,14 +33,14 @@ const SYNC_BYTES: usize = 4_096;
 const HEAD_BYTES_MAX: usize = 8_192;
 
 /// Probes the ports, certificate and clock of all masters concurrently.
-pub async fn masters(status: &ClusterStatus) -> Vec<Reached> {
-    let probes = status.members.iter().map(|member| reach(member, status.ca_fingerprint));
+pub async fn probe_masters(status: &ClusterStatus) -> Vec<MasterProbe> {
+    let probes = status.members.iter().map(|member| probe_master(member, status.ca_fingerprint));
     futures::future::join_all(probes).await
 }
 
 /// Connects to the four ports of one master, and reads its certificate and clock from the API port.
 /// `ca` is the fingerprint of the CA that must have signed the certificate.
-async fn reach(member: &MemberStatus, ca: Fingerprint) -> Reached {
+async fn probe_master(member: &MemberStatus, ca: Fingerprint) -> MasterProbe {
     let endpoints = &member.endpoints;
     let named = [
         ("fan-out", &endpoints.fanout),
@@ -50,33 +50,34 @@ async fn reach(member: &MemberStatus, ca: Fingerprint) -> Reached {
     ];
 
     let attempts = named.map(|(purpose, address)| async move {
-        (purpose, address.to_string(), closed(address).await)
+        (purpose, address.to_string(), connect_error(address).await)
     });
     let ports = futures::future::join_all(attempts).await;
 
-    let (certificate, clock_ahead_s) = match timeout(PATIENCE, greet(&endpoints.api, ca)).await {
-        Ok(Ok((days, ahead))) => (Some(Ok(days)), ahead),
-        Ok(Err(Greeting::Refused(cause))) => (Some(Err(cause)), None),
-        Ok(Err(Greeting::Unreached)) | Err(_) => (None, None),
-    };
-    Reached { name: member.name.clone(), ports, certificate, clock_ahead_s }
+    let (certificate, clock_ahead_s) =
+        match timeout(PROBE_TIMEOUT, probe_certificate_and_clock(&endpoints.api, ca)).await {
+            Ok(Ok((days, ahead))) => (Some(Ok(days)), ahead),
+            Ok(Err(HandshakeFailure::Untrusted(cause))) => (Some(Err(cause)), None),
+            Ok(Err(HandshakeFailure::Unreachable)) | Err(_) => (None, None),
+        };
+    MasterProbe { name: member.name.clone(), ports, certificate, clock_ahead_s }
 }
 
 /// Tries a TCP connection to `address`. Returns the error text, or `None` if it succeeds.
-async fn closed(address: &Address) -> Option<String> {
-    match timeout(PATIENCE, TcpStream::connect((address.host(), address.port()))).await {
+async fn connect_error(address: &Address) -> Option<String> {
+    match timeout(PROBE_TIMEOUT, TcpStream::connect((address.host(), address.port()))).await {
         Ok(Ok(_)) => None,
         Ok(Err(error)) => Some(error.to_string()),
-        Err(_) => Some(format!("silent for {} s", PATIENCE.as_secs())),
+        Err(_) => Some(format!("silent for {} s", PROBE_TIMEOUT.as_secs())),
     }
 }
 
 /// The reason why a master's certificate could not be checked.
-enum Greeting {
+enum HandshakeFailure {
     /// The TCP connection failed, which the port check already reports.
-    Unreached,
+    Unreachable,
     /// The TLS handshake failed or the certificate is unreadable. Holds the reason.
-    Refused(String),
+    Untrusted(String),
 }
 
 /// Makes a TLS connection to a master's API and checks its certificate against the CA with
@@ -84,13 +85,16 @@ enum Greeting {
 ///
 /// Returns the number of days until the certificate expires, and the number of seconds by which the
 /// master's clock is ahead of this machine's, if the master reported its time.
-async fn greet(address: &Address, ca: Fingerprint) -> Result<(i64, Option<i64>), Greeting> {
-    let refused = |error: &dyn std::fmt::Display| Greeting::Refused(error.to_string());
+async fn probe_certificate_and_clock(
+    address: &Address,
+    ca: Fingerprint,
+) -> Result<(i64, Option<i64>), HandshakeFailure> {
+    let refused = |error: &dyn std::fmt::Display| HandshakeFailure::Untrusted(error.to_string());
     let config = tls::client(&Trust::Fingerprint(ca)).map_err(|error| refused(&error))?;
     let name = ServerName::try_from(address.host().to_owned()).map_err(|error| refused(&error))?;
     let stream = TcpStream::connect((address.host(), address.port()))
         .await
-        .map_err(|_| Greeting::Unreached)?;
+        .map_err(|_| HandshakeFailure::Unreachable)?;
     let mut stream = tokio_rustls::TlsConnector::from(Arc::new(config))
         .connect(name, stream)
         .await
@@ -103,17 +107,17 @@ async fn greet(address: &Address, ca: Fingerprint) -> Result<(i64, Option<i64>),
         let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
         Some(parsed.validity().not_after.timestamp())
     });
-    let expires = expires.ok_or_else(|| Greeting::Refused("it cannot be read".into()))?;
+    let expires = expires.ok_or_else(|| HandshakeFailure::Untrusted("it cannot be read".into()))?;
 
     Ok((
         (expires - now) / 86_400,
-        told_time(&mut stream).await.map(|server_time| server_time - now),
+        fetch_server_time(&mut stream).await.map(|server_time| server_time - now),
     ))
 }
 
 /// Sends an HTTP request over `stream` and returns the time in the response's `Date` header, in
 /// Unix seconds. Returns `None` on any failure.
-async fn told_time<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
+async fn fetch_server_time<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
     stream: &mut S,
 ) -> Option<i64> {
     stream
@@ -131,11 +135,11 @@ async fn told_time<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
         head.extend_from_slice(&buffer[..read]);
     }
 
-    date(&String::from_utf8_lossy(&head))
+    parse_date_header(&String::from_utf8_lossy(&head))
 }
 
 /// Parses the `Date` header of an HTTP response head into Unix seconds.
-fn date(head: &str) -> Option<i64> {
+fn parse_date_header(head: &str) -> Option<i64> {
     let line = head.lines().find_map(|line| {
         let (name, value) = line.split_once(':')?;
         name.eq_ignore_ascii_case("date").then(|| value.trim().to_owned())
@@ -146,7 +150,7 @@ fn date(head: &str) -> Option<i64> {
 
 /// Measures this machine: the fsync latency and free space in the data directory `dir`, the
 /// masters' open-file limits, and clock synchronisation.
-pub async fn machine(dir: &Path) -> Local {
+pub async fn measure_this_machine(dir: &Path) -> LocalMeasurements {
     let path = dir.to_path_buf();
     let measured = tokio::task::spawn_blocking(move || {
         let space = rustix::fs::statvfs(&path).ok();
@@ -156,12 +160,12 @@ pub async fn machine(dir: &Path) -> Local {
                 disk.f_blocks.saturating_mul(disk.f_frsize),
             )
         });
-        (syncs(&path), space, files_max())
+        (measure_sync_latency(&path), space, files_max())
     });
 
     let (sync_us, space, files_max) =
         measured.await.unwrap_or((Err("it was given up".into()), None, BTreeMap::new()));
-    Local {
+    LocalMeasurements {
         dir: dir.display().to_string(),
         sync_us: Some(sync_us),
         space,
@@ -172,7 +176,7 @@ pub async fn machine(dir: &Path) -> Local {
 
 /// Times synced writes to a temporary file in `dir`, and returns the median and the 99th percentile
 /// in microseconds. The file is removed afterwards.
-fn syncs(dir: &Path) -> Result<(u64, u64), String> {
+fn measure_sync_latency(dir: &Path) -> Result<(u64, u64), String> {
     let clock = SystemClock::new();
     let mut file = tempfile::Builder::new()
         .prefix(".saltern-doctor-")
@@ -217,8 +221,10 @@ fn open_files(process: &Process) -> Option<u64> {
 async fn clock_synced() -> Option<bool> {
     let mut command = tokio::process::Command::new("timedatectl");
     command.args(["show", "--property=NTPSynchronized", "--value"]).kill_on_drop(true);
-    let output =
-        timeout(PATIENCE, command.stdin(std::process::Stdio::null()).output()).await.ok()?.ok()?;
+    let output = timeout(PROBE_TIMEOUT, command.stdin(std::process::Stdio::null()).output())
+        .await
+        .ok()?
+        .ok()?;
     match String::from_utf8_lossy(&output.stdout).trim() {
         "yes" => Some(true),
         "no" => Some(false),
@@ -231,9 +237,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_system_says_is_read() {
+    fn date_header_file_limit_and_sync_latency_are_read() {
         assert_eq!(
-            date(
+            parse_date_header(
                 "HTTP/1.1 200 OK\r\n\
                  content-length: 3\r\n\
                  Date: Mon, 23 Nov 2026 00:09:15 GMT\r\n\
@@ -242,14 +248,14 @@ mod tests {
             Some(1_795_392_555)
         );
 
-        assert_eq!(date("HTTP/1.1 200 OK\r\n\r\n"), None);
+        assert_eq!(parse_date_header("HTTP/1.1 200 OK\r\n\r\n"), None);
 
         let myself = Process::myself().expect("/proc is mounted");
         let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         assert_eq!(open_files(&myself), Some(limit.unwrap_or(u64::MAX)));
 
         let dir = tempfile::tempdir().expect("a directory");
-        let (p50, p99) = syncs(dir.path()).expect("it can be written");
+        let (p50, p99) = measure_sync_latency(dir.path()).expect("it can be written");
         assert!(p50 <= p99, "{p50} {p99}");
 
         let left: Vec<_> = std::fs::read_dir(dir.path()).expect("a directory").collect();
@@ -257,6 +263,6 @@ mod tests {
 
         // Use a missing path inside the test's own directory. `/nonexistent` may exist, because
         // some system packages create it as a home directory.
-        assert!(syncs(&dir.path().join("missing")).is_err());
+        assert!(measure_sync_latency(&dir.path().join("missing")).is_err());
     }
 }

@@ -15,10 +15,10 @@ mod judge;
 mod look;
 mod pillar;
 
-use super::{CliError, Global};
+use super::{CliError, GlobalOptions};
 use crate::output::style::{self, BAD, HEAD, TEXT, WARN};
 use crate::output::table::Table;
-use crate::output::{Page, Screen, document};
+use crate::output::{Printable, Screen, document};
 use saltern_wire::Value;
 use saltern_wire::io::Entropy;
 use schemars::JsonSchema;
@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use judge::{judge_cluster, judge_local, judge_reached};
+use judge::{judge_cluster, judge_local, judge_probes};
 
 /// The arguments of `saltern doctor`.
 #[derive(Debug, Clone, clap::Args)]
@@ -44,7 +44,7 @@ pub struct DoctorArguments {
 
 impl DoctorArguments {
     /// Returns arguments that run all checks, with `data_dir` as the local master's data directory.
-    pub(super) fn at(data_dir: PathBuf) -> Self {
+    pub(super) fn with_data_dir(data_dir: PathBuf) -> Self {
         Self { data_dir, no_local: false }
     }
 }
@@ -133,7 +133,7 @@ impl Finding {
 /// Fails if the cluster status or the minion list cannot be fetched, or output cannot be written.
 pub async fn run(
     arguments: DoctorArguments,
-    global: &Global,
+    global: &GlobalOptions,
     entropy: Arc<dyn Entropy>,
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
@@ -157,7 +157,7 @@ pub async fn run(
 /// Fails if the cluster status or the minion list cannot be fetched.
 pub(super) async fn examine(
     arguments: &DoctorArguments,
-    global: &Global,
+    global: &GlobalOptions,
     entropy: Arc<dyn Entropy>,
     screen: &mut Screen,
 ) -> Result<Vec<Finding>, CliError> {
@@ -186,15 +186,15 @@ pub(super) async fn examine(
     }
 
     screen.progress("reaching every port of every master …")?;
-    let probes = look::masters(&status).await;
+    let probes = look::probe_masters(&status).await;
     match judge::judge_outside(&probes, &client.server()) {
         Some(finding) => findings.push(finding),
-        None => findings.extend(judge_reached(&probes)),
+        None => findings.extend(judge_probes(&probes)),
     }
 
     if !arguments.no_local {
         screen.progress("measuring this machine …")?;
-        let local = look::machine(&arguments.data_dir).await;
+        let local = look::measure_this_machine(&arguments.data_dir).await;
         findings.extend(judge_local(&local, &status));
     }
 
@@ -205,7 +205,7 @@ pub(super) async fn examine(
 /// The findings that `saltern doctor` prints.
 struct Findings(Vec<Finding>);
 
-impl Page for Findings {
+impl Printable for Findings {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -217,17 +217,17 @@ impl Page for Findings {
     fn nested(&self) -> String {
         let mut out = String::new();
         for finding in &self.0 {
-            let (label, color) = sign(finding.verdict);
+            let (label, color) = verdict_label(finding.verdict);
             let head = format!("{} of {}", finding.check, finding.subject);
             out += &format!(
                 "{} {}: {}\n",
                 style::paint(color, label),
-                style::paint(HEAD, &style::clean(&head)),
-                style::clean(&finding.text)
+                style::paint(HEAD, &style::sanitize(&head)),
+                style::sanitize(&finding.text)
             );
 
             if let Some(remedy) = &finding.remedy {
-                out += &format!("      → {}\n", style::clean(remedy));
+                out += &format!("      → {}\n", style::sanitize(remedy));
             }
         }
 
@@ -238,7 +238,7 @@ impl Page for Findings {
         let mut table = Table::new(&["VERDICT", "CHECK", "SUBJECT", "FOUND", "REMEDY"]);
         for finding in &self.0 {
             let Finding { check, subject, text, remedy, verdict } = finding;
-            let word = sign(*verdict).0.trim();
+            let word = verdict_label(*verdict).0.trim();
             table.row([
                 word.into(),
                 check.clone(),
@@ -252,7 +252,7 @@ impl Page for Findings {
 }
 
 /// Returns the fixed-width label and the colour for a verdict.
-fn sign(verdict: Verdict) -> (&'static str, anstyle::Style) {
+fn verdict_label(verdict: Verdict) -> (&'static str, anstyle::Style) {
     match verdict {
         Verdict::Ok => ("ok   ", TEXT),
         Verdict::Warning => ("warn ", WARN),

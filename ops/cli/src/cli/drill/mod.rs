@@ -10,7 +10,7 @@ mod schedule;
 pub(super) mod shown;
 mod voice;
 
-use super::{CliError, Global};
+use super::{CliError, GlobalOptions};
 use crate::output::Screen;
 use saltern_drill::report::{self, Report};
 use saltern_drill::scenario::{self, FILE_BYTES_MAX, SHIPPED, Scenario};
@@ -63,13 +63,13 @@ pub enum DrillCommand {
 /// a report cannot be written.
 pub async fn run(
     command: DrillCommand,
-    global: &Global,
+    global: &GlobalOptions,
     entropy: Arc<dyn Entropy>,
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
     match command {
         DrillCommand::List => {
-            screen.show(&shown::Listed(shipped()?))?;
+            screen.show(&shown::ScenarioList(builtin_scenarios()?))?;
             Ok(0)
         }
         DrillCommand::Plan(arguments) => run::run(arguments, true, global, entropy, screen).await,
@@ -80,7 +80,7 @@ pub async fn run(
 }
 
 /// Parses the scenarios that are built into this program.
-fn shipped() -> Result<Vec<Scenario>, CliError> {
+fn builtin_scenarios() -> Result<Vec<Scenario>, CliError> {
     let parsed = SHIPPED.iter().map(|(name, text)| scenario::parse(&format!("{name}.yaml"), text));
     parsed.collect::<Result<_, _>>().map_err(|error| CliError::Usage(error.to_string()))
 }
@@ -90,7 +90,7 @@ fn shipped() -> Result<Vec<Scenario>, CliError> {
 ///
 /// Fails with `Usage` if the name is unknown or the scenario is invalid, and with `Input` if the
 /// file is unreadable or too large.
-fn load(name_or_path: &str) -> Result<Scenario, CliError> {
+fn load_scenario(name_or_path: &str) -> Result<Scenario, CliError> {
     let usage = |error: scenario::ScenarioError| CliError::Usage(error.to_string());
     if let Some((name, text)) = SHIPPED.iter().find(|(name, _)| *name == name_or_path) {
         return scenario::parse(&format!("{name}.yaml"), text).map_err(usage);
@@ -147,12 +147,12 @@ fn show_reports(
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
     let dir = reports_dir(reports)?;
-    let mut runs = report::all(&dir);
+    let mut runs = report::read_all(&dir);
     let Some(selector) = selector else {
         if runs.is_empty() {
             screen.note(&format!("no run is kept in {}", dir.display()))?;
         }
-        screen.show(&shown::Runs(runs))?;
+        screen.show(&shown::DrillRunList(runs))?;
         return Ok(0);
     };
 
@@ -171,7 +171,7 @@ fn show_reports(
 
     let (path, report): (PathBuf, Report) = runs.swap_remove(index);
     let code = report.findings.verdict.exit_code();
-    screen.show(&shown::Shown(report))?;
+    screen.show(&shown::DrillReportOutput(report))?;
     screen.note(&format!("The page: {}", path.join("report.html").display()))?;
     Ok(code)
 }
@@ -182,16 +182,16 @@ mod tests {
 
     #[test]
     fn a_scenario_is_found_by_name_or_by_path() {
-        assert_eq!(load("leader-crash").expect("shipped").id, "leader-crash");
-        let unknown = load("leader-crush").expect_err("there is none").to_string();
+        assert_eq!(load_scenario("leader-crash").expect("shipped").id, "leader-crash");
+        let unknown = load_scenario("leader-crush").expect_err("there is none").to_string();
         assert!(unknown.contains("leader-crush") && unknown.contains("stampede"), "{unknown}");
 
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("mine.yaml").display().to_string();
-        assert!(load(&path).expect_err("not there").to_string().contains("mine.yaml"));
+        assert!(load_scenario(&path).expect_err("not there").to_string().contains("mine.yaml"));
 
         std::fs::write(&path, "id: mine\ntitel: x\n").expect("written");
-        let wrong = load(&path).expect_err("wrong");
+        let wrong = load_scenario(&path).expect_err("wrong");
         assert_eq!(wrong.exit_code(), super::super::EXIT_USAGE);
         assert!(
             wrong.to_string().contains("mine.yaml:2: ") && wrong.to_string().contains("titel"),

@@ -4,17 +4,17 @@
 //! confirm the cluster's id, runs the drill, and stores a report on the masters and on this
 //! machine.
 
-use super::voice::{Narrator, say};
-use super::{EXIT_GUARDRAIL, load, reports_dir, shown};
-use crate::cli::{CliError, Global};
-use crate::ending::{AskedToEnd, asked_to_end};
+use super::voice::{Narrator, print_stderr};
+use super::{EXIT_GUARDRAIL, load_scenario, reports_dir, shown};
+use crate::cli::{CliError, GlobalOptions};
+use crate::ending::{TerminationSignal, termination_signal};
 use crate::output::Screen;
 use saltern_client::query;
-use saltern_drill::clients::{ANSWER_WITHIN, Clients, Discovery, within};
-use saltern_drill::conduct::{Conduct, Outcome};
+use saltern_drill::clients::{Discovery, MasterClients, REQUEST_TIMEOUT, with_request_timeout};
+use saltern_drill::conduct::{DrillOutcome, DrillRunner};
 use saltern_drill::judge::judge;
 use saltern_drill::note::Note;
-use saltern_drill::plan::{Floor, Plan, Scene, plan};
+use saltern_drill::plan::{ClusterFacts, Plan, VoterFloor, plan};
 use saltern_drill::report::{self, Report, SCHEMA};
 use saltern_drill::scenario::Scenario;
 use saltern_pubsub::clock::SystemClock;
@@ -61,12 +61,12 @@ pub struct RunArguments {
 
 /// The plan of a drill and the facts about the cluster that were gathered before any fault is
 /// injected.
-struct Prepared {
-    clients: Clients,
+struct PreparedDrill {
+    clients: MasterClients,
     status: ClusterStatus,
     scenario: Scenario,
     plan: Plan,
-    floor: Floor,
+    floor: VoterFloor,
     forecast: Option<Forecast>,
     /// The ids of the minions that run test jobs during the drill.
     canaries: Vec<String>,
@@ -85,11 +85,11 @@ struct Prepared {
 pub(super) async fn run(
     arguments: RunArguments,
     plan_only: bool,
-    global: &Global,
+    global: &GlobalOptions,
     entropy: Arc<dyn Entropy>,
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
-    let scenario = load(&arguments.scenario)?;
+    let scenario = load_scenario(&arguments.scenario)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
 
     let prepared = prepare(scenario, &arguments, global, Arc::clone(&entropy)).await?;
@@ -113,9 +113,9 @@ pub(super) async fn run(
         return Ok(EXIT_GUARDRAIL);
     }
 
-    confirm(&prepared.status.cluster.to_string(), arguments.confirm.as_deref(), screen)?;
+    confirm_cluster_id(&prepared.status.cluster.to_string(), arguments.confirm.as_deref(), screen)?;
     let reports = reports_dir(arguments.reports.clone())?;
-    perform(prepared, arguments.sacrifice, &reports, &clock, entropy, screen).await
+    run_drill(prepared, arguments.sacrifice, &reports, &clock, entropy, screen).await
 }
 
 /// Queries the masters, chooses the canary minions and plans `scenario` for the cluster. Changes
@@ -126,26 +126,26 @@ pub(super) async fn run(
 async fn prepare(
     scenario: Scenario,
     arguments: &RunArguments,
-    global: &Global,
+    global: &GlobalOptions,
     entropy: Arc<dyn Entropy>,
-) -> Result<Prepared, CliError> {
+) -> Result<PreparedDrill, CliError> {
     let seed = arguments.seed.unwrap_or_else(|| u64::from_be_bytes(draw(&*entropy)) >> 12);
     let servers = global.servers()?;
     let token = servers.iter().find_map(|server| server.token()).cloned();
 
     // Find out which masters respond, whether drills are allowed, and whether another drill is
     // running.
-    let Discovery { clients, status } = Clients::discover(servers, token, entropy).await?;
-    let mut scene = Scene::of(&status);
+    let Discovery { clients, status } = MasterClients::discover(servers, token, entropy).await?;
+    let mut scene = ClusterFacts::from_status(&status);
     let mut digest = String::new();
     for name in clients.names() {
         if let Ok(view) = clients.view(&name).await {
-            scene.allowed |= view.allowed;
+            scene.drills_allowed |= view.allowed;
             digest = view.digest;
             if let Some(lease) = view.lease {
-                scene.busy = Some(format!("{} ({}), at {name}", lease.drill, lease.title));
+                scene.running_drill = Some(format!("{} ({}), at {name}", lease.drill, lease.title));
             }
-            scene.reached.insert(name);
+            scene.api_reachable.insert(name);
         }
     }
 
@@ -168,9 +168,9 @@ async fn prepare(
         )));
     }
 
-    let canaries = canaries(&scenario, arguments, connected, seed)?;
+    let canaries = choose_canaries(&scenario, arguments, connected, seed)?;
     let plan = plan(&scenario, &scene);
-    let floor = Floor::of(&scenario, &scene);
+    let floor = VoterFloor::for_scenario(&scenario, &scene);
 
     // Get a forecast if the plan takes masters offline. The drill can run without it.
     let forecast = if plan.offline.is_empty() {
@@ -193,7 +193,7 @@ async fn prepare(
         .collect();
     versions.insert("saltern".into(), env!("CARGO_PKG_VERSION").into());
 
-    Ok(Prepared {
+    Ok(PreparedDrill {
         clients,
         status,
         scenario,
@@ -212,7 +212,7 @@ async fn prepare(
 /// Uses the minions named by `--canaries` if there are any. Otherwise chooses from `connected`
 /// pseudo-randomly by `seed`, and never chooses the `--sacrifice` minion. Fails with `Usage` if a
 /// named minion is not connected.
-fn canaries(
+fn choose_canaries(
     scenario: &Scenario,
     arguments: &RunArguments,
     mut connected: Vec<String>,
@@ -228,7 +228,7 @@ fn canaries(
     }
 
     connected.retain(|name| Some(name) != arguments.sacrifice.as_ref());
-    connected.sort_by_cached_key(|name| drawn(seed, name));
+    connected.sort_by_cached_key(|name| seeded_hash(seed, name));
     connected.truncate(scenario.probes.canaries as usize);
     connected.sort();
     Ok(connected)
@@ -236,7 +236,7 @@ fn canaries(
 
 /// Hashes `name` with `seed`, so that sorting names by the hash gives a different order for each
 /// seed. The hash is FNV-1a over both, followed by the finalizer of splitmix64.
-fn drawn(seed: u64, name: &str) -> u64 {
+fn seeded_hash(seed: u64, name: &str) -> u64 {
     let all = seed.to_be_bytes().into_iter().chain(name.bytes());
     let mut hash = all.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
@@ -251,12 +251,16 @@ fn drawn(seed: u64, name: &str) -> u64 {
 ///
 /// Fails with `Usage` unless the input is a prefix of the id with at least [`CONFIRM_DIGITS_MIN`]
 /// digits.
-fn confirm(cluster: &str, given: Option<&str>, screen: &mut Screen) -> Result<(), CliError> {
+fn confirm_cluster_id(
+    cluster: &str,
+    given: Option<&str>,
+    screen: &mut Screen,
+) -> Result<(), CliError> {
     let typed;
     let given = match given {
         Some(given) => given,
         None if std::io::stdin().is_terminal() => {
-            screen.ask(&format!(
+            screen.prompt(&format!(
                 "This strikes the cluster {cluster}. \
                  Type its id ({CONFIRM_DIGITS_MIN} digits or more) to go on: "
             ))?;
@@ -283,8 +287,8 @@ fn confirm(cluster: &str, given: Option<&str>, screen: &mut Screen) -> Result<()
 ///
 /// `sacrifice` is the minion whose key the scenario may revoke, and `reports` is the local
 /// directory for reports.
-async fn perform(
-    prepared: Prepared,
+async fn run_drill(
+    prepared: PreparedDrill,
     sacrifice: Option<String>,
     reports: &std::path::Path,
     clock: &Arc<dyn Clock>,
@@ -293,7 +297,7 @@ async fn perform(
 ) -> Result<u8, CliError> {
     let id: String = draw::<8>(&*entropy).iter().map(|byte| format!("{byte:02x}")).collect();
     let wall_us = clock.wall_unix_micros();
-    let conduct = Conduct {
+    let conduct = DrillRunner {
         clients: prepared.clients.clone(),
         drill: id.clone(),
         scenario: prepared.scenario.clone(),
@@ -311,18 +315,18 @@ async fn perform(
 
     // From here on, a signal only aborts the drill. The program does not exit before all faults are
     // undone.
-    let signal_task = tokio::spawn(listen(asked_to_end(), interrupted.clone()));
+    let signal_task = tokio::spawn(cancel_on_signal(termination_signal(), interrupted.clone()));
     conduct.begin().await?;
     let mut narrator = Narrator::new();
     let mut outcome = conduct.run(interrupted, &mut narrator).await;
-    narrator.hush();
+    narrator.finish();
 
     // Collect the results of the test jobs. Stderr may be closed, which must not prevent the
     // report.
     let _ = screen.note("reading what became of every job …");
     conduct.tally(&mut outcome).await;
     signal_task.abort();
-    let Outcome { notes, aborted } = outcome;
+    let DrillOutcome { notes, aborted } = outcome;
     let took_ms = cast::millis(clock.monotonic().saturating_sub(began));
 
     // Judge the observations against the scenario's objectives, and assemble the report.
@@ -338,7 +342,7 @@ async fn perform(
     let report = Report {
         schema: SCHEMA.into(),
         drill: id,
-        started: started(wall_us),
+        started: format_start_time(wall_us),
         took_ms,
         operator: std::env::var("SUDO_USER")
             .or_else(|_| std::env::var("USER"))
@@ -359,21 +363,22 @@ async fn perform(
 
     // Upload the report first, because the masters can store it even if this machine's disk or
     // terminal has failed.
-    hand_in(&prepared.clients, &report, screen).await;
-    finish(&report, &notes, reports, screen)
+    upload_report(&prepared.clients, &report, screen).await;
+    save_and_show_report(&report, &notes, reports, screen)
 }
 
 /// Uploads the report to every master, so that other operators can read it there.
 ///
 /// A failed upload only causes a warning, because the report is also written to the local
 /// directory.
-async fn hand_in(clients: &Clients, report: &Report, screen: &mut Screen) {
+async fn upload_report(clients: &MasterClients, report: &Report, screen: &mut Screen) {
     let path = format!("/v1/drills/{}", report.name());
-    let brief = report.brief();
+    let brief = report.summary_json();
     for name in clients.names() {
         let mut client = clients.client(&name);
         if let Err(error) =
-            within(ANSWER_WITHIN, client.post::<_, ReportSummary>(&path, &brief)).await
+            with_request_timeout(REQUEST_TIMEOUT, client.post::<_, ReportSummary>(&path, &brief))
+                .await
         {
             // Stderr may be closed.
             let _ = screen.warn(&format!("{name} does not keep the report: {error}"));
@@ -383,7 +388,7 @@ async fn hand_in(clients: &Clients, report: &Report, screen: &mut Screen) {
 
 /// Writes the report and the drill's notes into the directory `reports`, and prints the report.
 /// Returns the exit code of the verdict.
-fn finish(
+fn save_and_show_report(
     report: &Report,
     notes: &[Note],
     reports: &std::path::Path,
@@ -396,7 +401,7 @@ fn finish(
         ))
     })?;
 
-    screen.show(&shown::Shown(report.clone()))?;
+    screen.show(&shown::DrillReportOutput(report.clone()))?;
 
     // If stderr is closed, the exit code still gives the verdict.
     let _ = screen.note(&format!("The report: {}", dir.join("report.html").display()));
@@ -404,7 +409,7 @@ fn finish(
 }
 
 /// Formats a time in Unix microseconds as an RFC 3339 timestamp in whole seconds.
-fn started(wall_us: u64) -> String {
+fn format_start_time(wall_us: u64) -> String {
     let seconds = i64::try_from(wall_us / 1_000_000).unwrap_or(0);
     jiff::Timestamp::from_second(seconds).map_or_else(|_| "?".into(), |time| time.to_string())
 }
@@ -413,12 +418,12 @@ fn started(wall_us: u64) -> String {
 /// faults will be undone first.
 ///
 /// Keeps handling further signals until the task is aborted.
-async fn listen(mut signal: AskedToEnd, interrupted: CancellationToken) {
+async fn cancel_on_signal(mut signal: TerminationSignal, interrupted: CancellationToken) {
     loop {
         signal.await;
         interrupted.cancel();
-        say("breaking it off: everything is undone first, then the results are collected");
-        signal = asked_to_end();
+        print_stderr("breaking it off: everything is undone first, then the results are collected");
+        signal = termination_signal();
     }
 }
 
@@ -428,8 +433,8 @@ mod tests {
     use crate::output::{ColorWhen, Format};
 
     #[test]
-    fn the_same_seed_draws_the_same_canaries_and_never_the_one_that_is_given_up() {
-        let scenario = load("leader-crash").expect("shipped");
+    fn canaries_depend_on_the_seed_and_exclude_the_sacrificed_minion() {
+        let scenario = load_scenario("leader-crash").expect("shipped");
         let arguments = |canaries: &[&str]| RunArguments {
             scenario: "leader-crash".into(),
             confirm: None,
@@ -441,24 +446,28 @@ mod tests {
         };
 
         let connected: Vec<String> = (0..20).map(|number| format!("m{number}")).collect();
-        let draw =
-            |seed| canaries(&scenario, &arguments(&[]), connected.clone(), seed).expect("drawn");
+        let draw = |seed| {
+            choose_canaries(&scenario, &arguments(&[]), connected.clone(), seed).expect("drawn")
+        };
         assert_eq!((draw(1), draw(1).len()), (draw(1), 3));
 
         let all: std::collections::BTreeSet<String> = (0..40).flat_map(draw).collect();
         assert!(all.len() > 10 && !all.contains("m5"), "{all:?}");
-        let named = canaries(&scenario, &arguments(&["m7"]), connected.clone(), 1).expect("named");
+        let named =
+            choose_canaries(&scenario, &arguments(&["m7"]), connected.clone(), 1).expect("named");
         assert_eq!(named, ["m7"]);
 
-        let absent =
-            canaries(&scenario, &arguments(&["x"]), connected, 1).expect_err("absent").to_string();
+        let absent = choose_canaries(&scenario, &arguments(&["x"]), connected, 1)
+            .expect_err("absent")
+            .to_string();
         assert!(absent.contains("--canaries x"), "{absent}");
     }
 
     #[test]
     fn only_this_clusters_id_confirms() {
         let mut screen = Screen::standard(Format::Json, ColorWhen::Never);
-        let mut confirms = |given| confirm("4f1c2a90b7d3", Some(given), &mut screen).is_ok();
+        let mut confirms =
+            |given| confirm_cluster_id("4f1c2a90b7d3", Some(given), &mut screen).is_ok();
         assert!(confirms("4f1c2a90") && confirms("4f1c2a90b7d3"));
         assert!(
             !confirms("4f1c")
@@ -467,7 +476,7 @@ mod tests {
                 && !confirms("4f1c2a90b7d35")
         );
 
-        let wrong = confirm("4f1c2a90b7d3", Some("00000000"), &mut screen)
+        let wrong = confirm_cluster_id("4f1c2a90b7d3", Some("00000000"), &mut screen)
             .expect_err("another one")
             .to_string();
         assert!(
@@ -478,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn the_beginning_is_told_in_whole_seconds() {
-        assert_eq!(started(1_795_456_800_123_456), "2026-11-23T18:00:00Z");
+    fn start_time_is_formatted_in_whole_seconds() {
+        assert_eq!(format_start_time(1_795_456_800_123_456), "2026-11-23T18:00:00Z");
     }
 }

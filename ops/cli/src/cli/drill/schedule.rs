@@ -3,7 +3,7 @@
 //! A systemd timer survives reboots, shows its next run and leaves a log. A scheduler inside this
 //! program would do none of that.
 
-use super::load;
+use super::load_scenario;
 use crate::cli::CliError;
 use crate::output::Screen;
 use std::path::PathBuf;
@@ -50,7 +50,7 @@ pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<
         )));
     }
 
-    let scenario = load(&arguments.scenario)?;
+    let scenario = load_scenario(&arguments.scenario)?;
 
     // The arguments are pasted into the units without escaping, so reject special characters.
     let required =
@@ -68,14 +68,14 @@ pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<
 
     let name = format!("saltern-drill-{}", scenario.id);
     let units = [
-        (format!("{name}.service"), service(arguments, &scenario.title)),
-        (format!("{name}.timer"), timer(arguments, &scenario.title)),
+        (format!("{name}.service"), service_unit(arguments, &scenario.title)),
+        (format!("{name}.timer"), timer_unit(arguments, &scenario.title)),
     ];
 
     match &arguments.write {
         None => {
             for (file, text) in &units {
-                screen.data(&format!("# {file}\n{text}\n"))?;
+                screen.write_data(&format!("# {file}\n{text}\n"))?;
             }
             screen.note("Write them with --write /etc/systemd/system.")?;
         }
@@ -102,7 +102,7 @@ pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<
 
 /// Returns the text of the systemd service unit that runs the drill once. `title` is the scenario's
 /// title.
-fn service(arguments: &ScheduleArguments, title: &str) -> String {
+fn service_unit(arguments: &ScheduleArguments, title: &str) -> String {
     let servers = arguments
         .servers
         .as_ref()
@@ -135,7 +135,7 @@ fn service(arguments: &ScheduleArguments, title: &str) -> String {
 }
 
 /// Returns the text of the systemd timer unit that starts the service on schedule.
-fn timer(arguments: &ScheduleArguments, title: &str) -> String {
+fn timer_unit(arguments: &ScheduleArguments, title: &str) -> String {
     format!(
         "[Unit]\n\
          Description=Saltern drill: {title}\n\n\
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn the_units_are_what_systemd_takes() {
+    fn written_units_contain_the_command_and_the_schedule() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut screen = Screen::standard(Format::Nested, ColorWhen::Never);
         assert_eq!(run(&arguments(dir.path().into()), &mut screen).expect("written"), 0);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_mean_something_else_in_a_unit_is_refused() {
+    fn special_characters_and_relative_paths_are_rejected() {
         let mut screen = Screen::standard(Format::Nested, ColorWhen::Never);
         let mut wrong = arguments("/nowhere".into());
         wrong.confirm = "4f1c2a90\nExecStart=/bin/false".into();

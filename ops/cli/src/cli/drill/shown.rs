@@ -2,7 +2,7 @@
 
 use crate::output::style::{self, BAD, HEAD, TEXT, WARN};
 use crate::output::table::Table;
-use crate::output::{Page, document};
+use crate::output::{Printable, document};
 use saltern_drill::judge::Verdict;
 use saltern_drill::plan::Plan;
 use saltern_drill::report::Report;
@@ -16,9 +16,9 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 /// The output of `drill list`: the built-in scenarios.
-pub(super) struct Listed(pub Vec<Scenario>);
+pub(super) struct ScenarioList(pub Vec<Scenario>);
 
-impl Page for Listed {
+impl Printable for ScenarioList {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -153,7 +153,7 @@ impl Planned {
     }
 }
 
-impl Page for Planned {
+impl Printable for Planned {
     fn document(&self) -> Value {
         document(&PlanDocument { planned: self, allowed: self.plan.refused.is_empty() })
     }
@@ -183,9 +183,9 @@ impl Page for Planned {
 }
 
 /// The printable report of one drill run.
-pub(super) struct Shown(pub Report);
+pub(super) struct DrillReportOutput(pub Report);
 
-impl Page for Shown {
+impl Printable for DrillReportOutput {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -271,11 +271,11 @@ impl Page for Shown {
 
         for text in findings.lost.1.iter().chain(&findings.duplicated.1).chain(&findings.violations)
         {
-            add_line("FOUND", &style::paint(BAD, &style::clean(text)));
+            add_line("FOUND", &style::paint(BAD, &style::sanitize(text)));
         }
 
         for text in &findings.unknown {
-            add_line("not found out", &style::clean(text));
+            add_line("not found out", &style::sanitize(text));
         }
 
         for text in &report.follow_ups {
@@ -303,9 +303,9 @@ impl Page for Shown {
 }
 
 /// The list of earlier drill runs, each with the directory of its report.
-pub(super) struct Runs(pub Vec<(PathBuf, Report)>);
+pub(super) struct DrillRunList(pub Vec<(PathBuf, Report)>);
 
-impl Page for Runs {
+impl Printable for DrillRunList {
     fn document(&self) -> Value {
         Value::Array(self.lines())
     }

@@ -3,7 +3,7 @@
 //! The drill never depends on this output. A closed terminal or pipe must not interrupt the undoing
 //! of faults, so write errors are ignored.
 
-use saltern_drill::conduct::Voice;
+use saltern_drill::conduct::DrillObserver;
 use saltern_drill::note::{Note, Phase};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -15,13 +15,13 @@ use std::time::Duration;
 const LINE_EVERY_MS: u64 = 5_000;
 
 /// The interval between updates of the status line on a terminal, in milliseconds.
-const FRESH_EVERY_MS: u64 = 250;
+const REFRESH_EVERY_MS: u64 = 250;
 
 /// The length of the window over which the write rate is computed, in milliseconds.
 const WINDOW_MS: u64 = 2_000;
 
 /// Prints a line on stderr, and ignores a failure.
-pub(super) fn say(line: &str) {
+pub(super) fn print_stderr(line: &str) {
     // `eprintln!` would panic if the reader has closed the pipe.
     let _ = writeln!(std::io::stderr(), "{line}");
 }
@@ -32,13 +32,13 @@ pub(super) struct Narrator {
     /// The time of the latest observation, in milliseconds since the drill began.
     now_ms: u64,
     /// The time at which the status line was last shown, in milliseconds since the drill began.
-    line_ms: u64,
-    going: Going,
+    last_status_ms: u64,
+    status: LiveStatus,
 }
 
 /// The observations about the cluster from which a drill's status line is built.
 #[derive(Default)]
-struct Going {
+struct LiveStatus {
     phase: Option<Phase>,
     /// The recent test writes, each as its end time in milliseconds and whether it succeeded.
     writes: Vec<(u64, bool)>,
@@ -47,7 +47,7 @@ struct Going {
     /// The term and name of the latest leader that a master with quorum reported.
     leader: Option<(u64, String)>,
     /// The masters to which each minion is attached, by minion id.
-    with: BTreeMap<String, BTreeSet<String>>,
+    masters_by_minion: BTreeMap<String, BTreeSet<String>>,
     /// The masters that currently do not respond.
     silent: BTreeSet<String>,
 }
@@ -56,54 +56,54 @@ impl Narrator {
     pub(super) fn new() -> Self {
         let spinner = indicatif::ProgressBar::new_spinner();
         spinner.enable_steady_tick(Duration::from_millis(120));
-        Self { spinner, now_ms: 0, line_ms: 0, going: Going::default() }
+        Self { spinner, now_ms: 0, last_status_ms: 0, status: LiveStatus::default() }
     }
 
     /// Stops the spinner and removes the status line from the terminal.
-    pub(super) fn hush(&mut self) {
+    pub(super) fn finish(&mut self) {
         self.spinner.finish_and_clear();
     }
 
     /// Prints `message` as a permanent line, prefixed with the time `at_ms` in seconds.
-    fn line(&self, at_ms: u64, message: &str) {
+    fn print_line(&self, at_ms: u64, message: &str) {
         let line = format!("{:>7.1} s  {message}", at_ms as f64 / 1e3);
         if self.spinner.is_hidden() {
-            say(&line);
+            print_stderr(&line);
         } else {
             self.spinner.println(line);
         }
     }
 }
 
-impl Voice for Narrator {
-    fn say(&mut self, at_ms: u64, message: &str) {
-        self.line(at_ms, message);
+impl DrillObserver for Narrator {
+    fn on_message(&mut self, at_ms: u64, message: &str) {
+        self.print_line(at_ms, message);
     }
 
-    fn see(&mut self, note: &Note) {
-        if let Some(at_ms) = self.going.see(note) {
+    fn on_note(&mut self, note: &Note) {
+        if let Some(at_ms) = self.status.record(note) {
             self.now_ms = self.now_ms.max(at_ms);
         }
 
-        let interval_ms = if self.spinner.is_hidden() { LINE_EVERY_MS } else { FRESH_EVERY_MS };
-        if self.now_ms < self.line_ms + interval_ms {
+        let interval_ms = if self.spinner.is_hidden() { LINE_EVERY_MS } else { REFRESH_EVERY_MS };
+        if self.now_ms < self.last_status_ms + interval_ms {
             return;
         }
 
-        self.line_ms = self.now_ms;
-        let status_line = self.going.words(self.now_ms);
+        self.last_status_ms = self.now_ms;
+        let status_line = self.status.status_line(self.now_ms);
         if self.spinner.is_hidden() {
-            self.line(self.now_ms, &status_line);
+            self.print_line(self.now_ms, &status_line);
         } else {
             self.spinner.set_message(format!("{:.1} s  {status_line}", self.now_ms as f64 / 1e3));
         }
     }
 }
 
-impl Going {
+impl LiveStatus {
     /// Updates the status with one observation of the drill. Returns the observation's time in
     /// milliseconds, or `None` if the status line does not use this kind of note.
-    fn see(&mut self, note: &Note) -> Option<u64> {
+    fn record(&mut self, note: &Note) -> Option<u64> {
         if let Note::Phase { at_ms, phase } = note {
             self.phase = Some(*phase);
             return Some(*at_ms);
@@ -135,7 +135,7 @@ impl Going {
         }
 
         if let Note::Moved { at_ms, minion, master, attached } = note {
-            let masters = self.with.entry(minion.clone()).or_default();
+            let masters = self.masters_by_minion.entry(minion.clone()).or_default();
             if *attached {
                 masters.insert(master.clone());
             } else {
@@ -149,7 +149,7 @@ impl Going {
 
     /// Returns the status line for the time `now_ms`: the phase, the write rate, the leader, the
     /// attached minions and the unresponsive masters. Also forgets writes older than [`WINDOW_MS`].
-    fn words(&mut self, now_ms: u64) -> String {
+    fn status_line(&mut self, now_ms: u64) -> String {
         self.writes.retain(|(at, _)| at + WINDOW_MS >= now_ms);
         let succeeded = self.writes.iter().filter(|(_, succeeded)| *succeeded).count() as u64;
         let failed = self.writes.len() as u64 - succeeded;
@@ -171,8 +171,10 @@ impl Going {
             None => line.push_str(" · no leader seen"),
         }
 
-        let attached = self.with.values().filter(|masters| !masters.is_empty()).count();
-        let _ = write!(line, " · {attached} of {} minions with a master", self.with.len());
+        let attached =
+            self.masters_by_minion.values().filter(|masters| !masters.is_empty()).count();
+        let _ =
+            write!(line, " · {attached} of {} minions with a master", self.masters_by_minion.len());
         if !self.silent.is_empty() {
             let _ = write!(
                 line,
@@ -188,19 +190,21 @@ impl Going {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_drill::note::End;
+    use saltern_drill::note::OperationOutcome;
 
     #[test]
-    fn the_line_says_what_matters_in_an_outage() {
-        let mut status = Going::default();
-        status.see(&Note::Phase { at_ms: 0, phase: Phase::Injection });
+    fn status_line_shows_failed_writes_and_lost_masters() {
+        let mut status = LiveStatus::default();
+        status.record(&Note::Phase { at_ms: 0, phase: Phase::Injection });
 
         // Two writes succeed, then one fails.
-        for (at_ms, end) in
-            [(1_000, End::Done), (1_100, End::Done), (2_000, End::Refused("no quorum".into()))]
-        {
+        for (at_ms, end) in [
+            (1_000, OperationOutcome::Done),
+            (1_100, OperationOutcome::Done),
+            (2_000, OperationOutcome::Refused("no quorum".into())),
+        ] {
             let master = "m1".to_owned();
-            status.see(&Note::Write {
+            status.record(&Note::Write {
                 master,
                 began_ms: at_ms,
                 ended_ms: at_ms,
@@ -211,31 +215,31 @@ mod tests {
         }
 
         // Two minions attach. Then web-2 loses its master m2, which stops responding.
-        status.see(&Note::Moved {
+        status.record(&Note::Moved {
             at_ms: 1,
             minion: "web-1".into(),
             master: "m1".into(),
             attached: true,
         });
 
-        status.see(&Note::Moved {
+        status.record(&Note::Moved {
             at_ms: 2,
             minion: "web-2".into(),
             master: "m2".into(),
             attached: true,
         });
 
-        status.see(&Note::Moved {
+        status.record(&Note::Moved {
             at_ms: 3,
             minion: "web-2".into(),
             master: "m2".into(),
             attached: false,
         });
 
-        status.see(&Note::Silent { at_ms: 3, master: "m2".into() });
+        status.record(&Note::Silent { at_ms: 3, master: "m2".into() });
 
         assert_eq!(
-            status.words(2_600),
+            status.status_line(2_600),
             "injection: 1 writes/s, 1 failed, NO WRITE for 1.5 s · no leader seen · 1 of 2 minions \
              with a master · silent: m2"
         );

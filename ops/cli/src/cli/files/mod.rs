@@ -3,14 +3,14 @@
 mod pages;
 mod push;
 
-pub(crate) use push::links;
+pub(crate) use push::link_rules;
 
 use super::{CliError, Session};
-use crate::output::style::clean;
+use crate::output::style::sanitize;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use pages::{Changes, Environments, Listing, Log};
+use pages::{Environments, FileDiffOutput, FileListOutput, FileLogOutput};
 use saltern_client::{ClientError, query};
-use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, Pushed, RemoveSources};
+use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, PushResult, RemoveSources};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{FileRevision, SourceKind};
 use saltern_wire::files::{Environment, TreeKind};
@@ -21,7 +21,7 @@ use std::time::Duration;
 const FULL_PAGE_MIN: usize = 1_000;
 
 /// The longest wait for the next chunk of a file download.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The subcommands of `saltern files`, which work on file and pillar trees.
 #[derive(Debug, clap::Subcommand)]
@@ -45,7 +45,7 @@ pub enum FilesCommand {
         #[arg(long, value_name = "REVISION")]
         at: Option<String>,
         #[command(flatten)]
-        which: Which,
+        which: EnvironmentOptions,
     },
     /// Print a file's raw content
     #[command(after_help = "Example:\n  saltern files show top.sls")]
@@ -56,7 +56,7 @@ pub enum FilesCommand {
         #[arg(long, value_name = "REVISION")]
         at: Option<String>,
         #[command(flatten)]
-        which: Which,
+        which: EnvironmentOptions,
     },
     /// Show what changed between two revisions
     #[command(after_help = "Examples:\n  saltern files diff\n  saltern files diff 3f2a9c 81be07")]
@@ -66,11 +66,11 @@ pub enum FilesCommand {
         /// The newer revision [default: the current one]
         to: Option<String>,
         #[command(flatten)]
-        which: Which,
+        which: EnvironmentOptions,
     },
     /// Show the usable revisions, newest first
     #[command(after_help = "Example:\n  saltern files log --env dev")]
-    Log(Which),
+    Log(EnvironmentOptions),
     /// Make the master fetch its remotes and reread its watched directories now
     #[command(after_help = "Example:\n  saltern files update")]
     Update,
@@ -82,19 +82,19 @@ pub enum FilesCommand {
     Remove {
         /// Remove only this kind of source; directories and remotes that a master still follows
         /// will come back
-        #[arg(long, value_parser = source_kind())]
+        #[arg(long, value_parser = source_kind_parser())]
         source: Option<SourceKind>,
         /// Do not ask for confirmation
         #[arg(long, short)]
         yes: bool,
         #[command(flatten)]
-        which: Which,
+        which: EnvironmentOptions,
     },
 }
 
 /// Options that select an environment of the file tree or the pillar tree.
 #[derive(Debug, clap::Args)]
-pub struct Which {
+pub struct EnvironmentOptions {
     /// The environment
     #[arg(long = "env", alias = "saltenv", value_name = "NAME", default_value = "base")]
     environment: Environment,
@@ -105,12 +105,12 @@ pub struct Which {
 
 impl FilesCommand {
     /// Returns whether the subcommand only reads, so that `--watch` may repeat it.
-    pub(super) fn is_read(&self) -> bool {
+    pub(super) fn is_read_only(&self) -> bool {
         !matches!(self, Self::Push(_) | Self::Update | Self::Remove { .. })
     }
 }
 
-impl Which {
+impl EnvironmentOptions {
     fn tree(&self) -> TreeKind {
         if self.pillar { TreeKind::Pillar } else { TreeKind::Files }
     }
@@ -135,11 +135,11 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
     match command {
         FilesCommand::Push(arguments) => {
             let pushed = push::run(arguments, session).await?;
-            tell(&pushed, session)?;
+            show_push_result(&pushed, session)?;
         }
         FilesCommand::Environments => {
-            let page = Environments(environments(session).await?);
-            if page.0.is_empty() && session.screen.format().is_for_people() {
+            let page = Environments(fetch_environments(session).await?);
+            if page.0.is_empty() && session.screen.format().is_human_readable() {
                 session
                     .screen
                     .note("There are no files yet: `saltern files push DIR` brings some.")?;
@@ -147,30 +147,31 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
             session.screen.show(&page)?;
         }
         FilesCommand::List { path, at, which } => {
-            let page = Listing(
-                list(&which.query(&[("path", path.map(strip_scheme))]), at, session).await?,
+            let page = FileListOutput(
+                list_files(&which.query(&[("path", path.map(strip_scheme))]), at, session).await?,
             );
             session.screen.show(&page)?;
         }
         FilesCommand::Show { path, at, which } => {
-            show(&which.query(&[("path", Some(strip_scheme(path))), ("at", at)]), session).await?
+            print_file(&which.query(&[("path", Some(strip_scheme(path))), ("at", at)]), session)
+                .await?
         }
         FilesCommand::Diff { from, to, which } => {
-            let to = pinned(&which.query(&[]), to, session).await?;
+            let to = resolve_revision(&which.query(&[]), to, session).await?;
             let parameters = which.query(&[("from", from), ("to", Some(to))]);
-            let page = Changes(
+            let page = FileDiffOutput(
                 read_pages("diff", &parameters, |change: &FileChange| &change.path, session)
                     .await?,
             );
             session.screen.show(&page)?;
         }
         FilesCommand::Log(which) => {
-            let page = Log(read("log", &which.query(&[]), session).await?);
+            let page = FileLogOutput(get_files_resource("log", &which.query(&[]), session).await?);
             session.screen.show(&page)?;
         }
         FilesCommand::Update => {
-            let is_current = update(session).await?;
-            let page = Environments(environments(session).await?);
+            let is_current = update_sources(session).await?;
+            let page = Environments(fetch_environments(session).await?);
             session.screen.show(&page)?;
             return Ok(u8::from(!is_current));
         }
@@ -187,7 +188,7 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
             }
 
             let response = session.client.post("/v1/files/remove", &request).await?;
-            tell(&session.fresh(response)?, session)?;
+            show_push_result(&session.unwrap_response(response)?, session)?;
         }
     }
 
@@ -195,21 +196,23 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
 }
 
 /// Fetches the environments of both the file tree and the pillar tree. Fails if the request fails.
-pub(crate) async fn environments(session: &mut Session) -> Result<Vec<EnvironmentView>, CliError> {
-    read("environments", "", session).await
+pub(crate) async fn fetch_environments(
+    session: &mut Session,
+) -> Result<Vec<EnvironmentView>, CliError> {
+    get_files_resource("environments", "", session).await
 }
 
 /// Makes a master reread its file sources, and prints each problem as an error. Returns whether
 /// there were no problems.
 ///
 /// Fails if a request fails or output cannot be written.
-pub(crate) async fn update(session: &mut Session) -> Result<bool, CliError> {
+pub(crate) async fn update_sources(session: &mut Session) -> Result<bool, CliError> {
     // This request makes the client select a master that responds, which then gets the upload.
-    environments(session).await?;
+    fetch_environments(session).await?;
     let problems: Vec<String> =
         session.client.upload("/v1/files/update", tokio::io::empty()).await?.value;
     for problem in &problems {
-        session.screen.error(&clean(problem))?;
+        session.screen.error(&sanitize(problem))?;
     }
     Ok(problems.is_empty())
 }
@@ -218,12 +221,12 @@ pub(crate) async fn update(session: &mut Session) -> Result<bool, CliError> {
 /// or else in the current revision.
 ///
 /// Fails if a request fails.
-pub(crate) async fn list(
+pub(crate) async fn list_files(
     parameters: &str,
     at: Option<String>,
     session: &mut Session,
 ) -> Result<Vec<FileView>, CliError> {
-    let at = pinned(parameters, at, session).await?;
+    let at = resolve_revision(parameters, at, session).await?;
     read_pages(
         "list",
         &format!("{parameters}&{}", query(&[("at", at.as_str())])),
@@ -237,7 +240,7 @@ pub(crate) async fn list(
 /// that the query string `parameters` selects.
 ///
 /// Callers use the result for all pages of a listing, so that the pages come from one revision.
-async fn pinned(
+async fn resolve_revision(
     parameters: &str,
     revision: Option<String>,
     session: &mut Session,
@@ -245,7 +248,7 @@ async fn pinned(
     if let Some(revision) = revision {
         return Ok(revision);
     }
-    let log: Vec<FileRevision> = read("log", parameters, session).await?;
+    let log: Vec<FileRevision> = get_files_resource("log", parameters, session).await?;
     Ok(log.first().map(|current| current.commit.to_string()).unwrap_or_default())
 }
 
@@ -260,7 +263,8 @@ async fn read_pages<T: DeserializeOwned>(
     let mut all: Vec<T> = Vec::new();
     loop {
         let after = query(&[("after", all.last().map_or("", |last| path_of(last).as_str()))]);
-        let page: Vec<T> = read(resource, &format!("{parameters}&{after}"), session).await?;
+        let page: Vec<T> =
+            get_files_resource(resource, &format!("{parameters}&{after}"), session).await?;
         let is_last = page.len() < FULL_PAGE_MIN;
         all.extend(page);
         if is_last {
@@ -270,22 +274,22 @@ async fn read_pages<T: DeserializeOwned>(
 }
 
 /// Fetches `/v1/files/{resource}` with the query string `parameters`. Fails if the request fails.
-pub(crate) async fn read<T: DeserializeOwned>(
+pub(crate) async fn get_files_resource<T: DeserializeOwned>(
     resource: &str,
     parameters: &str,
     session: &mut Session,
 ) -> Result<T, CliError> {
     let response = session.client.get(&format!("/v1/files/{resource}"), parameters).await?;
-    session.fresh(response)
+    session.unwrap_response(response)
 }
 
 /// Streams the file that the query string `parameters` selects to standard output. Fails with
 /// `Busy` if the download breaks off or stalls.
-async fn show(parameters: &str, session: &mut Session) -> Result<(), CliError> {
+async fn print_file(parameters: &str, session: &mut Session) -> Result<(), CliError> {
     let mut reply = session.client.download(&format!("/v1/files/content?{parameters}")).await?;
     loop {
-        match tokio::time::timeout(SILENCE_MAX, reply.chunk()).await {
-            Ok(Some(Ok(chunk))) => session.screen.bytes(&chunk)?,
+        match tokio::time::timeout(CHUNK_TIMEOUT, reply.chunk()).await {
+            Ok(Some(Ok(chunk))) => session.screen.write_bytes(&chunk)?,
             Ok(None) => return Ok(()),
             Ok(Some(Err(_))) | Err(_) => {
                 let failure = ApiError::new(
@@ -299,15 +303,15 @@ async fn show(parameters: &str, session: &mut Session) -> Result<(), CliError> {
 }
 
 /// Prints the warnings and the result of a push or a removal.
-fn tell(pushed: &Pushed, session: &mut Session) -> Result<(), CliError> {
+fn show_push_result(pushed: &PushResult, session: &mut Session) -> Result<(), CliError> {
     for warning in &pushed.warnings {
-        session.screen.warn(&clean(warning))?;
+        session.screen.warn(&sanitize(warning))?;
     }
     Ok(session.screen.show(pushed)?)
 }
 
 /// Returns the clap parser for the value of `--source`.
-fn source_kind() -> impl TypedValueParser<Value = SourceKind> {
+fn source_kind_parser() -> impl TypedValueParser<Value = SourceKind> {
     let kinds = [SourceKind::Directory, SourceKind::Push, SourceKind::Roots, SourceKind::Remote];
     PossibleValuesParser::new(kinds.map(SourceKind::as_str))
         .try_map(|name| serde_json::from_value(name.into()))

@@ -1,22 +1,22 @@
 //! The output of the `saltern files` commands in each format.
 
-use crate::output::style::{BAD, HEAD, KEY, PLAIN, TEXT, clean, paint};
+use crate::output::style::{BAD, HEAD, KEY, PLAIN, TEXT, paint, sanitize};
 use crate::output::table::Table;
-use crate::output::{Page, document};
+use crate::output::{Printable, document};
 use saltern_wire::Value;
-use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, Pushed};
+use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, PushResult};
 use saltern_wire::environment::{FileRevision, Source};
 
 /// The output of `files environments`.
 pub(super) struct Environments(pub(super) Vec<EnvironmentView>);
 /// The output of `files list`.
-pub(super) struct Listing(pub(super) Vec<FileView>);
+pub(super) struct FileListOutput(pub(super) Vec<FileView>);
 /// The output of `files diff`.
-pub(super) struct Changes(pub(super) Vec<FileChange>);
+pub(super) struct FileDiffOutput(pub(super) Vec<FileChange>);
 /// The output of `files log`.
-pub(super) struct Log(pub(super) Vec<FileRevision>);
+pub(super) struct FileLogOutput(pub(super) Vec<FileRevision>);
 
-impl Page for Pushed {
+impl Printable for PushResult {
     fn document(&self) -> Value {
         document(self)
     }
@@ -38,7 +38,7 @@ impl Page for Pushed {
     }
 }
 
-impl Page for Environments {
+impl Printable for Environments {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -53,7 +53,7 @@ impl Page for Environments {
             let holders = if masters.is_empty() {
                 "no master that answers".into()
             } else {
-                clean(&masters.join(", "))
+                sanitize(&masters.join(", "))
             };
             text += &format!(
                 "{}: revision {}, on {holders}\n",
@@ -62,7 +62,7 @@ impl Page for Environments {
             );
 
             for source in &current.sources {
-                text += &format!("    {}\n", clean(&source_line(source)));
+                text += &format!("    {}\n", sanitize(&source_line(source)));
             }
         }
 
@@ -99,7 +99,7 @@ fn source_line(source: &Source) -> String {
     format!("{:6}  {}{commit}{master}", source.kind.as_str(), source.name)
 }
 
-impl Page for Listing {
+impl Printable for FileListOutput {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -111,7 +111,7 @@ impl Page for Listing {
     fn nested(&self) -> String {
         self.0
             .iter()
-            .map(|file| clean(&file.path) + if file.size.is_some() { "\n" } else { "/\n" })
+            .map(|file| sanitize(&file.path) + if file.size.is_some() { "\n" } else { "/\n" })
             .collect()
     }
 
@@ -128,7 +128,7 @@ impl Page for Listing {
     }
 }
 
-impl Page for Changes {
+impl Printable for FileDiffOutput {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -140,7 +140,7 @@ impl Page for Changes {
     fn nested(&self) -> String {
         let mut text = String::new();
         for change in &self.0 {
-            text += &format!("{}: {}\n", paint(HEAD, &clean(&change.path)), summary(change));
+            text += &format!("{}: {}\n", paint(HEAD, &sanitize(&change.path)), summary(change));
             let diff = change
                 .diff
                 .as_deref()
@@ -152,7 +152,7 @@ impl Page for Changes {
                     Some('@') => KEY,
                     _ => PLAIN,
                 };
-                text += &format!("{}\n", paint(style, &clean(line)));
+                text += &format!("{}\n", paint(style, &sanitize(line)));
             }
         }
 
@@ -174,13 +174,13 @@ fn summary(change: &FileChange) -> String {
         (None, _) => "added".into(),
         (_, None) => "removed".into(),
         (Some(old), Some(new)) if old.mode != new.mode => {
-            clean(&format!("changed, mode {} to {}", old.mode, new.mode))
+            sanitize(&format!("changed, mode {} to {}", old.mode, new.mode))
         }
         (Some(_), Some(_)) => "changed".into(),
     }
 }
 
-impl Page for Log {
+impl Printable for FileLogOutput {
     fn document(&self) -> Value {
         document(&self.0)
     }

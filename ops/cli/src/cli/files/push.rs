@@ -3,13 +3,13 @@
 //! The command hashes the directory into git objects and offers their ids to a master. It then
 //! sends only the objects that the master lacks. The `git` program is not needed.
 
-use super::Which;
+use super::EnvironmentOptions;
 use crate::cli::{CliError, Session};
 use saltern_repository::RepositoryError;
-use saltern_repository::boundary::Links;
+use saltern_repository::boundary::LinkPolicy;
 use saltern_repository::dir::{Directory, Hashed};
 use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::files::{PushNeeds, PushOffer, Pushed};
+use saltern_wire::api::files::{PushNeeds, PushOffer, PushResult};
 use saltern_wire::files::ObjectId;
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
@@ -38,14 +38,14 @@ pub struct PushArguments {
     #[arg(long, value_name = "PATH")]
     link_target: Vec<PathBuf>,
     #[command(flatten)]
-    which: Which,
+    which: EnvironmentOptions,
 }
 
 /// A hashed directory that is ready to be uploaded, with its destination and its log message.
-struct Push {
+struct PreparedPush {
     dir: Directory,
     hashed: Hashed,
-    which: Which,
+    which: EnvironmentOptions,
     subject: String,
 }
 
@@ -57,32 +57,37 @@ struct Push {
 pub(super) async fn run(
     arguments: PushArguments,
     session: &mut Session,
-) -> Result<Pushed, CliError> {
+) -> Result<PushResult, CliError> {
     let PushArguments { dir: path, message, exclude, link_target, which } = arguments;
     let subject = message
         .unwrap_or_else(|| path.canonicalize().as_ref().unwrap_or(&path).display().to_string());
-    let links = links(vec![path.clone()], link_target)?;
+    let links = link_rules(vec![path.clone()], link_target)?;
     let dir = Directory { path, ignored: exclude, links, private: Vec::new() };
-    let scan = dir.scan().map_err(|error| unreadable(&dir, &error))?;
+    let scan = dir.scan().map_err(|error| input_error(&dir, &error))?;
     if scan.is_empty() {
         let cause = "there is nothing to push; `saltern files remove` takes files away".into();
         return Err(CliError::Input { path: dir.path, cause });
     }
 
-    let hashed = dir.hash(&scan, None).map_err(|error| unreadable(&dir, &error))?;
-    let push = Arc::new(Push { dir, hashed, which, subject: saltern_wire::audit::words(&subject) });
+    let hashed = dir.hash(&scan, None).map_err(|error| input_error(&dir, &error))?;
+    let push = Arc::new(PreparedPush {
+        dir,
+        hashed,
+        which,
+        subject: saltern_wire::audit::truncate_audit_text(&subject),
+    });
 
     // Every attempt names the same previous revision, so that a delayed attempt cannot undo another
     // operator's push.
     let PushNeeds { missing, replaces } = push.offer(session).await?;
     let mut outcome = push.send(missing, replaces, session).await;
-    for _ in 0..session.client.servers() {
+    for _ in 0..session.client.server_count() {
         let Err(error) = &outcome else { break };
-        if !may_pass(error) {
+        if !is_retryable(error) {
             break;
         }
-        let is_unknown = error.refusal() == Some(ApiErrorCode::Unknown);
-        session.client.move_on();
+        let is_unknown = error.api_error_code() == Some(ApiErrorCode::Unknown);
+        session.client.skip_current_server();
         let Ok(needs) = push.offer(session).await else { break };
         let next = push.send(needs.missing, replaces, session).await;
 
@@ -93,10 +98,10 @@ pub(super) async fn run(
         }
     }
 
-    outcome.map(|pushed| Pushed { warnings: [scan.notes, pushed.warnings].concat(), ..pushed })
+    outcome.map(|pushed| PushResult { warnings: [scan.notes, pushed.warnings].concat(), ..pushed })
 }
 
-impl Push {
+impl PreparedPush {
     /// Offers the ids of all objects to a master. Returns the ids that the master lacks, and the
     /// revision that the push would replace.
     async fn offer(&self, session: &mut Session) -> Result<PushNeeds, CliError> {
@@ -129,7 +134,7 @@ impl Push {
         missing: Vec<ObjectId>,
         replaces: Option<ObjectId>,
         session: &mut Session,
-    ) -> Result<Pushed, CliError> {
+    ) -> Result<PushResult, CliError> {
         let parameters = self.which.query(&[
             ("files", Some(self.hashed.root.files.to_string())),
             ("modes", self.hashed.root.modes.map(|id| id.to_string())),
@@ -159,9 +164,9 @@ impl Push {
         // If both sides failed, the local error is the cause and explains more.
         match (response, reading.await) {
             (Err(_), Ok(Err(error @ RepositoryError::Refused(_)))) => {
-                Err(unreadable(&self.dir, &error))
+                Err(input_error(&self.dir, &error))
             }
-            (response, _) => session.fresh(response?),
+            (response, _) => session.unwrap_response(response?),
         }
     }
 }
@@ -171,7 +176,10 @@ impl Push {
 ///
 /// Fails with `Input` if a target does not exist, or if a root is itself a link that leads
 /// somewhere else.
-pub(crate) fn links(roots: Vec<PathBuf>, targets: Vec<PathBuf>) -> Result<Links, CliError> {
+pub(crate) fn link_rules(
+    roots: Vec<PathBuf>,
+    targets: Vec<PathBuf>,
+) -> Result<LinkPolicy, CliError> {
     for path in &targets {
         std::fs::metadata(path)
             .map_err(|error| CliError::Input { path: path.clone(), cause: error.to_string() })?;
@@ -180,7 +188,7 @@ pub(crate) fn links(roots: Vec<PathBuf>, targets: Vec<PathBuf>) -> Result<Links,
     for root in &roots {
         refuse_link_to_elsewhere(root, &targets)?;
     }
-    Ok(Links { roots, targets, option: "--link-target" })
+    Ok(LinkPolicy { roots, targets, option: "--link-target" })
 }
 
 /// Fails if `root` is a symbolic link that leads neither into one of `targets` nor below the
@@ -219,12 +227,12 @@ fn refuse_link_to_elsewhere(root: &Path, targets: &[PathBuf]) -> Result<(), CliE
 
 /// Returns whether `error` is a connection failure or a temporary refusal, so that the push may
 /// succeed at another master.
-fn may_pass(error: &CliError) -> bool {
+fn is_retryable(error: &CliError) -> bool {
     use ApiErrorCode::{Busy, Internal, NoQuorum, Unknown};
     matches!(error, CliError::Client(_))
-        && matches!(error.refusal(), None | Some(Busy | Internal | NoQuorum | Unknown))
+        && matches!(error.api_error_code(), None | Some(Busy | Internal | NoQuorum | Unknown))
 }
 
-fn unreadable(dir: &Directory, error: &RepositoryError) -> CliError {
+fn input_error(dir: &Directory, error: &RepositoryError) -> CliError {
     CliError::Input { path: dir.path.clone(), cause: error.to_string() }
 }

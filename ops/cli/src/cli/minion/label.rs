@@ -2,7 +2,7 @@
 
 use crate::cli::{CliError, Session};
 use crate::output::table::Table;
-use crate::output::{Page, document, nested};
+use crate::output::{Printable, document, nested};
 use saltern_client::segment;
 use saltern_wire::pillar::{LabelChange, Labels};
 use saltern_wire::{MinionId, Value};
@@ -34,17 +34,17 @@ pub(super) async fn run(
         .client
         .post(&format!("/v1/minions/{}/labels", segment(id.as_str())), &change)
         .await?;
-    let labels = session.fresh(response)?;
-    session.screen.show(&Labelled { id, labels })?;
+    let labels = session.unwrap_response(response)?;
+    session.screen.show(&LabelsOutput { id, labels })?;
     Ok(0)
 }
 
-struct Labelled {
+struct LabelsOutput {
     id: MinionId,
     labels: Labels,
 }
 
-impl Page for Labelled {
+impl Printable for LabelsOutput {
     fn document(&self) -> Value {
         document(&self.labels)
     }

@@ -6,7 +6,7 @@ pub(super) mod moving;
 use super::{CliError, Session};
 use crate::output::style::{self, BAD, TEXT, WARN};
 use crate::output::table::Table;
-use crate::output::{Page, document, nested};
+use crate::output::{Printable, document, nested};
 use saltern_client::segment;
 use saltern_wire::api::{MinionList, MinionView, Presence};
 use saltern_wire::key::CLONED;
@@ -21,7 +21,7 @@ pub enum MinionCommand {
     List {
         /// Only minions in this state
         #[arg(long, value_enum, value_name = "STATE")]
-        state: Option<State>,
+        state: Option<PresenceState>,
     },
     /// Show one minion with its grains
     #[command(after_help = "Example:\n  saltern minion show web-a")]
@@ -60,7 +60,7 @@ pub enum MinionCommand {
 
 /// The connection state of a minion, as a command-line value. It mirrors the API's `Presence`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum State {
+pub enum PresenceState {
     /// The minion has a session with a master
     Connected,
     /// The minion has no session with any master
@@ -69,8 +69,8 @@ pub enum State {
     Unknown,
 }
 
-impl State {
-    fn of(presence: Presence) -> Self {
+impl PresenceState {
+    fn from_presence(presence: Presence) -> Self {
         match presence {
             Presence::Connected => Self::Connected,
             Presence::Disconnected => Self::Disconnected,
@@ -78,7 +78,7 @@ impl State {
         }
     }
 
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             Self::Connected => "connected",
             Self::Disconnected => "disconnected",
@@ -102,19 +102,19 @@ pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, Cl
     match command {
         MinionCommand::List { state } => {
             let response = session.client.get("/v1/minions", "").await?;
-            let list: MinionList = session.fresh(response)?;
-            let coverage = coverage(&list);
+            let list: MinionList = session.unwrap_response(response)?;
+            let coverage = coverage_summary(&list);
             let mut shown = list;
-            shown
-                .minions
-                .retain(|minion| state.is_none_or(|state| state == State::of(minion.presence)));
-            session.screen.show(&Listed { list: shown, coverage })?;
+            shown.minions.retain(|minion| {
+                state.is_none_or(|state| state == PresenceState::from_presence(minion.presence))
+            });
+            session.screen.show(&MinionListOutput { list: shown, coverage })?;
         }
         MinionCommand::Show { id } => {
             let response =
                 session.client.get(&format!("/v1/minions/{}", segment(id.as_str())), "").await?;
-            let minion: MinionView = session.fresh(response)?;
-            session.screen.show(&Shown(minion))?;
+            let minion: MinionView = session.unwrap_response(response)?;
+            session.screen.show(&MinionOutput(minion))?;
         }
         MinionCommand::Label { id, labels } => return label::run(id, &labels, session).await,
         MinionCommand::Move { minions, to } => return moving::run(&minions, to, session).await,
@@ -125,16 +125,16 @@ pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, Cl
 
 /// Returns a summary of how many minions are connected and how many masters responded, such as
 /// `connected 9,812 of 10,000 (5/5 masters)`.
-fn coverage(list: &MinionList) -> String {
+fn coverage_summary(list: &MinionList) -> String {
     let connected =
         list.minions.iter().filter(|minion| minion.presence == Presence::Connected).count();
-    let connected = thousands(connected);
-    let all = thousands(list.minions.len());
+    let connected = format_thousands(connected);
+    let all = format_thousands(list.minions.len());
     format!("connected {connected} of {all} ({}/{} masters)", list.masters_heard, list.masters_all)
 }
 
 /// Formats a number with commas between groups of three digits.
-fn thousands(number: usize) -> String {
+fn format_thousands(number: usize) -> String {
     let digits = number.to_string();
     let mut out = String::new();
     for (at, digit) in digits.chars().enumerate() {
@@ -148,7 +148,7 @@ fn thousands(number: usize) -> String {
 
 /// Describes a minion on one line: any problems, its master and since when, its round-trip time,
 /// its version and its last job.
-fn about(minion: &MinionView) -> String {
+fn describe_minion(minion: &MinionView) -> String {
     let connected = minion.presence == Presence::Connected;
     let master = minion
         .master
@@ -157,12 +157,15 @@ fn about(minion: &MinionView) -> String {
 
     let parts = [
         minion.cloned.map(|_| CLONED.to_owned()),
-        minion.storage_error.as_deref().map(|trouble| style::paint(BAD, &style::clean(trouble))),
-        minion.fanout_error.as_deref().map(|error| format!("no fan-out ({})", style::clean(error))),
+        minion.storage_error.as_deref().map(|trouble| style::paint(BAD, &style::sanitize(trouble))),
+        minion
+            .fanout_error
+            .as_deref()
+            .map(|error| format!("no fan-out ({})", style::sanitize(error))),
         master,
         minion.since.map(|since| format!("since {since}")),
         minion.round_trip_us.filter(|_| connected).map(round_trip),
-        minion.version.as_ref().map(|version| format!("version {}", style::clean(version))),
+        minion.version.as_ref().map(|version| format!("version {}", style::sanitize(version))),
         minion.last_job.map(|jid| format!("last job {jid}")),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
@@ -179,12 +182,12 @@ fn round_trip(micros: u64) -> String {
 }
 
 /// The output of `minion list`: the minions, and a summary line with their counts.
-struct Listed {
+struct MinionListOutput {
     list: MinionList,
     coverage: String,
 }
 
-impl Page for Listed {
+impl Printable for MinionListOutput {
     fn document(&self) -> Value {
         document(&self.list)
     }
@@ -195,12 +198,16 @@ impl Page for Listed {
 
     fn nested(&self) -> String {
         let mut out = String::new();
-        for state in [State::Connected, State::Disconnected, State::Unknown] {
-            out += &format!("{}:\n", style::paint(state.style(), state.word()));
-            for minion in
-                self.list.minions.iter().filter(|minion| State::of(minion.presence) == state)
+        for state in [PresenceState::Connected, PresenceState::Disconnected, PresenceState::Unknown]
+        {
+            out += &format!("{}:\n", style::paint(state.style(), state.as_str()));
+            for minion in self
+                .list
+                .minions
+                .iter()
+                .filter(|minion| PresenceState::from_presence(minion.presence) == state)
             {
-                let about = about(minion);
+                let about = describe_minion(minion);
                 let about = if about.is_empty() { String::new() } else { format!(": {about}") };
                 out +=
                     &format!("    - {}{about}\n", style::paint(state.style(), minion.id.as_str()));
@@ -223,7 +230,10 @@ impl Page for Listed {
         for minion in &self.list.minions {
             table.row([
                 minion.id.to_string(),
-                minion.cloned.map_or(State::of(minion.presence).word(), |_| "cloned").into(),
+                minion
+                    .cloned
+                    .map_or(PresenceState::from_presence(minion.presence).as_str(), |_| "cloned")
+                    .into(),
                 minion.master.clone().unwrap_or_default(),
                 minion.since.map(|time| time.to_string()).unwrap_or_default(),
                 minion.round_trip_us.map(round_trip).unwrap_or_default(),
@@ -238,12 +248,12 @@ impl Page for Listed {
 }
 
 /// The output of `minion show`.
-struct Shown(MinionView);
+struct MinionOutput(MinionView);
 
-impl Shown {
+impl MinionOutput {
     /// Returns the minion's fields for human-readable output. The id is omitted because it is the
     /// heading, and times are formatted instead of given in microseconds.
-    fn facts(&self) -> Map {
+    fn display_fields(&self) -> Map {
         let Value::Object(mut map) = document(&self.0) else { return Map::new() };
         map.shift_remove("id");
         map.shift_remove("masters_heard");
@@ -257,7 +267,7 @@ impl Shown {
             map.insert("round_trip".into(), round_trip(round_trip_us).into());
         }
         if let Some(coverage) = self.0.coverage {
-            let presence = State::of(self.0.presence).word();
+            let presence = PresenceState::from_presence(self.0.presence).as_str();
             map.insert("presence".into(), format!("{presence} ({coverage})").into());
         }
 
@@ -265,19 +275,19 @@ impl Shown {
     }
 }
 
-impl Page for Shown {
+impl Printable for MinionOutput {
     fn document(&self) -> Value {
         document(&self.0)
     }
 
     fn nested(&self) -> String {
-        nested::entry(self.0.id.as_str(), &Value::Object(self.facts()), nested::ORDERED)
+        nested::entry(self.0.id.as_str(), &Value::Object(self.display_fields()), nested::ORDERED)
     }
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["NAME", "VALUE"]);
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        for (name, value) in self.facts().iter().filter(|(name, _)| *name != "grains") {
+        for (name, value) in self.display_fields().iter().filter(|(name, _)| *name != "grains") {
             table.row([name.clone(), text(value)]);
         }
 
@@ -315,10 +325,10 @@ mod tests {
     }
 
     #[test]
-    fn one_minion_is_shown_with_how_many_masters_were_heard() {
+    fn minion_is_shown_with_the_number_of_responding_masters() {
         let coverage = Some(Coverage { masters_heard: 2, masters_all: 3 });
-        let page = Shown(MinionView { coverage, ..minion("web-a", Presence::Unknown) });
-        let shown = style::plain(&text(&page, Format::Nested));
+        let page = MinionOutput(MinionView { coverage, ..minion("web-a", Presence::Unknown) });
+        let shown = style::strip_colors(&text(&page, Format::Nested));
         assert!(
             shown.contains("presence:\n        unknown (2/3 masters)\n")
                 && !shown.contains("masters_all"),
@@ -342,17 +352,17 @@ mod tests {
     }
 
     #[test]
-    fn a_list_says_how_much_it_covers() {
+    fn list_shows_coverage_and_minion_details() {
         let minions =
             vec![minion("web-a", Presence::Connected), minion("web-b", Presence::Disconnected)];
         let list = MinionList { minions, masters_heard: 2, masters_all: 3 };
-        let coverage = coverage(&list);
-        let page = Listed { list, coverage };
+        let coverage = coverage_summary(&list);
+        let page = MinionListOutput { list, coverage };
         let expect = "connected:\n    - web-a\n\
                       disconnected:\n    - web-b\n\
                       unknown:\n\
                       connected 1 of 2 (2/3 masters)\n";
-        assert_eq!(style::plain(&text(&page, Format::Nested)), expect);
+        assert_eq!(style::strip_colors(&text(&page, Format::Nested)), expect);
 
         let known = MinionView {
             master: Some("m1".into()),
@@ -361,16 +371,16 @@ mod tests {
             ..minion("web-a", Presence::Connected)
         };
 
-        assert_eq!(about(&known), "m1, 1.2 ms, version 0.1.0");
+        assert_eq!(describe_minion(&known), "m1, 1.2 ms, version 0.1.0");
         assert_eq!(
-            about(&MinionView { presence: Presence::Unknown, ..known }),
+            describe_minion(&MinionView { presence: Presence::Unknown, ..known }),
             "was at m1, version 0.1.0"
         );
 
         let formatted = [90, 1_250, 9_999, 10_000, 123_456].map(round_trip);
         assert_eq!(formatted, ["0.09 ms", "1.2 ms", "9.9 ms", "10 ms", "123 ms"]);
         assert_eq!(
-            [0, 999, 1_000, 9_812, 1_234_567].map(thousands),
+            [0, 999, 1_000, 9_812, 1_234_567].map(format_thousands),
             ["0", "999", "1,000", "9,812", "1,234,567"]
         );
     }

@@ -8,9 +8,11 @@ use super::{CliError, Session};
 use crate::cli::lookup;
 use crate::output::style::{self, BAD};
 use crate::output::table::Table;
-use crate::output::{Page, document};
+use crate::output::{Printable, document};
 use saltern_client::ClientError;
-use saltern_wire::api::moves::{MOVE_WITHIN_MS, MOVES_MAX, MoveAnswer, MoveRequest, Stayed};
+use saltern_wire::api::moves::{
+    MOVE_WITHIN_MS, MOVES_MAX, MoveRequest, MoveResponse, UnmovedMinion,
+};
 use saltern_wire::api::{ApiError, ApiErrorCode, MinionList, MinionView};
 use saltern_wire::target::glob::Glob;
 use saltern_wire::target::{Target, TargetKind};
@@ -21,11 +23,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The interval between two polls of the minions that are still moving.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The total time for which moving minions are polled. It covers the longest move, plus the time
 /// for the masters to inform each other.
-const LOOK_FOR: Duration = Duration::from_millis(MOVE_WITHIN_MS + 2_000);
+const POLL_DURATION: Duration = Duration::from_millis(MOVE_WITHIN_MS + 2_000);
 
 /// Moves the minions that match `patterns` (ids or globs) to the master `to`, or each to a master
 /// of its own choice, and prints a report.
@@ -38,7 +40,7 @@ pub(super) async fn run(
     session: &mut Session,
 ) -> Result<u8, CliError> {
     let response = session.client.get("/v1/minions", "").await?;
-    let list: MinionList = session.fresh(response)?;
+    let list: MinionList = session.unwrap_response(response)?;
     let ids: Vec<&str> = patterns
         .iter()
         .map(String::as_str)
@@ -48,12 +50,15 @@ pub(super) async fn run(
 
     // Set aside the ids of unknown minions, to be reported at the end. If there are only globs,
     // skip the lookup, because an empty list target is an error.
-    let unmatched =
-        if ids.is_empty() { Vec::new() } else { lookup::unmatched(&named, session).await? };
+    let unmatched = if ids.is_empty() {
+        Vec::new()
+    } else {
+        lookup::find_unmatched_ids(&named, session).await?
+    };
     let mut known = patterns.to_vec();
     known.retain(|pattern| !unmatched.iter().any(|missing| missing.minion.as_str() == pattern));
 
-    let chosen = choose(&list.minions, if known.is_empty() { patterns } else { &known })?;
+    let chosen = select_minions(&list.minions, if known.is_empty() { patterns } else { &known })?;
     let mut report = MoveReport::default();
     for chunk in chosen.chunks(MOVES_MAX) {
         let from: BTreeMap<MinionId, String> = chunk
@@ -64,19 +69,19 @@ pub(super) async fn run(
 
         // Request the moves, then poll the minions that have not arrived yet.
         let started = session.client.post("/v1/moves", &request).await?;
-        let mut pending = report.take(session.fresh(started)?, &from);
-        let mut polls_left = LOOK_FOR.as_millis() / LOOK_EVERY.as_millis();
+        let mut pending = report.record(session.unwrap_response(started)?, &from);
+        let mut polls_left = POLL_DURATION.as_millis() / POLL_INTERVAL.as_millis();
         while !pending.is_empty() && polls_left > 0 {
             polls_left -= 1;
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let minions =
                 pending.iter().filter_map(|id| Some((id.clone(), from.get(id)?.clone()))).collect();
             let request = MoveRequest { minions, to: to.clone(), ask: false };
             let polled = session.client.post("/v1/moves", &request).await?;
-            pending = report.take(session.fresh(polled)?, &from);
+            pending = report.record(session.unwrap_response(polled)?, &from);
         }
 
-        report.stayed.extend(pending.into_iter().map(|minion| late(minion, &from)));
+        report.stayed.extend(pending.into_iter().map(|minion| timed_out(minion, &from)));
     }
 
     session.screen.show(&report)?;
@@ -86,7 +91,7 @@ pub(super) async fn run(
 
 /// Returns the minions that match any of `patterns`. Fails with `NoMatch` if some pattern matches
 /// no minion, so that a typo moves nothing.
-fn choose<'a>(
+fn select_minions<'a>(
     minions: &'a [MinionView],
     patterns: &[String],
 ) -> Result<Vec<&'a MinionView>, CliError> {
@@ -110,14 +115,14 @@ fn choose<'a>(
 
 /// Returns the report entry for a minion that was told to move but did not arrive in time. `from`
 /// maps each minion to its original master.
-fn late(minion: MinionId, from: &BTreeMap<MinionId, String>) -> Stayed {
+fn timed_out(minion: MinionId, from: &BTreeMap<MinionId, String>) -> UnmovedMinion {
     let master = from.get(&minion).map_or("its master", String::as_str);
     let seconds = MOVE_WITHIN_MS / 1_000;
     let reason = format!(
         "it reached no other master within {seconds} s and works through {master} as before: \
          can its host reach the other one's ports 4505 and 4506?"
     );
-    Stayed { minion, reason }
+    UnmovedMinion { minion, reason }
 }
 
 /// The result of moving minions to another master.
@@ -128,7 +133,7 @@ pub(in crate::cli) struct MoveReport {
     /// The minions that were already on the requested master.
     unchanged: Vec<MinionId>,
     /// The minions that could not be moved, each with the reason.
-    stayed: Vec<Stayed>,
+    stayed: Vec<UnmovedMinion>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
@@ -140,7 +145,11 @@ struct Move {
 impl MoveReport {
     /// Adds a master's response about moving minions to the report. `from` maps each minion to its
     /// original master. Returns the minions that are still moving.
-    fn take(&mut self, response: MoveAnswer, from: &BTreeMap<MinionId, String>) -> Vec<MinionId> {
+    fn record(
+        &mut self,
+        response: MoveResponse,
+        from: &BTreeMap<MinionId, String>,
+    ) -> Vec<MinionId> {
         for (minion, to) in response.moved {
             match from.get(&minion).filter(|from| !from.is_empty()) {
                 Some(from) if *from == to => self.unchanged.push(minion),
@@ -174,7 +183,7 @@ impl MoveReport {
     }
 }
 
-impl Page for MoveReport {
+impl Printable for MoveReport {
     fn document(&self) -> Value {
         document(self)
     }
@@ -190,7 +199,7 @@ impl Page for MoveReport {
             out += &format!("    {from} -> {to}: {count}\n");
         }
 
-        for Stayed { minion, reason } in &self.stayed {
+        for UnmovedMinion { minion, reason } in &self.stayed {
             out += &format!("    {}: {reason}\n", style::paint(BAD, minion.as_str()));
         }
         out
@@ -206,7 +215,7 @@ impl Page for MoveReport {
             table.row([minion.to_string(), String::new(), String::new(), "there already".into()]);
         }
 
-        for Stayed { minion, reason } in &self.stayed {
+        for UnmovedMinion { minion, reason } in &self.stayed {
             table.row([minion.to_string(), String::new(), String::new(), reason.clone()]);
         }
 
@@ -246,11 +255,11 @@ mod tests {
     }
 
     #[test]
-    fn ids_and_globs_choose_and_one_without_a_match_moves_no_minion() {
+    fn patterns_select_minions_and_an_unmatched_pattern_fails() {
         let minions = ["db-1", "web-1", "web-2"].map(view);
         let chosen = |wanted: &[&str]| {
             let wanted: Vec<String> = wanted.iter().map(|pattern| (*pattern).to_owned()).collect();
-            choose(&minions, &wanted)
+            select_minions(&minions, &wanted)
                 .map(|chosen| chosen.iter().map(|view| view.id.to_string()).collect::<Vec<_>>())
         };
         assert_eq!(chosen(&["web-*", "web-1"]).expect("two"), ["web-1", "web-2"], "each once");
@@ -267,23 +276,23 @@ mod tests {
     }
 
     #[test]
-    fn it_says_how_many_moved_and_why_others_did_not() {
+    fn report_counts_moves_and_explains_failures() {
         // Of five minions on m1, a moves at once, c stays on m1, and d is not connected.
         let from: BTreeMap<MinionId, String> =
             ["a", "b", "c", "d", "e"].map(|name| (id(name), "m1".to_owned())).into();
         let mut report = MoveReport::default();
-        let stayed = vec![Stayed { minion: id("d"), reason: "it is not connected".into() }];
+        let stayed = vec![UnmovedMinion { minion: id("d"), reason: "it is not connected".into() }];
         let moved = [(id("a"), "m2".to_owned()), (id("c"), "m1".to_owned())].into();
         let pending =
-            report.take(MoveAnswer { moved, asked: vec![id("b"), id("e")], stayed }, &from);
+            report.record(MoveResponse { moved, asked: vec![id("b"), id("e")], stayed }, &from);
         assert_eq!(pending, [id("b"), id("e")]);
 
         // At the next poll b has arrived. Then e runs out of time.
         let moved = [(id("b"), "m2".to_owned())].into();
         let pending =
-            report.take(MoveAnswer { moved, asked: vec![id("e")], stayed: Vec::new() }, &from);
-        report.stayed.extend(pending.into_iter().map(|minion| late(minion, &from)));
-        let output = style::plain(&text(&report, Format::Nested));
+            report.record(MoveResponse { moved, asked: vec![id("e")], stayed: Vec::new() }, &from);
+        report.stayed.extend(pending.into_iter().map(|minion| timed_out(minion, &from)));
+        let output = style::strip_colors(&text(&report, Format::Nested));
         assert!(
             output.starts_with(
                 "moved 2 of 5 minions, 1 was there already, 2 stayed\n    m1 -> m2: 2\n"

@@ -12,7 +12,7 @@ const RATE_WINDOW_US: u64 = 10_000_000;
 
 /// The cluster data that one screen of `saltern top` shows.
 #[derive(Debug, Clone)]
-pub struct Sight {
+pub struct TopView {
     /// The cluster status.
     pub status: ClusterStatus,
     /// The name of the master that responded.
@@ -22,14 +22,14 @@ pub struct Sight {
     /// The cluster time of the response.
     pub as_of: LogicalTime,
     /// The rate at which jobs are submitted.
-    pub rate: Rate,
+    pub rate: JobRate,
     /// The jobs that still wait for a return from some minion.
     pub active: Vec<JobSummary>,
 }
 
 /// The rate of job submissions, as a number of jobs in a window of time.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Rate {
+pub struct JobRate {
     /// The number of jobs that were opened in the window.
     pub jobs: usize,
     /// The length of the window in seconds. It is shortened if the job list does not reach back far
@@ -37,11 +37,11 @@ pub struct Rate {
     pub seconds: f64,
 }
 
-impl Rate {
+impl JobRate {
     /// Computes the rate of the jobs that were opened in the ten seconds before `now`. `newest`
     /// must be sorted newest first.
     #[expect(clippy::cast_precision_loss, reason = "a window of seconds has few digits")]
-    pub fn of(newest: &[JobSummary], now: LogicalTime) -> Self {
+    pub fn from_jobs(newest: &[JobSummary], now: LogicalTime) -> Self {
         let now = now.unix_micros();
         let from = now.saturating_sub(RATE_WINDOW_US);
         let jobs = newest.iter().take_while(|job| job.opened.unix_micros() >= from).count();
@@ -73,7 +73,7 @@ pub struct Line {
 impl Line {
     /// Appends `text` in the given style.
     fn add(mut self, style: anstyle::Style, text: &str) -> Self {
-        let text = style::clean(text);
+        let text = style::sanitize(text);
         self.width += text.chars().count();
         self.text += &style::paint(style, &text);
         self
@@ -84,13 +84,14 @@ impl Line {
     }
 
     /// Returns the line's text, truncated with an ellipsis if it is wider than `width`.
-    fn cut(self, width: usize) -> String {
+    fn truncate(self, width: usize) -> String {
         if self.width <= width {
             return self.text;
         }
         // Drop all colours from a truncated line, because the cut could remove the code that resets
         // them.
-        let kept: String = style::plain(&self.text).chars().take(width.saturating_sub(1)).collect();
+        let kept: String =
+            style::strip_colors(&self.text).chars().take(width.saturating_sub(1)).collect();
         kept + "…"
     }
 }
@@ -102,20 +103,20 @@ impl Line {
 /// `view` was fetched. `scrolled` is the number of jobs scrolled past, which this function clamps
 /// to the end of the list.
 pub fn frame(
-    view: &Sight,
+    view: &TopView,
     fetch_error: Option<&str>,
     age: Duration,
     (width, height): (usize, usize),
     scrolled: &mut usize,
 ) -> Vec<String> {
-    let mut lines = head(view, fetch_error, age);
+    let mut lines = header_lines(view, fetch_error, age);
     lines.push(Line::default());
-    lines.extend(masters(&view.status));
+    lines.extend(master_lines(&view.status));
     lines.push(Line::default());
 
     // The jobs get the rows that remain, apart from their heading and the key help.
-    let columns = Columns::of(width);
-    let mut jobs = jobs(view, columns);
+    let columns = Columns::for_screen_width(width);
+    let mut jobs = job_lines(view, columns);
     let job_rows = height.saturating_sub(lines.len() + 2);
     *scrolled = (*scrolled).min(jobs.len().saturating_sub(job_rows));
     let Columns { user, function } = columns;
@@ -145,13 +146,13 @@ pub fn frame(
             .plain(" scroll"),
     );
 
-    lines.into_iter().map(|line| line.cut(width)).collect()
+    lines.into_iter().map(|line| line.truncate(width)).collect()
 }
 
 /// Returns the header lines: time, quorum, leader, and counts of minions and jobs. Adds a warning
 /// if the data is stale, and `fetch_error` with the data's `age` if the last refresh failed.
-fn head(view: &Sight, fetch_error: Option<&str>, age: Duration) -> Vec<Line> {
-    let Sight { status, master, stale_ms, rate, active, .. } = view;
+fn header_lines(view: &TopView, fetch_error: Option<&str>, age: Duration) -> Vec<Line> {
+    let TopView { status, master, stale_ms, rate, active, .. } = view;
     let (quorum, color) = if status.quorum { ("yes", TEXT) } else { ("NO", BAD) };
     let tolerance_color = if status.failure_tolerance > 0 { TEXT } else { BAD };
     let first = Line::default()
@@ -170,7 +171,7 @@ fn head(view: &Sight, fetch_error: Option<&str>, age: Duration) -> Vec<Line> {
         ));
 
     // To keep the line short, mention how many masters responded only if some did not.
-    let partial_coverage = status.coverage.filter(|coverage| !coverage.is_whole());
+    let partial_coverage = status.coverage.filter(|coverage| !coverage.is_complete());
     let partial_coverage =
         partial_coverage.map(|coverage| format!(" ({coverage})")).unwrap_or_default();
     let third = Line::default().plain(&format!(
@@ -200,7 +201,7 @@ fn head(view: &Sight, fetch_error: Option<&str>, age: Duration) -> Vec<Line> {
 }
 
 /// Returns the table of masters: a heading and one line for each master.
-fn masters(status: &ClusterStatus) -> Vec<Line> {
+fn master_lines(status: &ClusterStatus) -> Vec<Line> {
     let name_width =
         status.members.iter().map(|member| member.name.len()).max().unwrap_or(0).max(6);
     let region_width =
@@ -210,13 +211,14 @@ fn masters(status: &ClusterStatus) -> Vec<Line> {
         "MASTER", "ROLE", "REGION", "MINIONS", "LAG", "RTT P50", "RTT P99", "VERSION"
     );
     let mut lines = vec![Line::default().add(HEAD, &heading)];
-    lines
-        .extend(status.members.iter().map(|member| self::member(member, name_width, region_width)));
+    lines.extend(
+        status.members.iter().map(|member| self::master_line(member, name_width, region_width)),
+    );
     lines
 }
 
 /// Returns the table line for one master. The widths are those of the name and region columns.
-fn member(member: &MemberStatus, name_width: usize, region_width: usize) -> Line {
+fn master_line(member: &MemberStatus, name_width: usize, region_width: usize) -> Line {
     let number = |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |n| n.to_string());
     let round_trip = |us: Option<u64>| us.map_or_else(|| "-".to_owned(), |us| latency(us, 2));
 
@@ -252,13 +254,13 @@ struct Columns {
 impl Columns {
     /// Returns the column widths for a screen of `width` characters. A narrow screen gets narrow
     /// columns, to leave space for the target.
-    fn of(width: usize) -> Self {
+    fn for_screen_width(width: usize) -> Self {
         if width < 110 { Self { user: 8, function: 14 } } else { Self { user: 12, function: 28 } }
     }
 }
 
 /// Returns one table line for each active job, oldest first.
-fn jobs(view: &Sight, Columns { user, function }: Columns) -> Vec<Line> {
+fn job_lines(view: &TopView, Columns { user, function }: Columns) -> Vec<Line> {
     let mut jobs: Vec<&JobSummary> = view.active.iter().collect();
     jobs.sort_by_key(|job| (job.opened, job.jid));
 
@@ -268,8 +270,8 @@ fn jobs(view: &Sight, Columns { user, function }: Columns) -> Vec<Line> {
         Line::default().add(KEY, &job.jid.to_string()).plain(&format!(
             " {:>8}  {returned:>9}  {:user$}  {:function$}  {}",
             human(Duration::from_secs(age)),
-            short(&job.user, user),
-            short(&job.function, function),
+            ellipsize(&job.user, user),
+            ellipsize(&job.function, function),
             job.target
         ))
     };
@@ -277,7 +279,7 @@ fn jobs(view: &Sight, Columns { user, function }: Columns) -> Vec<Line> {
 }
 
 /// Shortens `text` to `width` characters, ending with an ellipsis if it was longer.
-fn short(text: &str, width: usize) -> String {
+fn ellipsize(text: &str, width: usize) -> String {
     if text.chars().count() <= width {
         text.to_owned()
     } else {
@@ -302,7 +304,7 @@ mod tests {
     }
 
     /// Returns a view of three masters, of which m3 is unreachable, with two active jobs.
-    fn sight() -> Sight {
+    fn sample_view() -> TopView {
         let member = |name: &str, role: &str, reachable: bool| {
             json!({
                 "id": 1, "name": name, "role": role, "state": "active",
@@ -327,8 +329,8 @@ mod tests {
 
         let as_of = LogicalTime::from_unix_micros(1_795_392_390_000_000 + 60_000_000);
         let active = vec![job(50, "test.ping"), job(2, "cmd.run")];
-        let rate = Rate { jobs: 25, seconds: 10.0 };
-        Sight {
+        let rate = JobRate { jobs: 25, seconds: 10.0 };
+        TopView {
             status: serde_json::from_value(status).expect("a status"),
             master: "m1".into(),
             stale_ms: None,
@@ -338,14 +340,14 @@ mod tests {
         }
     }
 
-    fn shown(view: &Sight, size: (usize, usize), scrolled: &mut usize) -> Vec<String> {
+    fn plain_lines(view: &TopView, size: (usize, usize), scrolled: &mut usize) -> Vec<String> {
         let lines = frame(view, None, Duration::ZERO, size, scrolled);
-        lines.iter().map(|line| style::plain(line).trim_end().to_owned()).collect()
+        lines.iter().map(|line| style::strip_colors(line).trim_end().to_owned()).collect()
     }
 
     #[test]
-    fn a_screen_holds_masters_and_the_slowest_jobs() {
-        let lines = shown(&sight(), (120, 14), &mut 0);
+    fn screen_shows_masters_and_the_oldest_jobs() {
+        let lines = plain_lines(&sample_view(), (120, 14), &mut 0);
         assert_eq!(lines.len(), 14);
         assert_eq!(lines[1], "quorum yes  failure tolerance 1  leader m1  term 2");
         assert_eq!(
@@ -365,9 +367,9 @@ mod tests {
     }
 
     #[test]
-    fn no_line_is_longer_than_the_screen_and_no_screen_higher() {
+    fn frame_fits_any_screen_size() {
         for (width, height) in [(80, 24), (200, 50), (20, 5), (1, 1), (10, 2)] {
-            let mut sight = sight();
+            let mut sight = sample_view();
             sight.stale_ms = Some(9_000);
             sight.active = (0..60)
                 .map(|second| job(second, "module.with_a_very_long_name_of_a_function"))
@@ -376,7 +378,7 @@ mod tests {
                 frame(&sight, Some("no master"), Duration::from_secs(3), (width, height), &mut 0);
             assert_eq!(lines.len(), height);
             assert!(
-                lines.iter().all(|line| style::plain(line).chars().count() <= width),
+                lines.iter().all(|line| style::strip_colors(line).chars().count() <= width),
                 "{lines:?}"
             );
         }
@@ -384,10 +386,10 @@ mod tests {
 
     #[test]
     fn scrolling_ends_at_the_last_job() {
-        let mut sight = sight();
+        let mut sight = sample_view();
         sight.active = (0..60).map(|second| job(second, "test.ping")).collect();
         let mut scrolled = 1_000;
-        let lines = shown(&sight, (120, 24), &mut scrolled);
+        let lines = plain_lines(&sight, (120, 24), &mut scrolled);
         assert!(
             scrolled < 60 && lines.iter().any(|line| line.starts_with("20261123000659290107")),
             "{scrolled} {lines:?}"
@@ -395,12 +397,12 @@ mod tests {
     }
 
     #[test]
-    fn the_rate_is_over_what_is_known() {
+    fn rate_window_shrinks_to_the_listed_jobs() {
         let now = LogicalTime::from_unix_micros(1_795_392_390_000_000 + 60_000_000);
         let newest: Vec<JobSummary> =
             [59, 58, 55, 20].map(|second| job(second, "test.ping")).into();
-        assert_eq!(Rate::of(&newest, now), Rate { jobs: 3, seconds: 10.0 });
-        assert_eq!(Rate::of(&newest[..2], now), Rate { jobs: 2, seconds: 2.0 });
-        assert_eq!(Rate::of(&[], now), Rate { jobs: 0, seconds: 10.0 });
+        assert_eq!(JobRate::from_jobs(&newest, now), JobRate { jobs: 3, seconds: 10.0 });
+        assert_eq!(JobRate::from_jobs(&newest[..2], now), JobRate { jobs: 2, seconds: 2.0 });
+        assert_eq!(JobRate::from_jobs(&[], now), JobRate { jobs: 0, seconds: 10.0 });
     }
 }

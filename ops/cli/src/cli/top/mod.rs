@@ -12,8 +12,8 @@ mod frame;
 mod terminal;
 
 use super::{CliError, Session};
-use crate::ending::asked_to_end;
-use frame::{Rate, Sight};
+use crate::ending::termination_signal;
+use frame::{JobRate, TopView};
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::{ClusterStatus, JobPage};
 use saltern_wire::io::Clock;
@@ -24,10 +24,10 @@ use tokio::time::sleep;
 
 /// The number of newest jobs that are fetched to compute the job rate. At 1,000 jobs per second
 /// they cover half a second, which is enough for a rate.
-const JOBS_LOOKED: &str = "500";
+const RATE_SAMPLE_JOBS: &str = "500";
 
 /// The interval at which the keyboard is polled.
-const KEYS_EVERY: Duration = Duration::from_millis(50);
+const KEY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The arguments of `saltern top`.
 #[derive(Debug, Clone, clap::Args)]
@@ -53,23 +53,23 @@ pub async fn run(arguments: TopArguments, session: &mut Session) -> Result<u8, C
     }
 
     tokio::select! {
-        end = watch(arguments, session) => end,
+        end = refresh_loop(arguments, session) => end,
         // Dropping the other future restores the terminal.
-        code = asked_to_end() => Ok(code),
+        code = termination_signal() => Ok(code),
     }
 }
 
 /// Takes over the terminal, and refreshes the view until the operator quits.
-async fn watch(arguments: TopArguments, session: &mut Session) -> Result<u8, CliError> {
+async fn refresh_loop(arguments: TopArguments, session: &mut Session) -> Result<u8, CliError> {
     let clock = SystemClock::new();
 
     // Fetch once before taking over the screen, so that an error at start-up stays visible.
-    let mut view = look(session).await?;
+    let mut view = fetch_view(session).await?;
     let mut fetched_at = clock.monotonic();
 
     let mut fetch_error = None;
     let mut scrolled = 0_usize;
-    let mut terminal = Terminal::take(session.screen.colors())?;
+    let mut terminal = Terminal::enter_fullscreen(session.screen.colors())?;
     loop {
         let age = clock.monotonic().saturating_sub(fetched_at);
         let (width, height) = terminal.size();
@@ -80,14 +80,14 @@ async fn watch(arguments: TopArguments, session: &mut Session) -> Result<u8, Cli
         // Handle keys until the next refresh is due. Scrolling and resizing redraw the same data.
         let next_refresh = clock.monotonic() + arguments.every;
         loop {
-            match terminal.key()? {
-                Some(Key::Leave) => return Ok(0),
-                Some(Key::Look) => break,
+            match terminal.poll_key()? {
+                Some(Key::Quit) => return Ok(0),
+                Some(Key::Refresh) => break,
                 Some(Key::Up) => scrolled = scrolled.saturating_sub(1),
                 Some(Key::Down) => scrolled = scrolled.saturating_add(1),
                 None if terminal.size() != (width, height) => {}
                 None if clock.monotonic() < next_refresh => {
-                    sleep(KEYS_EVERY).await;
+                    sleep(KEY_POLL_INTERVAL).await;
                     continue;
                 }
                 None => break,
@@ -101,8 +101,8 @@ async fn watch(arguments: TopArguments, session: &mut Session) -> Result<u8, Cli
         // Keep watching for the quit key, in case a master is slow to respond. After an error, the
         // previous data stays on the screen with its age.
         let fetched = tokio::select! {
-            fetched = look(session) => Some(fetched),
-            () = pressed_leave(&mut terminal) => None,
+            fetched = fetch_view(session) => Some(fetched),
+            () = wait_for_quit(&mut terminal) => None,
         };
 
         match fetched {
@@ -120,28 +120,31 @@ async fn watch(arguments: TopArguments, session: &mut Session) -> Result<u8, Cli
 }
 
 /// Waits until the operator presses a quit key, or reading the keyboard fails.
-async fn pressed_leave(terminal: &mut Terminal) {
-    while !matches!(terminal.key(), Ok(Some(Key::Leave)) | Err(_)) {
-        sleep(KEYS_EVERY).await;
+async fn wait_for_quit(terminal: &mut Terminal) {
+    while !matches!(terminal.poll_key(), Ok(Some(Key::Quit)) | Err(_)) {
+        sleep(KEY_POLL_INTERVAL).await;
     }
 }
 
 /// Fetches all the data for one screen from a master.
-async fn look(session: &mut Session) -> Result<Sight, CliError> {
+async fn fetch_view(session: &mut Session) -> Result<TopView, CliError> {
     let response = session.client.get::<ClusterStatus>("/v1/cluster/status", "").await?;
     let as_of = response.as_of;
     let master = response.master.clone();
 
     let stale_ms = response.stale_ms;
-    let newest =
-        session.client.get::<JobPage>("/v1/jobs", &format!("limit={JOBS_LOOKED}")).await?.value;
+    let newest = session
+        .client
+        .get::<JobPage>("/v1/jobs", &format!("limit={RATE_SAMPLE_JOBS}"))
+        .await?
+        .value;
     let active = session.client.get::<JobPage>("/v1/jobs", "active=true&limit=1000").await?.value;
-    Ok(Sight {
+    Ok(TopView {
         status: response.value,
         master,
         stale_ms,
         as_of,
-        rate: Rate::of(&newest.jobs, as_of),
+        rate: JobRate::from_jobs(&newest.jobs, as_of),
         active: active.jobs,
     })
 }

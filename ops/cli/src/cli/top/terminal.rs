@@ -17,9 +17,9 @@ const SIDE_MAX: usize = 1_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Key {
     /// Quit: `q`, Ctrl-C, Ctrl-D or Escape.
-    Leave,
+    Quit,
     /// Refresh now: `r` or space.
-    Look,
+    Refresh,
     /// Scroll up: the up arrow or `k`.
     Up,
     /// Scroll down: the down arrow or `j`.
@@ -29,7 +29,7 @@ pub enum Key {
 /// A guard that keeps the terminal in full-screen mode, and restores it when dropped.
 pub struct Terminal {
     /// The terminal settings to restore.
-    before: Termios,
+    original_settings: Termios,
     colors: bool,
 }
 
@@ -38,7 +38,7 @@ impl Terminal {
     /// `colors` is false, lines are drawn without colours.
     ///
     /// Fails if standard input is not a terminal or standard output cannot be written.
-    pub fn take(colors: bool) -> io::Result<Self> {
+    pub fn enter_fullscreen(colors: bool) -> io::Result<Self> {
         let stdin = io::stdin();
         let before = tcgetattr(&stdin)?;
         let mut raw = before.clone();
@@ -50,7 +50,7 @@ impl Terminal {
         tcsetattr(&stdin, OptionalActions::Now, &raw)?;
 
         // Create the guard before writing, so that a failed write still restores the settings.
-        let terminal = Self { before, colors };
+        let terminal = Self { original_settings: before, colors };
         let mut out = io::stdout().lock();
         out.write_all(b"\x1b[?1049h\x1b[?25l\x1b[2J")?;
         out.flush()?;
@@ -77,7 +77,7 @@ impl Terminal {
             if number > 0 {
                 text.push_str("\r\n");
             }
-            text.push_str(&if self.colors { line.clone() } else { style::plain(line) });
+            text.push_str(&if self.colors { line.clone() } else { style::strip_colors(line) });
             text.push_str("\u{1b}[K");
         }
 
@@ -91,10 +91,10 @@ impl Terminal {
     /// `None` if there is no input or that key has no action.
     ///
     /// Fails if standard input cannot be read.
-    pub fn key(&mut self) -> io::Result<Option<Key>> {
+    pub fn poll_key(&mut self) -> io::Result<Option<Key>> {
         let mut bytes = [0; 64];
         let read = rustix::io::read(io::stdin(), &mut bytes)?;
-        Ok(key(&bytes[..read]))
+        Ok(parse_key(&bytes[..read]))
     }
 }
 
@@ -103,18 +103,18 @@ impl Drop for Terminal {
         // Errors are ignored. If the terminal is gone, there is nothing to restore.
         let mut out = io::stdout().lock();
         let _ = out.write_all(b"\x1b[?25h\x1b[?1049l").and_then(|()| out.flush());
-        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.before);
+        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.original_settings);
     }
 }
 
 /// Returns the action of the last key in the raw keyboard input `bytes`, if it has one.
-fn key(bytes: &[u8]) -> Option<Key> {
+fn parse_key(bytes: &[u8]) -> Option<Key> {
     match bytes {
         [] => None,
-        [.., b'q' | b'Q' | 3 | 4] | [0x1b] => Some(Key::Leave),
+        [.., b'q' | b'Q' | 3 | 4] | [0x1b] => Some(Key::Quit),
         [.., 0x1b, b'[' | b'O', b'A'] | [.., b'k'] => Some(Key::Up),
         [.., 0x1b, b'[' | b'O', b'B'] | [.., b'j'] => Some(Key::Down),
-        [.., b'r' | b' '] => Some(Key::Look),
+        [.., b'r' | b' '] => Some(Key::Refresh),
         _ => None,
     }
 }
@@ -124,20 +124,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_told_apart() {
+    fn input_bytes_map_to_actions() {
         for (bytes, expect) in [
             (&b""[..], None),
-            (b"q", Some(Key::Leave)),
-            (b"\x03", Some(Key::Leave)),
-            (b"\x1b", Some(Key::Leave)),
+            (b"q", Some(Key::Quit)),
+            (b"\x03", Some(Key::Quit)),
+            (b"\x1b", Some(Key::Quit)),
             (b"\x1b[A", Some(Key::Up)),
             (b"\x1b[B\x1b[B", Some(Key::Down)),
             (b"j", Some(Key::Down)),
-            (b"r", Some(Key::Look)),
+            (b"r", Some(Key::Refresh)),
             (b"x", None),
             (b"\x1b[5~", None),
         ] {
-            assert_eq!(key(bytes), expect, "{bytes:?}");
+            assert_eq!(parse_key(bytes), expect, "{bytes:?}");
         }
     }
 }

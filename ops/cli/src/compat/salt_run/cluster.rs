@@ -1,6 +1,6 @@
 //! The `cluster.*` runners, which describe the masters with the keys of Salt's cluster runner.
 
-use super::Given;
+use super::RunnerArguments;
 use crate::cli::{CliError, Session};
 use saltern_wire::Value;
 use saltern_wire::api::{ClusterStatus, MemberStatus};
@@ -11,18 +11,18 @@ use serde_json::json;
 /// Fails if any arguments were passed, or if the cluster status cannot be read.
 pub async fn run(
     verb: &str,
-    arguments: Given,
+    arguments: RunnerArguments,
     session: &mut Session,
 ) -> Result<(Value, u8), CliError> {
-    arguments.end()?;
+    arguments.reject_unused()?;
     let response = session.client.get("/v1/cluster/status", "").await?;
     let master = response.master.clone();
-    let status: ClusterStatus = session.fresh(response)?;
-    Ok((if verb == "members" { members(&status, &master) } else { ring(&status) }, 0))
+    let status: ClusterStatus = session.unwrap_response(response)?;
+    Ok((if verb == "members" { members(&status, &master) } else { ring_info(&status) }, 0))
 }
 
 /// Returns whether the master is a Raft voter.
-fn votes(member: &MemberStatus) -> bool {
+fn is_voter(member: &MemberStatus) -> bool {
     matches!(member.role.as_str(), "leader" | "follower")
 }
 
@@ -38,8 +38,8 @@ fn members(status: &ClusterStatus, master: &str) -> Value {
             .collect()
     };
 
-    let learners = names_where(&|member| !votes(member));
-    let voters = names_where(&votes);
+    let learners = names_where(&|member| !is_voter(member));
+    let voters = names_where(&is_voter);
     json!({
         "leader_id": names_where(&|member| member.role == "leader").first(),
         "learner_count": learners.len(),
@@ -48,7 +48,7 @@ fn members(status: &ClusterStatus, master: &str) -> Value {
         "node_id": master,
         "recently_demoted": [],
         "term": status.term,
-        "unhealthy_voters": names_where(&|member| votes(member) && !member.reachable),
+        "unhealthy_voters": names_where(&|member| is_voter(member) && !member.reachable),
         "voter_count": voters.len(),
         "voters": voters,
     })
@@ -56,7 +56,7 @@ fn members(status: &ClusterStatus, master: &str) -> Value {
 
 /// Builds the result of `cluster.ring_info`. Salt spreads keys over a hash ring, but here every
 /// master holds all data, so the number of virtual nodes is 0.
-fn ring(status: &ClusterStatus) -> Value {
+fn ring_info(status: &ClusterStatus) -> Value {
     let nodes: Vec<&str> = status.members.iter().map(|member| member.name.as_str()).collect();
     json!({
         "is_clustered": nodes.len() > 1,

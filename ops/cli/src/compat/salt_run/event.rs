@@ -3,10 +3,10 @@
 //! Each event is one line of the form `TAG<tab>DATA`. With `pretty=True`, the data is indented over
 //! several lines.
 
-use super::Given;
+use super::RunnerArguments;
 use crate::cli::{CliError, Session};
-use crate::compat::form::{Form, json};
-use crate::ending::asked_to_end;
+use crate::compat::form::{SaltFormat, json};
+use crate::ending::termination_signal;
 use crate::output::style;
 use saltern_client::ClientError;
 use saltern_wire::event::Event;
@@ -27,18 +27,23 @@ const ATTEMPTS_MAX: u32 = 60;
 ///
 /// Fails if the arguments are invalid, the event stream cannot be opened, or the output cannot be
 /// written.
-pub async fn run(mut arguments: Given, form: Form, session: &mut Session) -> Result<u8, CliError> {
-    let remaining = arguments.number("count")?.filter(|count| *count > 0);
-    let pretty =
-        arguments.named("pretty").is_some_and(|text| matches!(text.as_str(), "true" | "True"));
-    drop(arguments.named("quiet"));
+pub async fn run(
+    mut arguments: RunnerArguments,
+    form: SaltFormat,
+    session: &mut Session,
+) -> Result<u8, CliError> {
+    let remaining = arguments.take_number("count")?.filter(|count| *count > 0);
+    let pretty = arguments
+        .take_keyword("pretty")
+        .is_some_and(|text| matches!(text.as_str(), "true" | "True"));
+    drop(arguments.take_keyword("quiet"));
 
     // Salt's tagmatch is a glob that defaults to everything.
     let tag = Glob::new(arguments.take("tagmatch").as_deref().unwrap_or("*"));
-    arguments.end()?;
+    arguments.reject_unused()?;
 
-    let mut interrupt = asked_to_end();
-    let listener = Listening { tag, left: remaining, pretty, form };
+    let mut interrupt = termination_signal();
+    let listener = EventListener { tag, remaining, pretty, form };
     tokio::select! {
         end = listener.run(session) => end,
         _ = &mut interrupt => Ok(0),
@@ -46,15 +51,15 @@ pub async fn run(mut arguments: Given, form: Form, session: &mut Session) -> Res
 }
 
 /// A subscriber to the event stream, with the filter and output options of `state.event`.
-struct Listening {
+struct EventListener {
     tag: Glob,
     /// The number of events still to be printed, or `None` if there is no limit.
-    left: Option<u64>,
+    remaining: Option<u64>,
     pretty: bool,
-    form: Form,
+    form: SaltFormat,
 }
 
-impl Listening {
+impl EventListener {
     /// Prints events until the requested number is reached, reconnecting whenever the stream
     /// breaks. Returns the exit code.
     async fn run(mut self, session: &mut Session) -> Result<u8, CliError> {
@@ -89,7 +94,7 @@ impl Listening {
                     continue;
                 };
 
-                if self.show(&event, session)? {
+                if self.print_if_matching(&event, session)? {
                     return Ok(0);
                 }
             }
@@ -98,40 +103,44 @@ impl Listening {
                 "{}: the stream broke off; asking the next master",
                 session.client.server()
             ))?;
-            session.client.move_on();
+            session.client.skip_current_server();
             sleep(RECONNECT_PAUSE).await;
         }
     }
 
     /// Prints `event` if its tag matches the filter. Returns `true` once the requested number of
     /// events has been printed.
-    fn show(&mut self, event: &Event, session: &mut Session) -> Result<bool, CliError> {
+    fn print_if_matching(
+        &mut self,
+        event: &Event,
+        session: &mut Session,
+    ) -> Result<bool, CliError> {
         if !self.tag.matches(&event.tag) {
             return Ok(false);
         }
 
-        session.screen.data(&line(event, self.pretty, self.form))?;
-        self.left = self.left.map(|left| left - 1);
-        if self.left == Some(0) {
+        session.screen.write_data(&format_event(event, self.pretty, self.form))?;
+        self.remaining = self.remaining.map(|left| left - 1);
+        if self.remaining == Some(0) {
             // Salt ends by printing the runner's own return value, which is Python's `None`.
-            session.screen.data("None\n")?;
+            session.screen.write_data("None\n")?;
         }
-        Ok(self.left == Some(0))
+        Ok(self.remaining == Some(0))
     }
 }
 
 /// Formats an event as Salt prints it: the tag, a tab, and the data as JSON with a `_stamp` field.
-pub fn line(event: &Event, pretty: bool, form: Form) -> String {
+pub fn format_event(event: &Event, pretty: bool, form: SaltFormat) -> String {
     let mut data = event.data.clone();
     if let Value::Object(map) = &mut data {
-        map.insert("_stamp".into(), stamp(event.time).into());
+        map.insert("_stamp".into(), python_timestamp(event.time).into());
     }
     let text = json(&data, if pretty { form.indent.unwrap_or(4) } else { -1 });
-    format!("{}\t{text}", style::clean(&event.tag))
+    format!("{}\t{text}", style::sanitize(&event.tag))
 }
 
 /// Formats `time` as Python does, for example `2026-11-23T00:06:30.290718+00:00`.
-fn stamp(time: LogicalTime) -> String {
+fn python_timestamp(time: LogicalTime) -> String {
     time.to_string().trim_end_matches('Z').to_owned() + "+00:00"
 }
 
@@ -144,7 +153,7 @@ mod tests {
 
     /// Parses a line of the transcript recorded from Salt into the event that a master would send.
     /// The data is kept unchanged, and its `_stamp` becomes the event's time.
-    fn recorded(line: &str) -> Event {
+    fn parse_recorded_event(line: &str) -> Event {
         let (tag, data) = line.split_once('\t').expect("a tag and its data");
         let data: Value = serde_json::from_str(data).expect("JSON");
         let text = data["_stamp"].as_str().expect("a stamp").replace("+00:00", "Z");
@@ -155,14 +164,21 @@ mod tests {
     }
 
     #[test]
-    fn events_read_as_in_the_transcript() {
+    fn events_are_formatted_as_in_the_salt_transcript() {
         let lines: Vec<&str> = GOLDEN.lines().filter(|line| *line != "None").collect();
         assert_eq!(lines.len(), 6, "the transcript has changed");
         for text in lines {
-            assert_eq!(line(&recorded(text), false, Form::default()), format!("{text}\n"));
+            assert_eq!(
+                format_event(&parse_recorded_event(text), false, SaltFormat::default()),
+                format!("{text}\n")
+            );
         }
 
-        let pretty = line(&recorded(GOLDEN.lines().next().expect("a line")), true, Form::default());
+        let pretty = format_event(
+            &parse_recorded_event(GOLDEN.lines().next().expect("a line")),
+            true,
+            SaltFormat::default(),
+        );
         assert!(pretty.contains("\t{\n    \"jid\": \"20261123000630290128\",\n"), "{pretty}");
     }
 }

@@ -1,6 +1,6 @@
 //! The `fileserver.*` runners and `git_pillar.update`, which list and refresh the masters' files.
 
-use super::Given;
+use super::RunnerArguments;
 use crate::cli::{CliError, Session, files};
 use saltern_client::query;
 use saltern_wire::api::ApiErrorCode;
@@ -11,7 +11,7 @@ use saltern_wire::{Map, Value};
 /// Executes the runner `fileserver.<verb>` and returns its result and the exit code.
 pub(super) async fn run(
     verb: &str,
-    mut arguments: Given,
+    mut arguments: RunnerArguments,
     session: &mut Session,
 ) -> Result<(Value, u8), CliError> {
     // Only the listing runners take an environment.
@@ -22,15 +22,15 @@ pub(super) async fn run(
         arguments.take("backend");
     }
 
-    arguments.end()?;
+    arguments.reject_unused()?;
     let value = match verb {
         "update" => {
-            return files::update(session)
+            return files::update_sources(session)
                 .await
                 .map(|is_current| (is_current.into(), u8::from(!is_current)));
         }
         "envs" => {
-            let views = files::environments(session)
+            let views = files::fetch_environments(session)
                 .await?
                 .into_iter()
                 .filter(|view| view.tree == TreeKind::Files);
@@ -38,10 +38,11 @@ pub(super) async fn run(
         }
 
         // Only files have a size. An empty directory has the git id of the empty tree.
-        "file_list" => paths(&saltenv, |file| file.size.is_some(), session).await?,
-        "dir_list" => paths(&saltenv, |file| file.size.is_none(), session).await?,
+        "file_list" => list_paths(&saltenv, |file| file.size.is_some(), session).await?,
+        "dir_list" => list_paths(&saltenv, |file| file.size.is_none(), session).await?,
         "empty_dir_list" => {
-            paths(&saltenv, |file| Tree::default().to_object().id() == Ok(file.id), session).await?
+            list_paths(&saltenv, |file| Tree::default().to_object().id() == Ok(file.id), session)
+                .await?
         }
         // `symlink_list` is always empty, because a revision of files contains no symbolic links.
         _ => Map::new().into(),
@@ -52,14 +53,14 @@ pub(super) async fn run(
 
 /// Returns the paths of the files and directories in `saltenv` for which `include` is true. As in
 /// Salt, the list is empty if the environment does not exist.
-async fn paths(
+async fn list_paths(
     saltenv: &str,
     include: fn(&FileView) -> bool,
     session: &mut Session,
 ) -> Result<Value, CliError> {
     let listed: Vec<FileView> =
-        match files::list(&query(&[("environment", saltenv)]), None, session).await {
-            Err(error) if error.refusal() == Some(ApiErrorCode::NotFound) => Vec::new(),
+        match files::list_files(&query(&[("environment", saltenv)]), None, session).await {
+            Err(error) if error.api_error_code() == Some(ApiErrorCode::NotFound) => Vec::new(),
             listed => listed?,
         };
     Ok(listed.into_iter().filter(include).map(|file| file.path).collect())

@@ -1,6 +1,6 @@
 //! The `jobs.*` runners, which show the cluster's stored jobs with the keys that Salt uses.
 
-use super::Given;
+use super::RunnerArguments;
 use crate::cli::job::start_time;
 use crate::cli::lookup::{self, JobFilter};
 use crate::cli::{CliError, Session, target};
@@ -17,7 +17,7 @@ use serde_json::json;
 const JOBS_MAX: usize = 10_000;
 
 /// The number of jobs to fetch in one API request.
-const PAGE: &str = "1000";
+const PAGE_SIZE: &str = "1000";
 
 /// The maximum number of jobs that `jobs.active` shows. Each is fetched with all of its returns.
 const ACTIVE_MAX: usize = 200;
@@ -28,45 +28,47 @@ const ACTIVE_MAX: usize = 200;
 /// Fails if the arguments are invalid or the jobs cannot be read.
 pub async fn run(
     verb: &str,
-    mut arguments: Given,
+    mut arguments: RunnerArguments,
     session: &mut Session,
 ) -> Result<(Value, u8), CliError> {
     match verb {
         "list_jobs" => Ok((list(arguments, session).await?, 0)),
         "active" => {
-            arguments.end()?;
+            arguments.reject_unused()?;
             Ok((active(session).await?, 0))
         }
         "last_run" => {
             let function = arguments.take("function");
-            arguments.end()?;
+            arguments.reject_unused()?;
             let filter = JobFilter { function, ..JobFilter::default() };
-            match lookup::jobs(&filter, |_| true, 1, session).await?.jobs.first() {
-                Some(job) => Ok((print(&lookup::job(job.jid, session).await?), 0)),
+            match lookup::fetch_jobs(&filter, |_| true, 1, session).await?.jobs.first() {
+                Some(job) => {
+                    Ok((job_details_by_jid(&lookup::fetch_job(job.jid, session).await?), 0))
+                }
                 None => Ok((json!({}), 0)),
             }
         }
 
         // All other runners show a single job, given by its jid.
         _ => {
-            let jid = jid(&arguments.need("jid")?)?;
-            arguments.end()?;
+            let jid = parse_jid(&arguments.take_required("jid")?)?;
+            arguments.reject_unused()?;
 
-            let view = lookup::job(jid, session).await?;
+            let view = lookup::fetch_job(jid, session).await?;
             Ok(match verb {
                 "lookup_jid" => (
                     returns(&view),
                     if view.returns.values().all(|view| view.success) { 0 } else { 1 },
                 ),
                 "exit_success" => (successes(&view), 0),
-                "print_job" => (print(&view), 0),
-                _ => (whole(&view), 0),
+                "print_job" => (job_details_by_jid(&view), 0),
+                _ => (job_details(&view), 0),
             })
         }
     }
 }
 
-fn jid(text: &str) -> Result<JobId, CliError> {
+fn parse_jid(text: &str) -> Result<JobId, CliError> {
     text.parse().map_err(|error| CliError::Usage(format!("{error}")))
 }
 
@@ -75,9 +77,12 @@ fn jid(text: &str) -> Result<JobId, CliError> {
 ///
 /// As in Salt, the globs are a list or are separated by commas. If the argument is absent,
 /// everything matches.
-fn search(arguments: &mut Given, name: &str) -> impl Fn(&str) -> bool + use<> {
+fn take_search_filter(
+    arguments: &mut RunnerArguments,
+    name: &str,
+) -> impl Fn(&str) -> bool + use<> {
     let glob = |item: &str| Glob::new(item.trim_matches(['"', '\'']));
-    let globs = arguments.named(name).map(|text| {
+    let globs = arguments.take_keyword(name).map(|text| {
         let items = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(&text);
         list_items(items).map(glob).collect::<Vec<_>>()
     });
@@ -85,39 +90,43 @@ fn search(arguments: &mut Given, name: &str) -> impl Fn(&str) -> bool + use<> {
 }
 
 /// Builds the result of `jobs.list_jobs`: the newest matching jobs by jid, oldest first.
-async fn list(mut arguments: Given, session: &mut Session) -> Result<Value, CliError> {
+async fn list(mut arguments: RunnerArguments, session: &mut Session) -> Result<Value, CliError> {
     let count = arguments
-        .number("count")?
+        .take_number("count")?
         .and_then(|count| usize::try_from(count).ok())
         .unwrap_or(JOBS_MAX);
     let mut take_time = |name| {
-        arguments.named(name).map(|text| lookup::time(&text)).transpose().map_err(CliError::Usage)
+        arguments
+            .take_keyword(name)
+            .map(|text| lookup::parse_time(&text))
+            .transpose()
+            .map_err(CliError::Usage)
     };
     let filter = JobFilter {
         since: take_time("start_time")?,
         until: take_time("end_time")?,
         ..JobFilter::default()
     };
-    let function = search(&mut arguments, "search_function");
-    let target = search(&mut arguments, "search_target");
-    arguments.end()?;
+    let function = take_search_filter(&mut arguments, "search_function");
+    let target = take_search_filter(&mut arguments, "search_target");
+    arguments.reject_unused()?;
 
     let is_match = |job: &JobSummary| {
         function(&job.function) && list_items(&job.target.expression).any(&target)
     };
-    let jobs = lookup::jobs(&filter, is_match, count.min(JOBS_MAX), session).await?.jobs;
+    let jobs = lookup::fetch_jobs(&filter, is_match, count.min(JOBS_MAX), session).await?.jobs;
     if jobs.len() == JOBS_MAX {
         session.screen.note(&format!(
             "the newest {JOBS_MAX} jobs; older ones: saltern job list --before JID"
         ))?;
     }
 
-    let entry = |job: &JobSummary| (job.jid.to_string(), Value::Object(headings(job)));
+    let entry = |job: &JobSummary| (job.jid.to_string(), Value::Object(summary_fields(job)));
     Ok(jobs.iter().rev().map(entry).collect::<Map>().into())
 }
 
 /// Returns the fields that Salt shows for every job, such as `Function`, `Target` and `StartTime`.
-fn headings(job: &JobSummary) -> Map {
+fn summary_fields(job: &JobSummary) -> Map {
     let mut arguments = job.arguments.clone();
     if !job.keywords.is_empty() {
         arguments.push(Value::Object(job.keywords.clone()));
@@ -126,7 +135,7 @@ fn headings(job: &JobSummary) -> Map {
     let headings = json!({
         "Function": job.function,
         "Arguments": arguments,
-        "Target": target::shown(&job.target),
+        "Target": target::to_salt_value(&job.target),
         "Target-type": job.target.kind.as_str(),
         "User": job.user,
         "StartTime": start_time(job.opened),
@@ -138,8 +147,8 @@ fn headings(job: &JobSummary) -> Map {
 /// those that are still running it.
 async fn active(session: &mut Session) -> Result<Value, CliError> {
     let response =
-        session.client.get("/v1/jobs", &query(&[("active", "true"), ("limit", PAGE)])).await?;
-    let page: JobPage = session.fresh(response)?;
+        session.client.get("/v1/jobs", &query(&[("active", "true"), ("limit", PAGE_SIZE)])).await?;
+    let page: JobPage = session.unwrap_response(response)?;
     if page.jobs.len() > ACTIVE_MAX {
         session
             .screen
@@ -148,8 +157,8 @@ async fn active(session: &mut Session) -> Result<Value, CliError> {
 
     let mut jobs_by_jid = Map::new();
     for job in page.jobs.iter().take(ACTIVE_MAX).rev() {
-        let view = lookup::job(job.jid, session).await?;
-        let mut headings = headings(job);
+        let view = lookup::fetch_job(job.jid, session).await?;
+        let mut headings = summary_fields(job);
         let running = view.missing.iter().filter(|missing| missing.state == Progress::Accepted);
 
         // Salt shows a process id for each minion. The masters do not have it, so it is null.
@@ -189,8 +198,8 @@ fn successes(view: &JobView) -> Value {
 }
 
 /// Builds the result of `jobs.list_job`: the job's summary, its minions and all their returns.
-fn whole(view: &JobView) -> Value {
-    let mut map = headings(&view.summary);
+fn job_details(view: &JobView) -> Value {
+    let mut map = summary_fields(&view.summary);
     map.insert("jid".into(), view.summary.jid.to_string().into());
     map.insert(
         "Minions".into(),
@@ -211,6 +220,6 @@ fn whole(view: &JobView) -> Value {
 }
 
 /// Builds the result of `jobs.print_job`, a map from the job's jid to its details.
-fn print(view: &JobView) -> Value {
-    json!({ (view.summary.jid.to_string()): whole(view) })
+fn job_details_by_jid(view: &JobView) -> Value {
+    json!({ (view.summary.jid.to_string()): job_details(view) })
 }

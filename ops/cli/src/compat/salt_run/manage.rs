@@ -3,7 +3,7 @@
 //! The masters track which minions are connected, so no minion is pinged. A minion whose master
 //! does not respond counts as down and is named in a warning.
 
-use super::Given;
+use super::RunnerArguments;
 use crate::cli::{CliError, EXIT_NO_MATCH, Session, lookup};
 use saltern_client::query;
 use saltern_wire::api::{MinionList, MinionView, Presence};
@@ -18,11 +18,11 @@ use serde_json::json;
 /// Fails if the arguments are invalid, `tgt_type` is not `glob`, or the minions cannot be listed.
 pub async fn run(
     verb: &str,
-    mut arguments: Given,
+    mut arguments: RunnerArguments,
     session: &mut Session,
 ) -> Result<(Value, u8), CliError> {
     let glob = Glob::new(arguments.take("tgt").as_deref().unwrap_or("*"));
-    if let Some(kind) = arguments.named("tgt_type").filter(|kind| kind != "glob") {
+    if let Some(kind) = arguments.take_keyword("tgt_type").filter(|kind| kind != "glob") {
         return Err(CliError::Usage(format!(
             "manage.{verb} takes tgt as a glob, not as {kind}: use saltern minion list"
         )));
@@ -30,18 +30,18 @@ pub async fn run(
 
     // Accept Salt's timeouts but ignore them, since no minion is pinged.
     for name in ["timeout", "gather_job_timeout"] {
-        arguments.number(name)?;
+        arguments.take_number(name)?;
     }
 
-    arguments.end()?;
+    arguments.reject_unused()?;
     let response = session.client.get("/v1/minions", "").await?;
 
-    let list: MinionList = session.fresh(response)?;
+    let list: MinionList = session.unwrap_response(response)?;
     let minions: Vec<&MinionView> =
         list.minions.iter().filter(|minion| glob.matches(minion.id.as_str())).collect();
 
     // A minion's presence is unknown if its master does not respond.
-    let unknown = names(&minions, |presence| presence == Presence::Unknown);
+    let unknown = ids_by_presence(&minions, |presence| presence == Presence::Unknown);
     if !unknown.is_empty() {
         let responding = format!("{} of {} masters answer", list.masters_heard, list.masters_all);
         session.screen.warn(&format!(
@@ -50,8 +50,8 @@ pub async fn run(
         ))?;
     }
 
-    let up = names(&minions, |presence| presence == Presence::Connected);
-    let down = names(&minions, |presence| presence != Presence::Connected);
+    let up = ids_by_presence(&minions, |presence| presence == Presence::Connected);
+    let down = ids_by_presence(&minions, |presence| presence != Presence::Connected);
     let value = match verb {
         "status" => json!({ "up": up, "down": down }),
         "versions" => versions(&minions),
@@ -63,7 +63,7 @@ pub async fn run(
 }
 
 /// Returns the ids of the minions whose presence satisfies `predicate`.
-fn names(minions: &[&MinionView], predicate: impl Fn(Presence) -> bool) -> Vec<String> {
+fn ids_by_presence(minions: &[&MinionView], predicate: impl Fn(Presence) -> bool) -> Vec<String> {
     minions
         .iter()
         .filter(|minion| predicate(minion.presence))
@@ -101,14 +101,19 @@ fn versions(minions: &[&MinionView]) -> Value {
 /// is `EXIT_NO_MATCH` if there is no data.
 ///
 /// Fails if the arguments are invalid or a request to the masters fails.
-pub async fn mine(mut arguments: Given, session: &mut Session) -> Result<(Value, u8), CliError> {
-    let target = arguments.need("tgt")?;
-    let function = arguments.need("fun")?;
+pub async fn mine(
+    mut arguments: RunnerArguments,
+    session: &mut Session,
+) -> Result<(Value, u8), CliError> {
+    let target = arguments.take_required("tgt")?;
+    let function = arguments.take_required("fun")?;
     let kind = arguments.take("tgt_type").unwrap_or_else(|| "glob".into());
-    arguments.end()?;
+    arguments.reject_unused()?;
 
-    let typed_target =
-        Target { kind: TargetKind::named(&kind).unwrap_or_default(), expression: target.clone() };
+    let typed_target = Target {
+        kind: TargetKind::from_name(&kind).unwrap_or_default(),
+        expression: target.clone(),
+    };
 
     // The API's name for Salt's `pcre` is `regex`.
     let kind = match kind.as_str() {
@@ -118,9 +123,11 @@ pub async fn mine(mut arguments: Given, session: &mut Session) -> Result<(Value,
     let parameters = query(&[("kind", kind), ("target", &target), ("function", &function)]);
     let response = session.client.get("/v1/mine", &parameters).await?;
 
-    let entries: Vec<MineEntry> = session.fresh(response)?;
-    let code =
-        lookup::report_unmatched(&lookup::unmatched(&typed_target, session).await?, session)?;
+    let entries: Vec<MineEntry> = session.unwrap_response(response)?;
+    let code = lookup::report_unmatched(
+        &lookup::find_unmatched_ids(&typed_target, session).await?,
+        session,
+    )?;
     let code = if entries.is_empty() { EXIT_NO_MATCH } else { code };
 
     let by_minion: Map =

@@ -10,7 +10,7 @@ mod jobs;
 mod manage;
 mod pillar;
 
-use super::{Common, UnsupportedFlag};
+use super::{CommonOptions, UnsupportedFlag};
 use crate::cli::{CliError, Session};
 use saltern_wire::catalog::ANY_TEXT;
 use saltern_wire::function::Invocation;
@@ -76,7 +76,7 @@ pub const RUNNERS: &[(&str, &str)] = &[
     version,
     override_usage = "salt-run [options] <runner> [arguments]",
     about = "Salt's command line for what concerns the masters",
-    after_help = runners()
+    after_help = runners_help()
 )]
 pub struct Arguments {
     /// The runner to execute, as module.function
@@ -91,17 +91,17 @@ pub struct Arguments {
     #[arg(long)]
     quiet: bool,
     #[command(flatten)]
-    common: Common,
+    common: CommonOptions,
 }
 
-impl AsRef<Common> for Arguments {
-    fn as_ref(&self) -> &Common {
+impl AsRef<CommonOptions> for Arguments {
+    fn as_ref(&self) -> &CommonOptions {
         &self.common
     }
 }
 
 /// Returns the end of the `--help` text: the list of runners and an example.
-fn runners() -> String {
+fn runners_help() -> String {
     let width = RUNNERS.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
     let lines = RUNNERS
         .iter()
@@ -112,13 +112,13 @@ fn runners() -> String {
 
 /// The arguments passed to a runner. The runner removes each argument that it understands, and any
 /// that remain are reported as a usage error.
-struct Given {
+struct RunnerArguments {
     runner: String,
     positional: std::collections::VecDeque<Value>,
     keywords: Map,
 }
 
-impl Given {
+impl RunnerArguments {
     /// Removes the keyword argument `name`, or else the next positional argument, and returns it as
     /// text. Returns `None` if there is neither.
     fn take(&mut self, name: &str) -> Option<String> {
@@ -127,14 +127,14 @@ impl Given {
     }
 
     /// Removes the keyword argument `name` and returns it as text, or `None` if it was not passed.
-    fn named(&mut self, name: &str) -> Option<String> {
+    fn take_keyword(&mut self, name: &str) -> Option<String> {
         let value = self.keywords.shift_remove(name)?;
         Some(value.as_str().map_or_else(|| value.to_string(), str::to_owned))
     }
 
     /// Removes the keyword argument `name`, or else the next positional argument, and returns it as
     /// text. Fails with a usage error if there is neither.
-    fn need(&mut self, name: &str) -> Result<String, CliError> {
+    fn take_required(&mut self, name: &str) -> Result<String, CliError> {
         self.take(name).ok_or_else(|| {
             CliError::Usage(format!(
                 "{} needs {name}: salt-run {} {name}=…",
@@ -145,15 +145,15 @@ impl Given {
 
     /// Removes the keyword argument `name` and parses it as a number. Returns `None` if it was not
     /// passed, and fails with a usage error if it is not a number.
-    fn number(&mut self, name: &str) -> Result<Option<u64>, CliError> {
-        let Some(text) = self.named(name) else { return Ok(None) };
+    fn take_number(&mut self, name: &str) -> Result<Option<u64>, CliError> {
+        let Some(text) = self.take_keyword(name) else { return Ok(None) };
         let wrong = || CliError::Usage(format!("{}: {name}={text} is not a number", self.runner));
         text.parse().map(Some).map_err(|_| wrong())
     }
 
     /// Fails with a usage error if any keyword or string arguments remain that the runner did not
     /// take.
-    fn end(self) -> Result<(), CliError> {
+    fn reject_unused(self) -> Result<(), CliError> {
         let unused = self
             .positional
             .iter()
@@ -178,7 +178,8 @@ impl Given {
 /// Fails if the runner is unknown, its arguments are invalid, a request to the masters fails, or
 /// the output cannot be written.
 pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliError> {
-    let invocation = Invocation::split(&arguments.function, ANY_TEXT, &arguments.arguments);
+    let invocation =
+        Invocation::from_words_with_parameters(&arguments.function, ANY_TEXT, &arguments.arguments);
     let invocation = invocation.map_err(|error| CliError::Usage(error.to_string()))?;
     let runner = arguments.function.clone();
     if !RUNNERS.iter().any(|(name, _)| *name == runner) {
@@ -186,7 +187,7 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
         return Err(CliError::Usage(message));
     }
 
-    let runner_arguments = Given {
+    let runner_arguments = RunnerArguments {
         runner: runner.clone(),
         positional: invocation.arguments.into(),
         keywords: invocation.keywords,
@@ -214,7 +215,7 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     let empty =
         value.as_object().is_some_and(Map::is_empty) || value.as_array().is_some_and(Vec::is_empty);
     if !(empty && form.outputter == super::form::Outputter::Nested) {
-        session.screen.data(&form.value(&value))?;
+        session.screen.write_data(&form.value(&value))?;
     }
 
     Ok(code)

@@ -1,21 +1,21 @@
 //! Tests the features that use stock Salt: the bridge (which runs a tree's Python code in Salt),
 //! `assess --against-salt`, and shadow mode (which compares dry runs of Saltern and Salt).
 
-use crate::migration::site::{PYTHON_TREE, Site};
-use saltern_lab::fleet::Plan;
+use crate::migration::site::{MinionSandbox, PYTHON_TREE};
+use saltern_lab::fleet::FleetPlan;
 use saltern_lab::fleet::bring_up::Cluster;
 use serde_json::{Value, json};
 use std::process::Command;
 
 /// Returns the path of a Python interpreter with stock Salt installed. The Salt version is
 /// `SALTERN_SALT_VERSION`, or 3008 by default.
-fn python() -> String {
-    python_of(&std::env::var("SALTERN_SALT_VERSION").unwrap_or("3008".into()))
+fn salt_python() -> String {
+    salt_python_for_version(&std::env::var("SALTERN_SALT_VERSION").unwrap_or("3008".into()))
 }
 
 /// Installs the given version of stock Salt if necessary, and returns the path of its Python
 /// interpreter.
-fn python_of(version: &str) -> String {
+fn salt_python_for_version(version: &str) -> String {
     let mut setup = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../jepsen/salt/setup"));
     let output = setup.arg(version).output().expect("runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -23,27 +23,27 @@ fn python_of(version: &str) -> String {
 }
 
 /// Returns the minion settings that enable the bridge to stock Salt.
-fn bridged() -> String {
-    format!("salt_bridge: true\nsalt_python: {}\n", python())
+fn bridge_settings() -> String {
+    format!("salt_bridge: true\nsalt_python: {}\n", salt_python())
 }
 
 #[test]
 fn a_tree_with_python_makes_the_same_files_as_under_salt() {
-    let sandbox = Site::new(&bridged(), PYTHON_TREE);
+    let sandbox = MinionSandbox::new(&bridge_settings(), PYTHON_TREE);
 
     // Apply the tree with stock Salt, and move its files aside for comparison.
-    let stock = format!("$(dirname {})/salt-call -c stock", python());
-    sandbox.says(&format!("{stock} saltutil.sync_all"), 0, &[]);
-    let salt_states = sandbox.states(&format!("{stock} state.apply"), 0);
+    let stock = format!("$(dirname {})/salt-call -c stock", salt_python());
+    sandbox.assert_shell(&format!("{stock} saltutil.sync_all"), 0, &[]);
+    let salt_states = sandbox.run_states(&format!("{stock} state.apply"), 0);
 
     // Saltern's dry run must write no files, and its real run must write the same files as Salt.
-    sandbox.says(
+    sandbox.assert_shell(
         "mv out by-salt; salt-call state.apply test=True; test ! -e out; rm asked",
         0,
         &["Engine: stock Salt"],
     );
-    let saltern_states = sandbox.states("salt-call state.apply", 0);
-    sandbox.says(
+    let saltern_states = sandbox.run_states("salt-call state.apply", 0);
+    sandbox.assert_shell(
         "diff -r by-salt out; test $(cat asked) = asked; cat out/sign",
         0,
         &["OPEN http r7 switch-r7 Ab"],
@@ -75,41 +75,41 @@ fn a_tree_with_python_makes_the_same_files_as_under_salt() {
     );
 
     // A second run changes nothing.
-    let second_run = sandbox.states("salt-call state.apply", 0);
+    let second_run = sandbox.run_states("salt-call state.apply", 0);
     assert!(second_run.iter().all(|state| state["changes"] == json!({})), "{second_run:#?}");
 
     // An exception in a custom module names its file and line.
-    sandbox.says("salt-call shop.fail", 1, &["ValueError: sold out (_modules/shop.py:8)"]);
+    sandbox.assert_shell("salt-call shop.fail", 1, &["ValueError: sold out (_modules/shop.py:8)"]);
 
     // Syncing reports a module only if it is new, which includes one that was removed and restored.
-    sandbox.says("salt-call saltutil.sync_modules", 0, &["modules.shop"]);
-    sandbox.says("salt-call saltutil.sync_modules --out=json; rmdir tmp", 0, &["[]"]);
-    sandbox.says(
+    sandbox.assert_shell("salt-call saltutil.sync_modules", 0, &["modules.shop"]);
+    sandbox.assert_shell("salt-call saltutil.sync_modules --out=json; rmdir tmp", 0, &["[]"]);
+    sandbox.assert_shell(
         "mv salt/_modules away; salt-call saltutil.sync_modules; mv away salt/_modules",
         0,
         &[],
     );
-    sandbox.says("salt-call saltutil.sync_modules", 0, &["modules.shop"]);
+    sandbox.assert_shell("salt-call saltutil.sync_modules", 0, &["modules.shop"]);
 }
 
 /// The `pydsl` renderer produces the same files through the bridge as under stock Salt. The test
 /// uses Salt 3006, because 3008 has dropped this renderer.
 #[test]
 fn pydsl_makes_the_same_files_as_under_salt() {
-    let python = python_of("3006");
-    let sandbox = Site::new(
+    let python = salt_python_for_version("3006");
+    let sandbox = MinionSandbox::new(
         &format!("salt_bridge: true\nsalt_python: {python}"),
         include_str!("../../trees/pydsl.txt"),
     );
     let salt_states =
-        sandbox.states(&format!("$(dirname {python})/salt-call -c stock state.apply"), 0);
-    sandbox.says("mv out by-salt", 0, &[]);
+        sandbox.run_states(&format!("$(dirname {python})/salt-call -c stock state.apply"), 0);
+    sandbox.assert_shell("mv out by-salt", 0, &[]);
 
     // If the dry run called one of the tree's functions, that function would fail because `out` is
     // gone.
-    let dry_run = sandbox.states("salt-call state.apply test=True", 0);
-    let saltern_states = sandbox.states("salt-call state.apply", 0);
-    sandbox.says(
+    let dry_run = sandbox.run_states("salt-call state.apply test=True", 0);
+    let saltern_states = sandbox.run_states("salt-call state.apply", 0);
+    sandbox.assert_shell(
         "diff -r by-salt out; cat out/{plain,called}",
         0,
         &["extended\nalways 1\nwatching 2"],
@@ -126,9 +126,10 @@ fn pydsl_makes_the_same_files_as_under_salt() {
 }
 
 #[test]
-fn a_module_that_misbehaves_ends_its_own_state_and_nothing_else() {
-    let settings = bridged() + "salt_bridge_memory_mib: 256\nsalt_bridge_timeout_seconds: 20";
-    let sandbox = Site::new(&settings, include_str!("../../trees/unruly.txt"));
+fn misbehaving_module_fails_only_its_own_state() {
+    let settings =
+        bridge_settings() + "salt_bridge_memory_mib: 256\nsalt_bridge_timeout_seconds: 20";
+    let sandbox = MinionSandbox::new(&settings, include_str!("../../trees/unruly.txt"));
 
     // Each entry is a function of the `unruly` module and a part of the comment that its state must
     // have.
@@ -147,7 +148,7 @@ fn a_module_that_misbehaves_ends_its_own_state_and_nothing_else() {
         ("absent", "'unruly.absent' was not found"),
     ];
 
-    let states = sandbox.states(
+    let states = sandbox.run_states(
         &format!(
             "salt-call state.apply unruly pillar='{}'",
             json!({"deeds": misbehaviours.map(|(function, _)| function)})
@@ -184,22 +185,22 @@ fn a_module_that_misbehaves_ends_its_own_state_and_nothing_else() {
     // state.
     let check_cleanup = "gone() { ! grep -qs . /proc/$1/cmdline; }
         for pid in $(cat pids); do soon gone $pid; done; rmdir tmp; mkdir tmp; rm pids";
-    sandbox.says(check_cleanup, 0, &[]);
+    sandbox.assert_shell(check_cleanup, 0, &[]);
     for signal in ["TERM", "KILL"] {
         let run = "saltern-minion call state.single unruly.hangs x & soon test -s pids";
-        sandbox.says(&format!("{run}; kill -{signal} $!; wait; {check_cleanup}"), 0, &[]);
+        sandbox.assert_shell(&format!("{run}; kill -{signal} $!; wait; {check_cleanup}"), 0, &[]);
     }
 }
 
 #[test]
-fn a_daemon_outlives_a_later_module_that_ends_python() {
-    let sandbox = Site::new(&bridged(), include_str!("../../trees/unruly.txt"));
-    sandbox.says(
+fn daemon_started_by_a_module_survives_a_later_python_exit() {
+    let sandbox = MinionSandbox::new(&bridge_settings(), include_str!("../../trees/unruly.txt"));
+    sandbox.assert_shell(
         "salt-call state.apply unruly pillar='{deeds: [starts, vanishes]}'",
         1,
         &["exit status: 4"],
     );
-    sandbox.says("grep -c sleep /proc/$(cat daemon)/cmdline && kill $(cat daemon)", 0, &[]);
+    sandbox.assert_shell("grep -c sleep /proc/$(cat daemon)/cmdline && kill $(cat daemon)", 0, &[]);
 }
 
 #[test]
@@ -237,8 +238,8 @@ old
 old
 -- c
 old";
-    let sandbox = Site::new(
-        &format!("shadow: true\nsalt_config_dir: TMP/stock\nsalt_python: {}", python()),
+    let sandbox = MinionSandbox::new(
+        &format!("shadow: true\nsalt_config_dir: TMP/stock\nsalt_python: {}", salt_python()),
         files,
     );
 
@@ -248,8 +249,8 @@ old";
         "Refused\n  unseen.sls:1: state 'a': the state function 'event.send'",
         "same data in 2 renderings",
     ];
-    sandbox.says("saltern assess salt --against-salt", 1, &expected);
-    sandbox.says("salt-call state.shadow same --out=json", 0, &["\"same\": 3"]);
+    sandbox.assert_shell("saltern assess salt --against-salt", 1, &expected);
+    sandbox.assert_shell("salt-call state.shadow same --out=json", 0, &["\"same\": 3"]);
 
     // On the host, shadow mode finds the states whose dry runs differ between Saltern and Salt.
     let expected = [
@@ -260,32 +261,32 @@ old";
         "'theirs': Salt would leave it, Saltern does not have it",
     ];
 
-    sandbox.says("salt-call state.shadow", 1, &expected);
+    sandbox.assert_shell("salt-call state.shadow", 1, &expected);
 
     // Neither comparison changed any file.
-    sandbox.says("grep old a; test ! -e b", 0, &[]);
+    sandbox.assert_shell("grep old a; test ! -e b", 0, &[]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn python_runs_on_masters_and_comes_from_them() -> anyhow::Result<()> {
-    let sandbox = Site::new("", PYTHON_TREE);
+async fn bridge_works_in_a_cluster_with_python_modules_from_the_master() -> anyhow::Result<()> {
+    let sandbox = MinionSandbox::new("", PYTHON_TREE);
     sandbox.write(include_str!("../../trees/masters.txt"));
     sandbox.write(include_str!("../../trees/planned.txt"));
     let master_extra = format!(
         "{}salt_python: {}\nsalt_bridge_timeout_seconds: 120\n",
         std::fs::read_to_string(sandbox.path().join("master.yaml"))?,
-        python()
+        salt_python()
     );
 
     // Start a cluster whose master and minions all have the bridge enabled.
     let dir = tempfile::tempdir()?;
-    let plan = Plan {
+    let plan = FleetPlan {
         masters: 1,
         minions: 2,
         dir: dir.path().into(),
         master_extra,
-        minion_extra: bridged(),
-        ..Plan::default()
+        minion_extra: bridge_settings(),
+        ..FleetPlan::default()
     };
 
     let mut cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
@@ -297,7 +298,7 @@ async fn python_runs_on_masters_and_comes_from_them() -> anyhow::Result<()> {
         cluster.fleet.masters[0].socket().display()
     );
     let check = |line: &str, code, expected: &[&str]| {
-        sandbox.says(&format!("{prelude}; {line}"), code, expected)
+        sandbox.assert_shell(&format!("{prelude}; {line}"), code, expected)
     };
     check("saltern files push salt; saltern files push pillar --pillar", 0, &[]);
 
@@ -320,10 +321,10 @@ async fn python_runs_on_masters_and_comes_from_them() -> anyhow::Result<()> {
     check("run state.apply", 1, &["Pillar failed to render", "ext_pillar 1 (stock)"]);
     check("run grains.delval cursed; run state.show_top", 0, &["extra"]);
 
-    a_plan_holds_bridged_states(&check);
+    check_plan_with_bridged_states(&check);
 
     // In shadow mode, commands are refused, and only minion-2 differs from its stock Salt.
-    become_shadows(&sandbox, &mut cluster)?;
+    restart_minions_in_shadow_mode(&sandbox, &mut cluster)?;
     check("soon saltern run '*' test.ping; run cmd.run true", 1, &["this minion only looks"]);
     let summary = check("saltern run -t 300 '*' state.shadow owner --summary", 1, &[]);
     let output_of =
@@ -340,7 +341,7 @@ async fn python_runs_on_masters_and_comes_from_them() -> anyhow::Result<()> {
 
 /// Checks that `saltern plan` and `saltern apply` also cover states that run through the bridge.
 /// `check` runs a shell line and asserts its exit code and parts of its output.
-fn a_plan_holds_bridged_states(check: &impl Fn(&str, i32, &[&str]) -> String) {
+fn check_plan_with_bridged_states(check: &impl Fn(&str, i32, &[&str]) -> String) {
     let plan = "saltern plan -t 300 minion-1 planned 2>&1 | tee plan";
     check(
         &format!("{plan}; test ! -e out/steady -a ! -e out/counted"),
@@ -366,19 +367,22 @@ fn a_plan_holds_bridged_states(check: &impl Fn(&str, i32, &[&str]) -> String) {
 
 /// Restarts both minions in shadow mode, each with its own stock Salt configuration. The second
 /// minion's Salt gets a pillar that differs from the one on the Saltern master.
-fn become_shadows(sandbox: &Site, cluster: &mut Cluster) -> anyhow::Result<()> {
-    sandbox.says(
+fn restart_minions_in_shadow_mode(
+    sandbox: &MinionSandbox,
+    cluster: &mut Cluster,
+) -> anyhow::Result<()> {
+    sandbox.assert_shell(
         "cp -r stock stock-2; cp -r pillar pillar-2; \
          sed -i 's/owner: ada/owner: bob/' pillar-2/shop.sls",
         0,
         &[],
     );
 
-    sandbox.says(r"sed -i -E 's,/(stock|pillar)\b,&-2,' stock-2/minion", 0, &[]);
+    sandbox.assert_shell(r"sed -i -E 's,/(stock|pillar)\b,&-2,' stock-2/minion", 0, &[]);
     for (number, stock) in ["stock", "stock-2"].into_iter().enumerate() {
         let minion = &mut cluster.fleet.minions[number];
         let config = minion.config().display().to_string();
-        sandbox.says(
+        sandbox.assert_shell(
             &format!("(echo shadow: true; echo salt_config_dir: $PWD/{stock}) >> {config}"),
             0,
             &[],

@@ -1,9 +1,9 @@
 //! Tests that need root privileges and their own mount namespace.
 
-use crate::migration::site::{PYTHON_TREE, Site};
+use crate::migration::site::{MinionSandbox, PYTHON_TREE};
 
 #[test]
-fn a_state_test_leaves_nothing_of_its_throwaway_root() {
+fn state_test_in_a_throwaway_root_leaves_the_host_unchanged() {
     let files = "
 -- salt/a.sls
 TMP/kept: file.absent
@@ -15,7 +15,7 @@ check: [file.file_exists: TMP/made, cmd.run: test ! -e TMP/kept -a ! -w /proc/sy
 -- salt/b.test.yaml
 check: [cmd.run: test -e TMP/kept -a ! -e TMP/made]
 -- kept";
-    Site::new("shadow: true", files).says(
+    MinionSandbox::new("shadow: true", files).assert_shell(
         "saltern state test --file-root salt; test -e kept -a ! -e made; rmdir tmp",
         0,
         &["7 passed"],
@@ -24,7 +24,7 @@ check: [cmd.run: test -e TMP/kept -a ! -e TMP/made]
 
 #[test]
 fn the_bridge_works_under_the_shipped_units() {
-    let sandbox = Site::new("", PYTHON_TREE);
+    let sandbox = MinionSandbox::new("", PYTHON_TREE);
     sandbox.write(include_str!("../../trees/masters.txt"));
 
     // Run `unit.sh` in a throwaway machine into which the units, the programs, Salt and Python are
@@ -34,5 +34,9 @@ fn the_bridge_works_under_the_shipped_units() {
         TMPDIR=/tmp $root/jepsen/salt/machine -p git -x . -m $PWD:/opt/site -m $root/ops/deploy/systemd:/opt/units -m $root/ops/cli/tests/trees:/opt/test \
             -m $(dirname $(which saltern)):/opt/programs ${rocksdb:+-m $rocksdb:/opt/libraries} -m ${python%/bin/*}:/opt/salt \
             -m $($python -c 'import sys; print(sys.base_prefix)'):/opt/python bash /opt/test/unit.sh $PWD"#;
-    sandbox.says(&format!("root=$(realpath {}/../..); {line}", env!("CARGO_MANIFEST_DIR")), 0, &[]);
+    sandbox.assert_shell(
+        &format!("root=$(realpath {}/../..); {line}", env!("CARGO_MANIFEST_DIR")),
+        0,
+        &[],
+    );
 }

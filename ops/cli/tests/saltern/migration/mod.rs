@@ -4,12 +4,12 @@
 
 pub mod site;
 
-use site::{PYTHON_TREE, Site};
+use site::{MinionSandbox, PYTHON_TREE};
 use std::io::{BufRead, BufReader, Write};
 
 #[test]
-fn without_the_bridge_all_that_needs_it_is_named_before_anything_runs() {
-    let sandbox = Site::new("", PYTHON_TREE);
+fn uses_of_python_are_reported_before_anything_runs_if_the_bridge_is_off() {
+    let sandbox = MinionSandbox::new("", PYTHON_TREE);
 
     // With the bridge off, every use of Python is reported with its file and line.
     let renderers = [
@@ -17,7 +17,7 @@ fn without_the_bridge_all_that_needs_it_is_named_before_anything_runs() {
         "objects.sls:1",
         "conf.sls:1",
     ];
-    sandbox.says("salt-call state.apply", 1, &renderers);
+    sandbox.assert_shell("salt-call state.apply", 1, &renderers);
 
     let expected = [
         "shop/map.jinja:1: the execution function 'shop.sign'",
@@ -29,41 +29,45 @@ fn without_the_bridge_all_that_needs_it_is_named_before_anything_runs() {
         "_grains/rack.py:1: a module of grains",
     ];
 
-    sandbox.says("salt-call state.apply shop", 1, &expected);
-    sandbox.says("salt-call shop.is_open", 1, &["'shop.is_open' is not available"]);
-    sandbox.says("salt-call saltutil.sync_all", 1, &["_modules/shop.py:1: Python is not built in"]);
-    sandbox.says(
+    sandbox.assert_shell("salt-call state.apply shop", 1, &expected);
+    sandbox.assert_shell("salt-call shop.is_open", 1, &["'shop.is_open' is not available"]);
+    sandbox.assert_shell(
+        "salt-call saltutil.sync_all",
+        1,
+        &["_modules/shop.py:1: Python is not built in"],
+    );
+    sandbox.assert_shell(
         "salt-call saltutil.sync_sdb saltenv=base,dve",
         1,
         &["there is no environment 'dve'"],
     );
 
     // With the bridge on, a broken Python or unusable settings give errors that explain the cause.
-    sandbox.says("rm -r salt/_grains; echo 'salt_bridge: true' >> minion.yaml", 0, &[]);
+    sandbox.assert_shell("rm -r salt/_grains; echo 'salt_bridge: true' >> minion.yaml", 0, &[]);
 
     for (python, cause) in [("/absent", "No such file"), ("/bin/false", "ended without an answer")]
     {
-        sandbox.says(
+        sandbox.assert_shell(
             &format!("SALTERN_MINION_SALT_PYTHON={python} salt-call state.apply shop"),
             1,
             &[cause, "set salt_python"],
         );
     }
 
-    sandbox.says(
+    sandbox.assert_shell(
         "SALTERN_MINION_SALT_BRIDGE_MEMORY_MIB=1 salt-call test.ping",
         78,
         &["1 is too little for Python"],
     );
-    sandbox.says(
+    sandbox.assert_shell(
         "SALTERN_MINION_STATE_ROOT=$PWD/tmp salt-call state.apply shop",
         1,
         &["instead of state_root"],
     );
-    sandbox.says("salt-call state.low {}", 1, &["'state.low' is not available"]);
+    sandbox.assert_shell("salt-call state.low {}", 1, &["'state.low' is not available"]);
 
     // None of the failed commands ran a state.
-    sandbox.says("test ! -e out -a ! -e asked", 0, &[]);
+    sandbox.assert_shell("test ! -e out -a ! -e asked", 0, &[]);
 }
 
 #[test]
@@ -78,17 +82,21 @@ TMP/a: {file.managed: [source: salt://a, template: jinja]}
 -- salt/_modules/mine_own.py
 __virtualname__ = 'test'
 def ping(): pass";
-    let sandbox = Site::new("salt_python: /absent", files);
-    sandbox.says(
+    let sandbox = MinionSandbox::new("salt_python: /absent", files);
+    sandbox.assert_shell(
         "salt-call state.apply a; SALTERN_MINION_SALT_BRIDGE=true salt-call state.apply a",
         0,
         &[],
     );
-    sandbox.says("salt-call state.apply b", 1, &["_modules/mine_own.py:2: the tree's own version"]);
+    sandbox.assert_shell(
+        "salt-call state.apply b",
+        1,
+        &["_modules/mine_own.py:2: the tree's own version"],
+    );
 }
 
 #[test]
-fn what_needs_the_bridge_is_found_in_every_place_that_a_state_reads() {
+fn bridge_is_required_for_templates_conditions_and_sources_too() {
     let files = "
 -- salt/a.sls
 TMP/first: file.directory
@@ -106,7 +114,7 @@ plain
 {{ salt['test.ping']() }}
 -- salt/_modules/test.py
 def ping(): pass";
-    let sandbox = Site::new("", files);
+    let sandbox = MinionSandbox::new("", files);
 
     let expected = [
         "joined:1: the execution function 'shop.sign'",
@@ -118,13 +126,13 @@ def ping(): pass";
     ];
 
     // All six uses are reported before the first state creates its directory.
-    sandbox.says("salt-call state.apply a", 1, &expected);
-    sandbox.says("test ! -e first", 0, &[]);
+    sandbox.assert_shell("salt-call state.apply a", 1, &expected);
+    sandbox.assert_shell("test ! -e first", 0, &[]);
 }
 
 #[test]
-fn an_assessment_names_every_place_and_ends_with_a_verdict() {
-    let sandbox = Site::new("", PYTHON_TREE);
+fn assess_lists_every_finding_and_ends_with_a_verdict() {
+    let sandbox = MinionSandbox::new("", PYTHON_TREE);
 
     // A tree with Python renderers cannot be fully assessed. Without these files it only needs the
     // bridge.
@@ -138,8 +146,8 @@ fn an_assessment_names_every_place_and_ends_with_a_verdict() {
         "python.sls:1: only Salt renders it: --against-salt judges its states",
     ];
 
-    sandbox.says("saltern assess salt --pillar-root pillar", 1, &expected);
-    sandbox.says(
+    sandbox.assert_shell("saltern assess salt --pillar-root pillar", 1, &expected);
+    sandbox.assert_shell(
         "rm salt/*.sls; saltern assess salt --pillar-root pillar",
         0,
         &["Switch, with salt_bridge: true"],
@@ -167,17 +175,17 @@ b: {module.run: [publish.publish: []]}
     );
 
     // The broken requisite in `plain` is found only with grains that reach its branch.
-    sandbox.says(
+    sandbox.assert_shell(
         "saltern assess plain",
         0,
         &["a.sls:1: parallel", "Switch: everything is built in."],
     );
-    sandbox.says(
+    sandbox.assert_shell(
         "saltern assess plain --grains grains.yaml",
         1,
         &["Refused\n  a.sls:3:", "Do not switch yet: 1 place"],
     );
-    sandbox.says(
+    sandbox.assert_shell(
         "saltern assess asks",
         1,
         &["b.sls:1: cmd.run: it is not run here", "Run shadow mode before you switch"],
@@ -187,17 +195,17 @@ b: {module.run: [publish.publish: []]}
         "'publish.publish' is not available to states",
         "_runners are not loaded",
     ];
-    sandbox.says("saltern assess daemons", 1, &expected);
+    sandbox.assert_shell("saltern assess daemons", 1, &expected);
 
     // Invalid input has its own exit codes, and no assessment ran or wrote anything.
-    sandbox.says("saltern assess plain --grains minion.yaml", 64, &["'id' is no minion"]);
-    sandbox.says("saltern assess tmp", 2, &["the tree has no SLS"]);
-    sandbox.says("saltern assess absent", 66, &["absent: No such file"]);
-    sandbox.says("test ! -e ran -a ! -e out -a ! -e data", 0, &[]);
+    sandbox.assert_shell("saltern assess plain --grains minion.yaml", 64, &["'id' is no minion"]);
+    sandbox.assert_shell("saltern assess tmp", 2, &["the tree has no SLS"]);
+    sandbox.assert_shell("saltern assess absent", 66, &["absent: No such file"]);
+    sandbox.assert_shell("test ! -e ran -a ! -e out -a ! -e data", 0, &[]);
 }
 
 #[test]
-fn an_assessment_starts_no_program_of_the_tree_and_vouches_for_nothing_unseen() {
+fn assess_runs_no_program_from_the_tree_and_reports_what_it_could_not_check() {
     let files = "
 -- hostile/a.sls
 {{ salt['pip.list'](bin_env='TMP/hostile/pip') }}
@@ -225,9 +233,13 @@ db-1: {}
 db-2: {}";
 
     // Templates in the tree cannot make `assess` start a program or contact a server.
-    let sandbox = Site::new("", files);
+    let sandbox = MinionSandbox::new("", files);
     let expected = ["pip.list: it is not run here", "git.ls_remote: it is not run here"];
-    sandbox.says("chmod +x hostile/pip; saltern assess hostile || test ! -e ran", 0, &expected);
+    sandbox.assert_shell(
+        "chmod +x hostile/pip; saltern assess hostile || test ! -e ran",
+        0,
+        &expected,
+    );
 
     // Without grains the top file matches no minion. `assess` reports that and still checks each
     // SLS.
@@ -238,15 +250,15 @@ db-2: {}";
         "pillar:a.sls:2: the execution function 'user.list_users'",
     ];
 
-    sandbox.says("saltern assess salt --pillar-root pillar", 1, &expected);
+    sandbox.assert_shell("saltern assess salt --pillar-root pillar", 1, &expected);
 
     // With grains, it also finds other environments and branches for particular minions.
-    sandbox.says(
+    sandbox.assert_shell(
         "saltern assess salt --grains grains.yaml",
         1,
         &["top.sls:2: the environment 'prod'", "a.sls:3: state 'b'"],
     );
-    sandbox.says(
+    sandbox.assert_shell(
         "saltern assess salt --grains grains.yaml --saltenv prod",
         1,
         &["top.sls:2: No matching sls"],
@@ -255,7 +267,7 @@ db-2: {}";
 
 /// Starts a web server that responds with 503 to its first connection and with 200 afterwards.
 /// Returns its port.
-fn slow_server() -> u16 {
+fn start_initially_unready_server() -> u16 {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("bound").port();
     std::thread::spawn(move || {
@@ -271,7 +283,7 @@ fn slow_server() -> u16 {
 }
 
 #[test]
-fn tests_beside_states_pass_and_fail() {
+fn state_tests_report_passes_and_failures() {
     let files = "
 -- salt/good/init.sls
 conf: {file.managed: [name: TMP/conf, contents: '{{ grains.os }} {{ pillar.port }}']}
@@ -299,23 +311,26 @@ rendre: {}
 -- salt/empty.test.yaml
 -- salt/alone.test.yaml
 render: {}";
-    let sandbox = Site::new("", &files.replace("PORT", &slow_server().to_string()));
+    let sandbox = MinionSandbox::new(
+        "",
+        &files.replace("PORT", &start_initially_unready_server().to_string()),
+    );
 
     // The good test passes. With `--render-only` it applies nothing.
-    sandbox.says(
+    sandbox.assert_shell(
         "saltern state test good --file-root salt --render-only; test ! -e conf",
         0,
         &["5 passed, 0 failed, 5 skipped"],
     );
-    sandbox.says("cd salt; saltern state test good --here", 0, &["10 passed, 0 failed"]);
+    sandbox.assert_shell("cd salt; saltern state test good --here", 0, &["10 passed, 0 failed"]);
 
     // The bad test fails nine checks, which also appear in the JUnit report.
-    sandbox.says(
+    sandbox.assert_shell(
         "cd salt; saltern state test bad --here --junit ../report",
         1,
         &["2 passed, 9 failed", "bad.sls:1: true: Command"],
     );
-    sandbox.says(
+    sandbox.assert_shell(
         "cat report",
         0,
         &["tests=\"11\" failures=\"9\"", "name=\"has &lt;other&gt;\"><failure"],
@@ -324,17 +339,21 @@ render: {}";
     // Malformed, empty and orphaned test files fail, and so does a tree without tests.
     let expected =
         ["unknown field `rendre`", "it expects nothing", "No matching sls", "0 passed, 4 failed"];
-    sandbox.says("cd salt; saltern state test typo empty alone absent", 1, &expected);
-    sandbox.says("cd tmp; saltern state test", 2, &["the tree has no test"]);
+    sandbox.assert_shell("cd salt; saltern state test typo empty alone absent", 1, &expected);
+    sandbox.assert_shell("cd tmp; saltern state test", 2, &["the tree has no test"]);
 
     // `state.check` runs the same checks on a minion, and detects drift.
-    sandbox.says("salt-call state.check good", 0, &["good/init.test.yaml: port.open"]);
-    sandbox.says("echo drifted > conf; salt-call state.check good", 1, &["it returned 'drifted'"]);
-    sandbox.says("salt-call state.check alone", 1, &["nothing was checked"]);
+    sandbox.assert_shell("salt-call state.check good", 0, &["good/init.test.yaml: port.open"]);
+    sandbox.assert_shell(
+        "echo drifted > conf; salt-call state.check good",
+        1,
+        &["it returned 'drifted'"],
+    );
+    sandbox.assert_shell("salt-call state.check alone", 1, &["nothing was checked"]);
 }
 
 #[test]
-fn no_test_beside_a_state_is_left_out_unnoticed() {
+fn state_tests_of_included_and_misnamed_files_are_not_skipped_silently() {
     let files = "
 -- salt/top.sls
 base: {'*': [formula.config, role]}
@@ -350,20 +369,22 @@ check: [cmd.run: {args: [cat TMP/port], equals: 80}]
 -- salt/slip.sls
 -- salt/slip.test.yml
 -- salt/compose.test.yml";
-    let sandbox = Site::new("", files);
-    sandbox.says(
+    let sandbox = MinionSandbox::new("", files);
+    sandbox.assert_shell(
         "cd salt; saltern state test --here",
         1,
         &["slip.test.yml", "rename it", "3 passed, 1 failed"],
     );
-    sandbox.says("salt-call state.check", 0, &["formula/init.test.yaml: cmd.run"]);
-    sandbox.says("rm salt/role.sls; salt-call state.check", 1, &["No matching sls"]);
+    sandbox.assert_shell("salt-call state.check", 0, &["formula/init.test.yaml: cmd.run"]);
+    sandbox.assert_shell("rm salt/role.sls; salt-call state.check", 1, &["No matching sls"]);
 }
 
 #[test]
-fn a_shadow_only_looks() {
-    let sandbox =
-        Site::new("shadow: true\nsalt_python: /bin/false", "\n-- salt/a.sls\nTMP/a: file.managed");
+fn shadow_mode_allows_only_read_only_functions() {
+    let sandbox = MinionSandbox::new(
+        "shadow: true\nsalt_python: /bin/false",
+        "\n-- salt/a.sls\nTMP/a: file.managed",
+    );
     for call in [
         "state.apply a",
         "state.apply a test=False",
@@ -372,18 +393,18 @@ fn a_shadow_only_looks() {
         "own.function",
         "pip.list bin_env=/bin/true",
     ] {
-        sandbox.says(&format!("salt-call {call}"), 1, &["this minion only looks"]);
+        sandbox.assert_shell(&format!("salt-call {call}"), 1, &["this minion only looks"]);
     }
 
-    sandbox.says(
+    sandbox.assert_shell(
         "salt-call state.apply a test=True; salt-call test.ping; test ! -e a",
         0,
         &["Result: None"],
     );
-    sandbox.says(
+    sandbox.assert_shell(
         "saltern state test --here",
         78,
         &["--here would change a host whose minion has `shadow: true`"],
     );
-    sandbox.says("salt-call state.shadow a", 1, &["stock Salt gave no states"]);
+    sandbox.assert_shell("salt-call state.shadow a", 1, &["stock Salt gave no states"]);
 }

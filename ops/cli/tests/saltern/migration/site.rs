@@ -12,27 +12,28 @@ use std::process::Command;
 pub const PYTHON_TREE: &str = include_str!("../../trees/python.txt");
 
 /// The minion settings that Saltern and stock Salt share: the id, and local file and pillar roots.
-const ROOTS: &str = "id: web-1\n\
+const COMMON_SETTINGS: &str = "id: web-1\n\
                      file_client: local\n\
                      file_roots: {base: [TMP/salt]}\n\
                      pillar_roots: {base: [TMP/pillar]}";
 
 /// A temporary directory that is set up as a masterless minion. It is deleted when dropped.
-pub struct Site(tempfile::TempDir);
+pub struct MinionSandbox(tempfile::TempDir);
 
-impl Site {
+impl MinionSandbox {
     /// Creates a sandbox that contains `files` (in the format that `write` takes) and a
     /// `minion.yaml` with the extra `settings`. The subdirectory `stock/` configures a stock Salt
     /// minion with the same trees.
     pub fn new(settings: &str, files: &str) -> Self {
         let sandbox = Self(tempfile::tempdir().expect("a directory"));
-        sandbox.write(&format!("\n-- minion.yaml\n{ROOTS}\ndata_dir: TMP/data\n{settings}"));
+        sandbox
+            .write(&format!("\n-- minion.yaml\n{COMMON_SETTINGS}\ndata_dir: TMP/data\n{settings}"));
         sandbox.write(&format!(
-            "\n-- stock/minion\n{ROOTS}\nroot_dir: TMP/stock\nenable_fqdns_grains: false"
+            "\n-- stock/minion\n{COMMON_SETTINGS}\nroot_dir: TMP/stock\nenable_fqdns_grains: false"
         ));
         sandbox.write(files);
 
-        sandbox.says(
+        sandbox.assert_shell(
             "mkdir -p tmp bin && ln -s $(which saltern) bin/salt-call && \
              echo \"user: $(id -un)\" >> stock/minion",
             0,
@@ -63,7 +64,7 @@ impl Site {
     /// The line runs under `bash -e`. It can use `soon COMMAND`, which retries a command for two
     /// minutes.
     #[track_caller]
-    pub fn says(&self, line: &str, code: i32, expected: &[&str]) -> String {
+    pub fn assert_shell(&self, line: &str, code: i32, expected: &[&str]) -> String {
         let programs = Binaries::find().expect("built").cli.with_file_name("");
         let prelude = "export PATH=$PWD/bin:$0:$PATH TMPDIR=$PWD/tmp SALTERN_MINION_CONFIG=$PWD/minion.yaml NO_COLOR=1
             soon() { for _ in $(seq 1200); do \"$@\" && return; sleep 0.1; done; false; }";
@@ -91,9 +92,9 @@ impl Site {
     /// Runs the `salt-call` command `line` with JSON output and asserts its exit `code`. Returns
     /// the results of its states in the order in which they ran.
     #[track_caller]
-    pub fn states(&self, line: &str, code: i32) -> Vec<Value> {
+    pub fn run_states(&self, line: &str, code: i32) -> Vec<Value> {
         let printed: Value =
-            self.says(&format!("{line} --out=json"), code, &[]).parse().expect("JSON");
+            self.assert_shell(&format!("{line} --out=json"), code, &[]).parse().expect("JSON");
         let mut states: Vec<Value> = printed["local"]
             .as_object()
             .unwrap_or_else(|| panic!("{printed}"))

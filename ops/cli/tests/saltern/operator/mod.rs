@@ -18,7 +18,7 @@ mod runbooks;
 mod schema;
 
 use anyhow::{Context, bail};
-use saltern_lab::fleet::Plan;
+use saltern_lab::fleet::FleetPlan;
 use saltern_lab::fleet::bring_up::Cluster;
 use serde_json::Value;
 use std::path::Path;
@@ -27,31 +27,36 @@ use std::time::Duration;
 
 /// The maximum number of times that a condition is polled before the test fails. Together with the
 /// pause between polls this allows two minutes or more, for a busy machine.
-const LOOKS_MAX: usize = 600;
+const POLLS_MAX: usize = 600;
 
 /// The pause between two polls of a condition.
-const PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Blocks the test's thread for the pause between two polls.
 #[expect(clippy::disallowed_methods, reason = "the test polls real processes in real time")]
 fn pause_between_polls() {
-    std::thread::sleep(PAUSE);
+    std::thread::sleep(POLL_INTERVAL);
 }
 
 /// A cluster of real master and minion processes in a temporary directory.
-struct World {
+struct OperatorCluster {
     cluster: Cluster,
     _dir: tempfile::TempDir,
 }
 
-impl World {
+impl OperatorCluster {
     /// Starts a cluster with the given numbers of masters and minions, in the regions eu, us and
     /// ap.
-    async fn up(masters: usize, minions: usize) -> anyhow::Result<Self> {
+    async fn start(masters: usize, minions: usize) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
         let regions = ["eu", "us", "ap"].map(str::to_owned).to_vec();
-        let plan =
-            Plan { masters, minions, regions, dir: dir.path().to_path_buf(), ..Plan::default() };
+        let plan = FleetPlan {
+            masters,
+            minions,
+            regions,
+            dir: dir.path().to_path_buf(),
+            ..FleetPlan::default()
+        };
         let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
         Ok(Self { cluster, _dir: dir })
     }
@@ -65,62 +70,66 @@ impl World {
 }
 
 /// Formats a command's exit code, stdout and stderr for assertion messages.
-fn said(output: &Output) -> String {
+fn describe_output(output: &Output) -> String {
     let out = String::from_utf8_lossy(&output.stdout);
     let err = String::from_utf8_lossy(&output.stderr);
     format!("exit {:?}\nstdout: {out}\nstderr: {err}", output.status.code())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_engineer_who_knows_salt_is_at_home() -> anyhow::Result<()> {
-    let mut env = World::up(3, 2).await?;
-    let jid = reads_fit_their_schemas(&env)?;
-    refusals::what_is_wrong_is_refused_with_what_it_is_and_what_to_do(&env, &jid)?;
-    salts_programs_work_by_their_names(&env)?;
-    a_bundle_holds_no_secret(&env)?;
-    runbooks::what_the_pages_say_can_be_done(&env, &jid)?;
-    a_history_goes_on_while_a_minion_is_away(&mut env)?;
-    the_doctor_finds_what_was_done(&mut env, &jid)?;
-    runbooks::a_lost_master_is_replaced_by_the_runbook(&mut env)
+async fn operator_commands_work_on_a_real_cluster() -> anyhow::Result<()> {
+    let mut env = OperatorCluster::start(3, 2).await?;
+    let jid = check_output_schemas(&env)?;
+    refusals::check_error_messages(&env, &jid)?;
+    check_salt_compatible_programs(&env)?;
+    check_bundle_has_no_secrets(&env)?;
+    runbooks::check_runbook_commands(&env, &jid)?;
+    check_job_history_of_offline_minion(&mut env)?;
+    check_doctor_detects_dead_master(&mut env, &jid)?;
+    runbooks::check_replacing_a_lost_master(&mut env)
 }
 
 /// Runs `saltern` against the test cluster and fails unless it exits with `code`. The exit code of
 /// `saltern doctor` is not checked.
-fn run(env: &World, code: i32, arguments: &[&str]) -> anyhow::Result<Output> {
+fn run_expecting(env: &OperatorCluster, code: i32, arguments: &[&str]) -> anyhow::Result<Output> {
     let output = env.saltern(arguments)?;
     // `doctor` may rightly complain about a machine that is busy with tests.
     if arguments[0] != "doctor" && output.status.code() != Some(code) {
-        bail!("saltern {}: not {code} but {}", arguments.join(" "), said(&output));
+        bail!("saltern {}: not {code} but {}", arguments.join(" "), describe_output(&output));
     }
     Ok(output)
 }
 
-fn json(output: &Output) -> anyhow::Result<Value> {
-    serde_json::from_slice(&output.stdout).with_context(|| said(output))
+fn parse_stdout(output: &Output) -> anyhow::Result<Value> {
+    serde_json::from_slice(&output.stdout).with_context(|| describe_output(output))
 }
 
 /// Checks that the `json` and `ndjson` output of each command matches its published schema, and
 /// that every schema is covered. Returns the jid of a job that it ran, for later checks.
-fn reads_fit_their_schemas(env: &World) -> anyhow::Result<String> {
+fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     let dir = env.cluster.fleet.masters[0].dir.join("schema");
-    run(env, 0, &["schemas", &dir.display().to_string()])?;
+    run_expecting(env, 0, &["schemas", &dir.display().to_string()])?;
 
     // Create something for every command to show: a job, a backup, an enrolment token, pillar
     // files, drill reports and a state tree.
-    let job = json(&run(env, 0, &["run", "*", "test.arg", "5", "name=value", "-o", "json"])?)?;
+    let job = parse_stdout(&run_expecting(
+        env,
+        0,
+        &["run", "*", "test.arg", "5", "name=value", "-o", "json"],
+    )?)?;
     let jid = job["jid"].as_str().context("a jid")?.to_owned();
     let bundle = env.cluster.fleet.masters[0].dir.join("bundle.tar");
     let bundle = bundle.display().to_string();
     let archive = env.cluster.fleet.masters[0].dir.join("archive").display().to_string();
-    run(env, 0, &["snapshot", "save", &archive])?;
+    run_expecting(env, 0, &["snapshot", "save", &archive])?;
     let data = env.cluster.fleet.masters[0].data().display().to_string();
-    run(env, 0, &["enrolment", "token", "new-*"])?;
+    run_expecting(env, 0, &["enrolment", "token", "new-*"])?;
     let pillar = tempfile::tempdir()?;
     std::fs::write(pillar.path().join("top.sls"), "base: {'*': [web]}")?;
     std::fs::write(pillar.path().join("web.sls"), "port: 80")?;
-    run(env, 0, &["files", "push", "--pillar", &pillar.path().display().to_string()])?;
-    let reports = a_drill_was_run(env, &dir)?;
-    let sandbox = crate::migration::site::Site::new(
+    run_expecting(env, 0, &["files", "push", "--pillar", &pillar.path().display().to_string()])?;
+    let reports = run_short_drill_twice(env, &dir)?;
+    let sandbox = crate::migration::site::MinionSandbox::new(
         "",
         "\n-- salt/a.sls\na: lvm.vg_present\n-- salt/b.sls\n-- salt/b.test.yaml\nrender: {}",
     );
@@ -185,9 +194,12 @@ fn reads_fit_their_schemas(env: &World) -> anyhow::Result<String> {
 
     for (name, arguments) in &commands {
         let schema = dir.join(format!("{name}.json"));
-        let document =
-            json(&run(env, code(name), &[arguments.as_slice(), &["-o", "json"]].concat())?)?;
-        schema::fit(&schema, &[document])?;
+        let document = parse_stdout(&run_expecting(
+            env,
+            code(name),
+            &[arguments.as_slice(), &["-o", "json"]].concat(),
+        )?)?;
+        schema::validate(&schema, &[document])?;
         if *name == "debug-bundle" {
             continue;
         }
@@ -195,16 +207,17 @@ fn reads_fit_their_schemas(env: &World) -> anyhow::Result<String> {
         // A command has a separate schema for `ndjson` if its lines differ from its document.
         let line_schema = dir.join(format!("{name}.line.json"));
         let line_schema = if line_schema.exists() { line_schema } else { schema };
-        let output = run(env, code(name), &[arguments.as_slice(), &["-o", "ndjson"]].concat())?;
+        let output =
+            run_expecting(env, code(name), &[arguments.as_slice(), &["-o", "ndjson"]].concat())?;
         let lines = String::from_utf8(output.stdout)?;
-        schema::fit(
+        schema::validate(
             &line_schema,
             &lines.lines().map(serde_json::from_str).collect::<Result<Vec<_>, _>>()?,
         )?;
 
         // The other two formats have no schema, but must work too.
-        run(env, code(name), &[arguments.as_slice(), &["-o", "yaml"]].concat())?;
-        run(env, code(name), &[arguments.as_slice(), &["-o", "table"]].concat())?;
+        run_expecting(env, code(name), &[arguments.as_slice(), &["-o", "yaml"]].concat())?;
+        run_expecting(env, code(name), &[arguments.as_slice(), &["-o", "table"]].concat())?;
     }
 
     // Every published schema must have been used.
@@ -216,7 +229,7 @@ fn reads_fit_their_schemas(env: &World) -> anyhow::Result<String> {
     }
 
     // `--as-of` wraps the document in its revision.
-    let stamped = json(&run(env, 0, &["key", "list", "-o", "json", "--as-of"])?)?;
+    let stamped = parse_stdout(&run_expecting(env, 0, &["key", "list", "-o", "json", "--as-of"])?)?;
     assert!(stamped["revision"].is_u64() && stamped["value"].is_array(), "{stamped:#}");
     Ok(jid)
 }
@@ -224,16 +237,16 @@ fn reads_fit_their_schemas(env: &World) -> anyhow::Result<String> {
 /// Runs a short drill that fills every section of a report, and checks the report against its
 /// schema in `schemas`. The drill runs twice, because only the second report is compared with a
 /// previous one. Returns the directory that holds the reports.
-fn a_drill_was_run(env: &World, schemas: &Path) -> anyhow::Result<String> {
+fn run_short_drill_twice(env: &OperatorCluster, schemas: &Path) -> anyhow::Result<String> {
     let dir = &env.cluster.fleet.masters[0].dir;
     let scenario = dir.join("short.yaml");
     let reports = dir.join("reports").display().to_string();
     std::fs::write(&scenario, SHORT_DRILL)?;
     let scenario = scenario.display().to_string();
     let servers = env.cluster.fleet.server_list();
-    let status = json(&run(env, 0, &["cluster", "status", "-o", "json"])?)?;
+    let status = parse_stdout(&run_expecting(env, 0, &["cluster", "status", "-o", "json"])?)?;
     let cluster = status["cluster"].as_str().context("a cluster")?;
-    run(env, 0, &["config", "set", "drills_allowed", "true"])?;
+    run_expecting(env, 0, &["config", "set", "drills_allowed", "true"])?;
 
     let schema = schemas.join("drill-run.json");
     for round in 0..2 {
@@ -249,12 +262,12 @@ fn a_drill_was_run(env: &World, schemas: &Path) -> anyhow::Result<String> {
             "minion-2",
         ];
 
-        let report = json(&run(
+        let report = parse_stdout(&run_expecting(
             env,
             0,
             &[&arguments[..], &["--reports", &reports, "-o", "json"]].concat(),
         )?)?;
-        schema::fit(&schema, std::slice::from_ref(&report))?;
+        schema::validate(&schema, std::slice::from_ref(&report))?;
 
         // Both reports have a forecast, but only the second has a previous run.
         let has_sections = ["forecast", "previous"].map(|section| report[section].is_object());
@@ -264,7 +277,7 @@ fn a_drill_was_run(env: &World, schemas: &Path) -> anyhow::Result<String> {
         );
     }
 
-    run(env, 0, &["config", "set", "drills_allowed", "false"])?;
+    run_expecting(env, 0, &["config", "set", "drills_allowed", "false"])?;
     Ok(reports)
 }
 
@@ -284,7 +297,7 @@ recovery_s: 120
 
 /// Runs the Salt-compatible program named `arguments[0]`, such as `salt-key`, against the first
 /// master. The name is a symlink to `saltern`.
-fn salt(env: &World, arguments: &[&str]) -> anyhow::Result<Output> {
+fn salt(env: &OperatorCluster, arguments: &[&str]) -> anyhow::Result<Output> {
     let master = &env.cluster.fleet.masters[0];
     let program = master.dir.join(arguments[0]);
     if !program.exists() {
@@ -296,11 +309,11 @@ fn salt(env: &World, arguments: &[&str]) -> anyhow::Result<Output> {
 
 /// Checks that `salt`, `salt-key`, `salt-run` and `salt-call` print Salt's output and exit codes on
 /// a real cluster.
-fn salts_programs_work_by_their_names(env: &World) -> anyhow::Result<()> {
+fn check_salt_compatible_programs(env: &OperatorCluster) -> anyhow::Result<()> {
     let stdout_of = |arguments: &[&str], code: i32| -> anyhow::Result<String> {
         let output = salt(env, arguments)?;
         if output.status.code() != Some(code) {
-            bail!("{}: not {code} but {}", arguments.join(" "), said(&output));
+            bail!("{}: not {code} but {}", arguments.join(" "), describe_output(&output));
         }
         Ok(String::from_utf8(output.stdout)?)
     };
@@ -322,9 +335,9 @@ fn salts_programs_work_by_their_names(env: &World) -> anyhow::Result<()> {
     // A failing command exits with 1, and a target without matches with 2.
     let failed = salt(env, &["salt", "minion-1", "cmd.run", "exit 3", "-t", "60"])?;
     assert!(
-        failed.status.code() == Some(1) && said(&failed).contains("non-zero exit code"),
+        failed.status.code() == Some(1) && describe_output(&failed).contains("non-zero exit code"),
         "{}",
-        said(&failed)
+        describe_output(&failed)
     );
     stdout_of(&["salt", "absent", "test.ping"], 2)?;
 
@@ -345,7 +358,7 @@ fn salts_programs_work_by_their_names(env: &World) -> anyhow::Result<()> {
     let mut polls = 0;
     while lookup()? != both_returned {
         polls += 1;
-        anyhow::ensure!(polls < LOOKS_MAX, "{jid} was not returned");
+        anyhow::ensure!(polls < POLLS_MAX, "{jid} was not returned");
         pause_between_polls();
     }
 
@@ -367,14 +380,14 @@ fn salts_programs_work_by_their_names(env: &World) -> anyhow::Result<()> {
 
     // `salt-call` reports an unknown function as Salt does.
     let unknown = salt(env, &["salt-call", "no.such_fn"])?;
-    assert_eq!(unknown.status.code(), Some(1), "{}", said(&unknown));
+    assert_eq!(unknown.status.code(), Some(1), "{}", describe_output(&unknown));
     assert_eq!(String::from_utf8(unknown.stdout)?, "local:\n    'no.such_fn' is not available.\n");
     Ok(())
 }
 
 /// Checks that the debug bundle is complete and contains neither job arguments nor the first
 /// master's secrets, whether as plain text or in hexadecimal.
-fn a_bundle_holds_no_secret(env: &World) -> anyhow::Result<()> {
+fn check_bundle_has_no_secrets(env: &OperatorCluster) -> anyhow::Result<()> {
     let master = &env.cluster.fleet.masters[0];
     let bundle = std::fs::read(master.dir.join("bundle.tar"))?;
     let text = String::from_utf8_lossy(&bundle);
@@ -418,10 +431,10 @@ fn a_bundle_holds_no_secret(env: &World) -> anyhow::Result<()> {
 
 /// Queues a job for an offline minion and checks `saltern job why`. The history must first show
 /// that the job waits for the minion, and after the minion restarts, that the return was committed.
-fn a_history_goes_on_while_a_minion_is_away(env: &mut World) -> anyhow::Result<()> {
+fn check_job_history_of_offline_minion(env: &mut OperatorCluster) -> anyhow::Result<()> {
     let minion = env.cluster.fleet.minions[1].id.clone();
     env.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
-    let sent = json(&run(
+    let sent = parse_stdout(&run_expecting(
         env,
         0,
         &["run", &minion, "test.arg", "1", "--queue", "1h", "--async", "-o", "json"],
@@ -443,22 +456,27 @@ fn a_history_goes_on_while_a_minion_is_away(env: &mut World) -> anyhow::Result<(
     assert!(after_restart.contains("accepted it, and it ended after"), "{after_restart}");
 
     let not_targeted = env.saltern(&["job", "why", &jid, "minion-1"])?;
-    assert_eq!(not_targeted.status.code(), Some(2), "{}", said(&not_targeted));
-    assert!(said(&not_targeted).contains("was not among the targets"), "{}", said(&not_targeted));
+    assert_eq!(not_targeted.status.code(), Some(2), "{}", describe_output(&not_targeted));
+    assert!(
+        describe_output(&not_targeted).contains("was not among the targets"),
+        "{}",
+        describe_output(&not_targeted)
+    );
     Ok(())
 }
 
 /// Polls `saltern job why` for one job and minion until `predicate` accepts the JSON output, and
 /// returns that output. Fails if this does not happen in time.
 fn wait_for_history(
-    env: &World,
+    env: &OperatorCluster,
     jid: &str,
     minion: &str,
     predicate: impl Fn(&str) -> bool,
 ) -> anyhow::Result<String> {
-    for _ in 0..LOOKS_MAX {
-        let history =
-            String::from_utf8(run(env, 0, &["job", "why", jid, minion, "-o", "json"])?.stdout)?;
+    for _ in 0..POLLS_MAX {
+        let history = String::from_utf8(
+            run_expecting(env, 0, &["job", "why", jid, minion, "-o", "json"])?.stdout,
+        )?;
         if predicate(&history) {
             return Ok(history);
         }
@@ -467,20 +485,20 @@ fn wait_for_history(
 
     bail!(
         "the history of {jid} on {minion} does not go on: {}",
-        said(&run(env, 0, &["job", "why", jid, minion])?)
+        describe_output(&run_expecting(env, 0, &["job", "why", jid, minion])?)
     )
 }
 
 /// Kills master-3 and waits until `saltern doctor` exits with 1 and reports the master as
 /// unresponsive and its ports as unreachable, each with a remedy.
-fn the_doctor_finds_what_was_done(env: &mut World, jid: &str) -> anyhow::Result<()> {
-    run(env, 0, &["job", "show", jid])?;
+fn check_doctor_detects_dead_master(env: &mut OperatorCluster, jid: &str) -> anyhow::Result<()> {
+    run_expecting(env, 0, &["job", "show", jid])?;
     env.cluster.fleet.masters[2].process.take().context("it runs")?.kill();
 
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..POLLS_MAX {
         let output = env.saltern(&["doctor", "--no-local", "-o", "json"])?;
         let findings: Vec<Value> =
-            serde_json::from_slice(&output.stdout).with_context(|| said(&output))?;
+            serde_json::from_slice(&output.stdout).with_context(|| describe_output(&output))?;
         let reports_error = |check: &str, part: &str| {
             findings.iter().any(|finding| {
                 finding["check"] == check
@@ -501,5 +519,8 @@ fn the_doctor_finds_what_was_done(env: &mut World, jid: &str) -> anyhow::Result<
         pause_between_polls();
     }
 
-    bail!("the doctor does not see it: {}", said(&env.saltern(&["doctor", "--no-local"])?))
+    bail!(
+        "the doctor does not see it: {}",
+        describe_output(&env.saltern(&["doctor", "--no-local"])?)
+    )
 }

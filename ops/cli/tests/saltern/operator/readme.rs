@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 /// The line that the script prints before each stage, to separate their output.
-const STAGE: &str = "---- stage ----";
+const STAGE_SEPARATOR: &str = "---- stage ----";
 
 /// The maximum number of times that the quickstart's wait loops may call `sleep` before the test
 /// gives up.
@@ -19,7 +19,7 @@ const SLEEPS_MAX: u32 = 180;
 
 /// The expectations for each stage of the quickstart: how the stage begins, and the texts that its
 /// output must contain. The beginning ensures that this list stays in the guide's order.
-const SAYS: [(&str, &[&str]); 9] = [
+const EXPECTED_OUTPUT: [(&str, &[&str]); 9] = [
     ("cargo build", &[]),
     (
         "echo \"correct horse battery\" | saltern-master init",
@@ -66,7 +66,7 @@ fn stages() -> anyhow::Result<Vec<String>> {
 
 /// Returns a `bash -c` command that runs in new network and PID namespaces. The caller appends the
 /// script.
-fn apart() -> Command {
+fn isolated_shell() -> Command {
     let mut command = Command::new("unshare");
     if !rustix::process::geteuid().is_root() {
         command.arg("--map-root-user");
@@ -80,7 +80,7 @@ fn apart() -> Command {
 
 /// Runs all `stages` in one isolated shell and returns its output, with stderr merged into stdout.
 /// The compiled programs are linked into `home`, which serves as Cargo's target directory.
-fn run(stages: &[String], home: &Path) -> anyhow::Result<Output> {
+fn run_stages(stages: &[String], home: &Path) -> anyhow::Result<Output> {
     let built = Binaries::find()?;
     let dir = home.join("debug");
     std::fs::create_dir(&dir)?;
@@ -98,7 +98,7 @@ fn run(stages: &[String], home: &Path) -> anyhow::Result<Output> {
     );
 
     for stage in stages {
-        script += &format!("echo '{STAGE}'\n");
+        script += &format!("echo '{STAGE_SEPARATOR}'\n");
         script.extend(
             stage
                 .lines()
@@ -114,12 +114,12 @@ fn run(stages: &[String], home: &Path) -> anyhow::Result<Output> {
         }
     }
 
-    Ok(apart().arg(script).env("CARGO_TARGET_DIR", home).output()?)
+    Ok(isolated_shell().arg(script).env("CARGO_TARGET_DIR", home).output()?)
 }
 
 #[test]
-fn the_readme_works_as_it_is_written() -> anyhow::Result<()> {
-    let probe = apart().arg("ip link set lo up").output();
+fn quickstart_works_as_written() -> anyhow::Result<()> {
+    let probe = isolated_shell().arg("ip link set lo up").output();
     let can_isolate = probe.as_ref().is_ok_and(|output| output.status.success());
     ensure!(
         can_isolate,
@@ -130,16 +130,18 @@ fn the_readme_works_as_it_is_written() -> anyhow::Result<()> {
     // Run the guide and split the output by stage.
     let stages = stages()?;
     let home = tempfile::Builder::new().prefix("saltern-readme-").tempdir()?;
-    let output = run(&stages, home.path())?;
+    let output = run_stages(&stages, home.path())?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let printed: Vec<&str> = text.split(&format!("{STAGE}\n")).skip(1).collect();
+    let printed: Vec<&str> = text.split(&format!("{STAGE_SEPARATOR}\n")).skip(1).collect();
     ensure!(
-        stages.len() == SAYS.len() && printed.len() == SAYS.len(),
+        stages.len() == EXPECTED_OUTPUT.len() && printed.len() == EXPECTED_OUTPUT.len(),
         "{} stages: {text}",
         stages.len()
     );
 
-    for ((stage, printed), (first_line, expected)) in stages.iter().zip(&printed).zip(SAYS) {
+    for ((stage, printed), (first_line, expected)) in
+        stages.iter().zip(&printed).zip(EXPECTED_OUTPUT)
+    {
         ensure!(
             stage.starts_with(first_line),
             "this stage begins with {first_line:?} no more: {stage}"

@@ -1,7 +1,7 @@
 //! Tests the API's error responses. Each must have the same JSON shape, with an error code, a
 //! message that names the problem, and a remedy.
 
-use super::World;
+use super::OperatorCluster;
 use anyhow::{Context, ensure};
 use serde_json::Value;
 use std::io::{Read, Write};
@@ -9,11 +9,16 @@ use std::os::unix::net::UnixStream;
 
 /// An invalid API request and its expected error. The request is `METHOD PATH`, the headers and the
 /// body. The error is an HTTP status, an error code and a part of the message.
-type Case<'a> = (&'a str, &'a [&'a str], String, (u16, &'a str, &'a str));
+type ErrorCase<'a> = (&'a str, &'a [&'a str], String, (u16, &'a str, &'a str));
 
 /// Sends a raw HTTP request to the first master's Unix socket. `line` is `METHOD PATH`. Returns the
 /// response's status and body.
-fn ask(env: &World, line: &str, headers: &[&str], body: &str) -> anyhow::Result<(u16, String)> {
+fn send_raw_request(
+    env: &OperatorCluster,
+    line: &str,
+    headers: &[&str],
+    body: &str,
+) -> anyhow::Result<(u16, String)> {
     let mut socket = UnixStream::connect(env.cluster.fleet.masters[0].socket())?;
     let extra_headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
     let head = format!(
@@ -36,13 +41,13 @@ fn ask(env: &World, line: &str, headers: &[&str], body: &str) -> anyhow::Result<
 
 /// Returns the JSON body of a `test.ping` job for all minions. `extra_fields` is empty or begins
 /// with a comma.
-fn job(extra_fields: &str) -> String {
+fn job_body(extra_fields: &str) -> String {
     format!(r#"{{"target": {{"expression": "*"}}, "function": "test.ping"{extra_fields}}}"#)
 }
 
 /// Returns invalid requests for many API routes, each with the error that it must produce. `jid` is
 /// the id of an existing job.
-fn cases(jid: &str) -> Vec<Case<'_>> {
+fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
     const INVALID: u16 = 400;
     let no_body = String::new;
     let title = "t".repeat(2000);
@@ -134,55 +139,55 @@ fn cases(jid: &str) -> Vec<Case<'_>> {
         (
             "POST /v1/jobs",
             &["saltern-request: 12"],
-            job(""),
+            job_body(""),
             (INVALID, "invalid", "is not a request id: it is 32 hexadecimal digits"),
         ),
         (
             "POST /v1/jobs",
             &[],
-            job(r#", "ttl_ms": 0"#),
+            job_body(r#", "ttl_ms": 0"#),
             (INVALID, "invalid", "a time to live of 0 ms expires at once"),
         ),
         (
             "POST /v1/jobs",
             &[],
-            job(r#", "ttl_ms": 700000000"#),
+            job_body(r#", "ttl_ms": 700000000"#),
             (INVALID, "invalid", "a time to live of 700000000 ms is too long"),
         ),
         (
             "POST /v1/jobs",
             &[],
-            job(r#", "subset": 0"#),
+            job_body(r#", "subset": 0"#),
             (INVALID, "invalid", "a subset of 0 minions is empty: give at least 1"),
         ),
         (
             "POST /v1/jobs",
             &[],
-            job(r#", "batch": {"size": "1", "wait_ms": 90000000}"#),
+            job_body(r#", "batch": {"size": "1", "wait_ms": 90000000}"#),
             (INVALID, "invalid", "a rest of 90000000 ms between turns is too long"),
         ),
         (
             "POST /v1/jobs",
             &[],
-            job(r#", "batch": {"size": "0"}"#),
+            job_body(r#", "batch": {"size": "0"}"#),
             (INVALID, "invalid", "is no size of a batch: write a number"),
         ),
         (
             "POST /v1/keys/accept",
             &[],
-            key("fingerprint", "xyz"),
+            key_selection_body("fingerprint", "xyz"),
             (INVALID, "invalid", "names no key: give at least"),
         ),
         (
             "POST /v1/keys/accept",
             &[],
-            key("fingerprint", "0000000000"),
+            key_selection_body("fingerprint", "0000000000"),
             (404, "not_found", "no key has the fingerprint"),
         ),
         (
             "POST /v1/keys/reject",
             &[],
-            key("glob", "minion-1"),
+            key_selection_body("glob", "minion-1"),
             (409, "conflict", "; include decided keys to change that"),
         ),
         (
@@ -200,13 +205,13 @@ fn cases(jid: &str) -> Vec<Case<'_>> {
         (
             "POST /v1/tokens",
             &[],
-            token("a b", 60_000, ""),
+            token_body("a b", 60_000, ""),
             (INVALID, "invalid", "\"a b\" cannot name a token: use 1 to"),
         ),
         (
             "POST /v1/tokens",
             &[],
-            token("a", 60_000, r#", "functions": ["test.*"]"#),
+            token_body("a", 60_000, r#", "functions": ["test.*"]"#),
             (INVALID, "invalid", "the role viewer has no patterns of functions: leave them out"),
         ),
         (
@@ -236,13 +241,13 @@ fn cases(jid: &str) -> Vec<Case<'_>> {
         (
             "POST /v1/moves",
             &[],
-            moves(501),
+            move_body(501),
             (INVALID, "invalid", "501 minions are too many at once: at most"),
         ),
         (
             "POST /v1/moves",
             &[],
-            moves(1),
+            move_body(1),
             (404, "not_found", "there is no master \"m9\"; there are"),
         ),
         (
@@ -256,18 +261,18 @@ fn cases(jid: &str) -> Vec<Case<'_>> {
 
 /// Returns the JSON body of a request that selects keys by `selector`, such as `glob` or
 /// `fingerprint`.
-fn key(selector: &str, text: &str) -> String {
+fn key_selection_body(selector: &str, text: &str) -> String {
     format!(r#"{{"select": {{"{selector}": "{text}"}}}}"#)
 }
 
 /// Returns the JSON body of a request for a viewer token. `extra_fields` is empty or begins with a
 /// comma.
-fn token(name: &str, ttl_ms: u64, extra_fields: &str) -> String {
+fn token_body(name: &str, ttl_ms: u64, extra_fields: &str) -> String {
     format!(r#"{{"name": "{name}", "role": "viewer", "ttl_ms": {ttl_ms}{extra_fields}}}"#)
 }
 
 /// Returns the JSON body of a request to move `count` minions to a master that does not exist.
-fn moves(count: usize) -> String {
+fn move_body(count: usize) -> String {
     let entries: Vec<String> =
         (0..count).map(|number| format!(r#""minion-{number}": "master-1""#)).collect();
     format!(r#"{{"minions": {{{}}}, "to": "m9", "ask": false}}"#, entries.join(", "))
@@ -277,30 +282,27 @@ fn moves(count: usize) -> String {
 /// error. `jid` is the id of an existing job.
 ///
 /// Fails if any error differs from the expected one.
-pub fn what_is_wrong_is_refused_with_what_it_is_and_what_to_do(
-    env: &World,
-    jid: &str,
-) -> anyhow::Result<()> {
+pub fn check_error_messages(env: &OperatorCluster, jid: &str) -> anyhow::Result<()> {
     for case in cases(jid) {
-        refused(env, case)?;
+        expect_error(env, case)?;
     }
 
     let pattern = format!("GET /v1/audit?action={}", "a".repeat(300));
-    refused(
+    expect_error(
         env,
         (&pattern, &[], String::new(), (400, "invalid", "the pattern of an action has 300 bytes")),
     )?;
-    one_request_id_names_one_write(env)?;
-    one_port_serves_one_master(env)
+    check_request_id_reuse(env)?;
+    check_port_conflicts(env)
 }
 
 /// Sends the request of one test case. Fails unless the response has the expected status, error
 /// code and message, and includes a remedy.
-fn refused(
-    env: &World,
-    (line, headers, body, (status, code, part)): Case<'_>,
+fn expect_error(
+    env: &OperatorCluster,
+    (line, headers, body, (status, code, part)): ErrorCase<'_>,
 ) -> anyhow::Result<()> {
-    let (actual_status, text) = ask(env, line, headers, &body)?;
+    let (actual_status, text) = send_raw_request(env, line, headers, &body)?;
     let document: Value = serde_json::from_str(&text).with_context(|| format!("{line}: {text}"))?;
     let error = document["error"].as_object().with_context(|| format!("{line}: {text}"))?;
     let message = error.get("message").and_then(Value::as_str).unwrap_or_default();
@@ -317,7 +319,7 @@ fn refused(
 }
 
 /// Checks that a master whose ports are already in use names the conflict and exits with 78.
-fn one_port_serves_one_master(env: &World) -> anyhow::Result<()> {
+fn check_port_conflicts(env: &OperatorCluster) -> anyhow::Result<()> {
     let fleet = &env.cluster.fleet;
     let dir = tempfile::tempdir()?;
     let data_dir = |api_port: u16| dir.path().join(format!("data-{api_port}"));
@@ -345,7 +347,7 @@ fn one_port_serves_one_master(env: &World) -> anyhow::Result<()> {
         (free_port, "; is another master running, or the port used by another program?"),
     ] {
         let root_key = data_dir(api_port).with_extension("root");
-        let passphrase_file = fleet.root_key()[3].clone();
+        let passphrase_file = fleet.root_key_arguments()[3].clone();
         let mut init = std::process::Command::new(&fleet.binaries().master);
         init.arg("init")
             .arg("--root-key")
@@ -353,13 +355,13 @@ fn one_port_serves_one_master(env: &World) -> anyhow::Result<()> {
             .args(["--passphrase-file", &passphrase_file]);
         init.arg("-c").arg(fleet.masters[0].config()).arg("--data-dir").arg(data_dir(api_port));
         let bootstrapped = init.arg(format!("--api-port={api_port}")).output()?;
-        ensure!(bootstrapped.status.success(), "{}", super::said(&bootstrapped));
+        ensure!(bootstrapped.status.success(), "{}", super::describe_output(&bootstrapped));
 
         // Repeat the start, because one in ten used to die from a signal on exit, when threads
         // outlived the storage engine's globals.
         for _ in 0..15 {
             let output = run_master(api_port)?;
-            let text = super::said(&output);
+            let text = super::describe_output(&output);
             ensure!(
                 output.status.code() == Some(78)
                     && text.contains("cannot listen on ")
@@ -374,15 +376,19 @@ fn one_port_serves_one_master(env: &World) -> anyhow::Result<()> {
 
 /// Checks the reuse of a request id. Repeating a token request must fail, because a token's secret
 /// is shown only once. Using the id for a different write must fail too.
-fn one_request_id_names_one_write(env: &World) -> anyhow::Result<()> {
+fn check_request_id_reuse(env: &OperatorCluster) -> anyhow::Result<()> {
     let id = ["saltern-request: 000102030405060708090a0b0c0d0e0f"];
-    let (status, body) = ask(env, "POST /v1/tokens", &id, &token("once", 60_000, ""))?;
+    let (status, body) =
+        send_raw_request(env, "POST /v1/tokens", &id, &token_body("once", 60_000, ""))?;
     ensure!(status == 200, "{body}");
 
     let secret_lost =
         (409, "conflict", "this request made the token \"once\" before, and its secret is lost");
-    refused(env, ("POST /v1/tokens", &id, token("once", 60_000, ""), secret_lost))?;
+    expect_error(env, ("POST /v1/tokens", &id, token_body("once", 60_000, ""), secret_lost))?;
     let different_request =
         (409, "conflict", "this request id was already used for a different request");
-    refused(env, ("POST /v1/keys/accept", &id, r#"{"select": "all"}"#.into(), different_request))
+    expect_error(
+        env,
+        ("POST /v1/keys/accept", &id, r#"{"select": "all"}"#.into(), different_request),
+    )
 }

@@ -4,13 +4,13 @@
 //! quorum. The exception is the procedure for replacing a lost master, which runs completely.
 //! `jepsen/tests/real/members/recovery.rs` and `membership.rs` cover the other procedures.
 
-use super::{LOOKS_MAX, World, pause_between_polls, said};
+use super::{OperatorCluster, POLLS_MAX, describe_output, pause_between_polls};
 use anyhow::{Context, ensure};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 /// The prefixes of the runbook commands that the test runs. All other commands are skipped.
-const RUN: [&str; 27] = [
+const RUNNABLE_PREFIXES: [&str; 27] = [
     "saltern cluster status",
     "saltern cluster forecast",
     "saltern cluster join-token",
@@ -42,11 +42,11 @@ const RUN: [&str; 27] = [
 
 /// The runbooks that must run first, in this order, because later ones need their results: a
 /// backup, and a cluster restored from it.
-const FIRST: [&str; 3] = ["upgrade.md", "certificate.md", "restore.md"];
+const FIRST_PAGES: [&str; 3] = ["upgrade.md", "certificate.md", "restore.md"];
 
 /// The runbook that must run last. It re-enrols a minion, which gets a new ordinal and is then no
 /// longer a target of earlier jobs.
-const LAST: &str = "suspicious-minion.md";
+const LAST_PAGE: &str = "suspicious-minion.md";
 
 /// Returns the paths of all runbooks in the order in which the test runs them.
 fn pages() -> anyhow::Result<Vec<PathBuf>> {
@@ -54,14 +54,15 @@ fn pages() -> anyhow::Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(runbooks)?.collect::<Result<Vec<_>, _>>()?;
     let mut pages: Vec<PathBuf> = entries.iter().map(std::fs::DirEntry::path).collect();
     pages.sort_by_key(|page| {
-        let first = FIRST.iter().position(|first| page.ends_with(first)).unwrap_or(FIRST.len());
-        (first, page.ends_with(LAST), page.clone())
+        let first =
+            FIRST_PAGES.iter().position(|first| page.ends_with(first)).unwrap_or(FIRST_PAGES.len());
+        (first, page.ends_with(LAST_PAGE), page.clone())
     });
     Ok(pages)
 }
 
 /// Returns the lines of all `sh` code blocks in a Markdown page.
-fn lines(text: &str) -> Vec<&str> {
+fn shell_lines(text: &str) -> Vec<&str> {
     let mut inside = false;
     let mut lines = Vec::new();
     for line in text.lines() {
@@ -75,8 +76,8 @@ fn lines(text: &str) -> Vec<&str> {
 }
 
 /// A shell that runs runbook commands against the test cluster.
-struct Shell<'a> {
-    world: &'a World,
+struct RunbookShell<'a> {
+    world: &'a OperatorCluster,
     /// The directory that replaces the runbooks' backup directory and their offline storage for the
     /// root key.
     dir: PathBuf,
@@ -84,10 +85,10 @@ struct Shell<'a> {
     jid: String,
 }
 
-impl<'a> Shell<'a> {
-    fn new(env: &'a World, jid: &str) -> anyhow::Result<Self> {
+impl<'a> RunbookShell<'a> {
+    fn new(env: &'a OperatorCluster, jid: &str) -> anyhow::Result<Self> {
         let dir = env.cluster.fleet.masters[0].dir.clone();
-        let [_, root_key, _, passphrase] = env.cluster.fleet.root_key();
+        let [_, root_key, _, passphrase] = env.cluster.fleet.root_key_arguments();
         std::fs::copy(root_key, dir.join("saltern.root"))?;
         std::fs::copy(passphrase, dir.join("passphrase"))?;
         Ok(Self { world: env, dir, jid: jid.to_owned() })
@@ -95,7 +96,7 @@ impl<'a> Shell<'a> {
 
     /// Rewrites a runbook command for the test cluster by replacing its example names, jid and
     /// paths.
-    fn translated(&self, line: &str) -> String {
+    fn translate(&self, line: &str) -> String {
         let dir = self.dir.display().to_string();
         let mut command = line.replace("20261123000630290107", &self.jid);
         for (example, actual) in [
@@ -146,7 +147,7 @@ impl<'a> Shell<'a> {
 ///
 /// Some queries also work if they exit with 1 or 2: `doctor` on a busy machine, the forecast of a
 /// loss, an empty list, and a target grain that no test minion has.
-fn is_fine(command: &str, code: Option<i32>) -> bool {
+fn exited_acceptably(command: &str, code: Option<i32>) -> bool {
     let queries = [
         "saltern doctor",
         "saltern cluster forecast",
@@ -164,8 +165,8 @@ fn is_fine(command: &str, code: Option<i32>) -> bool {
 /// re-enrolment. `jid` is the id of an existing job.
 ///
 /// Fails if a command never succeeds, or if suspiciously few commands were found.
-pub fn what_the_pages_say_can_be_done(env: &World, jid: &str) -> anyhow::Result<()> {
-    let shell = Shell::new(env, jid)?;
+pub fn check_runbook_commands(env: &OperatorCluster, jid: &str) -> anyhow::Result<()> {
+    let shell = RunbookShell::new(env, jid)?;
 
     // By default a drain takes half a minute, so that minions move gradually. Shorten it.
     shell.run("saltern config set drain_spread_ms 200", &[])?;
@@ -182,14 +183,14 @@ pub fn what_the_pages_say_can_be_done(env: &World, jid: &str) -> anyhow::Result<
     let mut commands_run = 0;
     for page in pages()? {
         let text = std::fs::read_to_string(&page)?;
-        for line in lines(&text)
+        for line in shell_lines(&text)
             .into_iter()
-            .filter(|line| RUN.iter().any(|prefix| line.starts_with(prefix)))
+            .filter(|line| RUNNABLE_PREFIXES.iter().any(|prefix| line.starts_with(prefix)))
         {
-            let command = shell.translated(line);
+            let command = shell.translate(line);
             let mut output = shell.run(&command, &host_config)?;
-            for _ in 0..LOOKS_MAX {
-                if is_fine(&command, output.status.code()) {
+            for _ in 0..POLLS_MAX {
+                if exited_acceptably(&command, output.status.code()) {
                     break;
                 }
                 pause_between_polls();
@@ -197,10 +198,10 @@ pub fn what_the_pages_say_can_be_done(env: &World, jid: &str) -> anyhow::Result<
             }
 
             ensure!(
-                is_fine(&command, output.status.code()),
+                exited_acceptably(&command, output.status.code()),
                 "{}: {command}: {}",
                 page.display(),
-                said(&output)
+                describe_output(&output)
             );
             commands_run += 1;
         }
@@ -214,7 +215,7 @@ pub fn what_the_pages_say_can_be_done(env: &World, jid: &str) -> anyhow::Result<
 /// gone for ever" of `master-died.md`.
 ///
 /// Fails if a step fails, or if the cluster does not regain its failure tolerance.
-pub fn a_lost_master_is_replaced_by_the_runbook(env: &mut World) -> anyhow::Result<()> {
+pub fn check_replacing_a_lost_master(env: &mut OperatorCluster) -> anyhow::Result<()> {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/runbook/master-died.md");
     let text = std::fs::read_to_string(page)?;
     let (_, procedure) = text
@@ -236,17 +237,17 @@ pub fn a_lost_master_is_replaced_by_the_runbook(env: &mut World) -> anyhow::Resu
     // command's output replaces `TOKEN` in the next command.
     let mut token = String::new();
     let mut steps = Vec::new();
-    for line in lines(procedure) {
+    for line in shell_lines(procedure) {
         if line.starts_with("systemctl") {
             env.cluster.fleet.start_master(2)?;
             steps.push("started");
             continue;
         }
 
-        let shell = Shell::new(env, "")?;
-        let command = shell.translated(line).replace("TOKEN", &token);
+        let shell = RunbookShell::new(env, "")?;
+        let command = shell.translate(line).replace("TOKEN", &token);
         let output = shell.run(&command, &host_config)?;
-        ensure!(output.status.success(), "{command}: {}", said(&output));
+        ensure!(output.status.success(), "{command}: {}", describe_output(&output));
 
         token = String::from_utf8(output.stdout)?.trim().to_owned();
         steps.push(line);
@@ -256,15 +257,15 @@ pub fn a_lost_master_is_replaced_by_the_runbook(env: &mut World) -> anyhow::Resu
 
     // According to the runbook, the repair is complete once the status shows a quorum and a failure
     // tolerance of 1.
-    let shell = Shell::new(env, "")?;
+    let shell = RunbookShell::new(env, "")?;
     let mut status = shell.run("saltern cluster status", &[])?;
-    for _ in 0..LOOKS_MAX {
-        if said(&status).contains("quorum: yes\nfailure tolerance: 1") {
+    for _ in 0..POLLS_MAX {
+        if describe_output(&status).contains("quorum: yes\nfailure tolerance: 1") {
             return Ok(());
         }
         pause_between_polls();
         status = shell.run("saltern cluster status", &[])?;
     }
 
-    anyhow::bail!("the new master does not vote: {}", said(&status))
+    anyhow::bail!("the new master does not vote: {}", describe_output(&status))
 }

@@ -8,7 +8,7 @@ use std::process::Command;
 ///
 /// Fails if Python cannot be run or a document does not match. The error names the mismatch and its
 /// location.
-pub fn fit(schema: &Path, documents: &[Value]) -> anyhow::Result<()> {
+pub fn validate(schema: &Path, documents: &[Value]) -> anyhow::Result<()> {
     let file = tempfile::NamedTempFile::new()?;
     serde_json::to_writer(&file, documents)?;
     let script = "import json, sys, jsonschema\n\
@@ -32,10 +32,10 @@ pub fn fit(schema: &Path, documents: &[Value]) -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_schema_says_no() -> anyhow::Result<()> {
+fn validation_rejects_documents_that_do_not_match() -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     Command::new(env!("CARGO_BIN_EXE_saltern")).arg("schemas").arg(dir.path()).output()?;
-    let check = |line: Value| fit(&dir.path().join("run.line.json"), &[line]);
+    let check = |line: Value| validate(&dir.path().join("run.line.json"), &[line]);
     check(json!({ "minion": "web-1", "missing": "not connected" }))?;
     assert!(
         check(json!({ "minion": "web-1" })).is_err()

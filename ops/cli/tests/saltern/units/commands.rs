@@ -13,15 +13,16 @@ use saltern_lab::fleet::binaries::Binaries;
 use std::path::PathBuf;
 
 /// Returns whether `word` names one of Saltern's programs, including the Salt-compatible ones.
-fn is_ours(word: &str) -> bool {
-    matches!(word, "saltern" | "saltern-master" | "saltern-minion") || compat::of(word).is_some()
+fn is_saltern_program(word: &str) -> bool {
+    matches!(word, "saltern" | "saltern-master" | "saltern-minion")
+        || compat::salt_command_from_path(word).is_some()
 }
 
 /// Parses a shell line and returns its calls of Saltern's programs, each as a list of words.
 ///
 /// Quotes are removed. A command ends at `|`, `;`, `&` or a redirection. Commands inside `$(…)` are
 /// included.
-fn commands(line: &str) -> Vec<Vec<String>> {
+fn parse_commands(line: &str) -> Vec<Vec<String>> {
     let mut found = vec![Vec::new()];
     let mut word = String::new();
 
@@ -46,7 +47,7 @@ fn commands(line: &str) -> Vec<Vec<String>> {
                 }
 
                 // List the inner commands before the current one, and use `X` for their output.
-                let mut inner_commands = commands(&inner);
+                let mut inner_commands = parse_commands(&inner);
                 let last = found.pop().unwrap_or_default();
                 found.append(&mut inner_commands);
                 found.push(last);
@@ -101,7 +102,10 @@ fn commands(line: &str) -> Vec<Vec<String>> {
         }
     }
 
-    found.into_iter().filter(|words| words.first().is_some_and(|word| is_ours(word))).collect()
+    found
+        .into_iter()
+        .filter(|words| words.first().is_some_and(|word| is_saltern_program(word)))
+        .collect()
 }
 
 /// Returns the lines of all `sh` code blocks in a Markdown document, each with its line number.
@@ -140,12 +144,12 @@ fn shell_lines(text: &str) -> Vec<(usize, String)> {
 
 /// Returns the error with which the program `words[0]` rejects the arguments after it, or `None` if
 /// it accepts them.
-fn refusal(words: &[String]) -> Option<String> {
+fn usage_error(words: &[String]) -> Option<String> {
     if words[0] == "saltern" {
         let parsed = Cli::try_parse_from(words);
         return parsed.err().filter(|error| error.use_stderr()).map(|error| error.to_string());
     }
-    if let Some(salt_command) = compat::of(&words[0]) {
+    if let Some(salt_command) = compat::salt_command_from_path(&words[0]) {
         let parsed = salt_command.command().try_get_matches_from(words);
         return parsed.err().filter(|error| error.use_stderr()).map(|error| error.to_string());
     }
@@ -188,9 +192,9 @@ fn every_command_in_the_documents_is_known() {
         let text = std::fs::read_to_string(&document).expect("a document");
         let name = document.file_name().unwrap_or_default().to_string_lossy().into_owned();
         for (number, line) in shell_lines(&text) {
-            for words in commands(&line) {
+            for words in parse_commands(&line) {
                 checked += 1;
-                if let Some(error) = refusal(&words) {
+                if let Some(error) = usage_error(&words) {
                     errors.push(format!("{name}:{number}: {}: {error}", words.join(" ")));
                 }
             }
@@ -202,7 +206,7 @@ fn every_command_in_the_documents_is_known() {
 }
 
 #[test]
-fn every_runbook_is_in_the_index_and_says_what_to_type() {
+fn every_runbook_is_indexed_and_has_commands_symptoms_and_an_end() {
     let index =
         std::fs::read_to_string(root().join("ops/docs/runbook/README.md")).expect("an index");
     for document in documents()
@@ -212,7 +216,7 @@ fn every_runbook_is_in_the_index_and_says_what_to_type() {
         let name = document.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let text = std::fs::read_to_string(document).expect("a page");
         assert!(
-            shell_lines(&text).iter().any(|(_, line)| !commands(line).is_empty()),
+            shell_lines(&text).iter().any(|(_, line)| !parse_commands(line).is_empty()),
             "{name} says nothing to type"
         );
         if name == "README.md" {
@@ -253,8 +257,8 @@ fn every_example_in_the_help_is_known() {
 
     let mut errors = Vec::new();
     for line in &lines {
-        for words in commands(line).iter().filter(|words| words[0] != "saltern-master") {
-            if let Some(error) = refusal(words) {
+        for words in parse_commands(line).iter().filter(|words| words[0] != "saltern-master") {
+            if let Some(error) = usage_error(words) {
                 errors.push(format!("{line}: {error}"));
             }
         }
@@ -265,8 +269,9 @@ fn every_example_in_the_help_is_known() {
 }
 
 #[test]
-fn shell_is_read_as_a_shell_reads_it() {
-    let read = |line: &str| commands(line).iter().map(|words| words.join("|")).collect::<Vec<_>>();
+fn shell_lines_are_split_into_commands_and_words() {
+    let read =
+        |line: &str| parse_commands(line).iter().map(|words| words.join("|")).collect::<Vec<_>>();
     for (line, expect) in [
         ("saltern run '*' cmd.run \"a b\"  # why", vec!["saltern|run|*|cmd.run|a b"]),
         (
@@ -286,9 +291,9 @@ fn shell_is_read_as_a_shell_reads_it() {
     }
 
     assert!(
-        refusal(&["saltern".into(), "keys".into()]).is_some()
-            && refusal(&["salt".into()]).is_some()
+        usage_error(&["saltern".into(), "keys".into()]).is_some()
+            && usage_error(&["salt".into()]).is_some()
     );
-    assert!(refusal(&["saltern-master".into(), "no-such".into()]).is_some());
+    assert!(usage_error(&["saltern-master".into(), "no-such".into()]).is_some());
     assert!(root().join("ops/docs/runbook").is_dir());
 }

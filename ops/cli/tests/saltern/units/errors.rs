@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// The minimum length in bytes of a text fragment that is taken to identify a message.
-const PART_MIN: usize = 8;
+const FRAGMENT_BYTES_MIN: usize = 8;
 
 /// The directories that are searched for messages: all installed programs and their libraries.
-const CODE: &[&str] = &[
+const SOURCE_DIRS: &[&str] = &[
     "ops/cli/src",
     "ops/client/src",
     "ops/drill/src",
@@ -46,7 +46,7 @@ const CODE: &[&str] = &[
 ];
 
 /// The directories that hold tests, in addition to the test modules in the source directories.
-const TESTS: [&str; 10] = [
+const TEST_DIRS: [&str; 10] = [
     "ops/cli/tests/saltern",
     "cluster/tests",
     "minion/tests",
@@ -60,8 +60,8 @@ const TESTS: [&str; 10] = [
 ];
 
 /// The pieces of code that directly precede an error message's string literal.
-const OPENINGS: [&str; 21] = [
-    ERROR,
+const MESSAGE_PREFIXES: [&str; 21] = [
+    ERROR_ATTRIBUTE,
     "CliError::Usage(",
     "let message =",
     "let cause =",
@@ -85,20 +85,20 @@ const OPENINGS: [&str; 21] = [
 ];
 
 /// The attribute that precedes the message of a `thiserror` struct or variant.
-const ERROR: &str = "#[error(";
+const ERROR_ATTRIBUTE: &str = "#[error(";
 
 /// The attribute that precedes a file's test module.
-const TEST: &str = "#[cfg(test)]";
+const TEST_ATTRIBUTE: &str = "#[cfg(test)]";
 
 /// The messages that no test triggers. Each line holds a part of a message, a tab, and the reason.
 const UNPROVOKED: &str = include_str!("unprovoked.txt");
 
 /// Appends the paths of all files in `dir` and its subdirectories to `found`.
-fn files(dir: &Path, found: &mut Vec<PathBuf>) {
+fn collect_files(dir: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir).expect("a directory").flatten() {
         let path = entry.path();
         if path.is_dir() {
-            files(&path, found);
+            collect_files(&path, found);
         } else {
             found.push(path);
         }
@@ -106,9 +106,9 @@ fn files(dir: &Path, found: &mut Vec<PathBuf>) {
 }
 
 /// Appends the paths of all Rust files in `dir` and its subdirectories to `found`.
-fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
+fn collect_rust_files(dir: &Path, found: &mut Vec<PathBuf>) {
     let mut all = Vec::new();
-    files(dir, &mut all);
+    collect_files(dir, &mut all);
     found.extend(
         all.into_iter().filter(|path| path.extension().is_some_and(|extension| extension == "rs")),
     );
@@ -116,7 +116,7 @@ fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
 
 /// Reads a Rust file and returns its product code and its test code, in that order. Either may be
 /// empty.
-fn halves(path: &Path) -> (String, String) {
+fn split_code_and_tests(path: &Path) -> (String, String) {
     let text = std::fs::read_to_string(path).expect("a source");
     let in_tests = path.components().any(|part| part.as_os_str() == "tests");
     if in_tests || path.file_name().is_some_and(|name| name.to_string_lossy().ends_with("tests.rs"))
@@ -125,8 +125,8 @@ fn halves(path: &Path) -> (String, String) {
     }
 
     let begins_test_module =
-        |at: &usize| text[at + TEST.len()..].trim_start().starts_with("mod tests {");
-    match text.match_indices(TEST).map(|(at, _)| at).find(begins_test_module) {
+        |at: &usize| text[at + TEST_ATTRIBUTE.len()..].trim_start().starts_with("mod tests {");
+    match text.match_indices(TEST_ATTRIBUTE).map(|(at, _)| at).find(begins_test_module) {
         Some(at) => (text[..at].to_owned(), text[at..].to_owned()),
         None => (text, String::new()),
     }
@@ -137,7 +137,7 @@ fn halves(path: &Path) -> (String, String) {
 /// The literal may be preceded by whitespace, `&`, `(`, an `ApiErrorCode` argument and `format!(`.
 /// Line continuations and `\n` are resolved, and any other escape yields the character after the
 /// backslash.
-fn literal(code: &str) -> Option<String> {
+fn parse_literal(code: &str) -> Option<String> {
     let code = code.trim_start().trim_start_matches(['&', '(']).trim_start();
     let code = match code.strip_prefix("ApiErrorCode::") {
         Some(rest) => rest.split_once(',')?.1.trim_start().trim_start_matches('&'),
@@ -165,7 +165,7 @@ fn literal(code: &str) -> Option<String> {
 
 /// Splits a message at its `{…}` placeholders. Returns the fixed fragments that are long enough to
 /// identify the message, without surrounding whitespace and punctuation.
-fn parts(message: &str) -> Vec<String> {
+fn fixed_fragments(message: &str) -> Vec<String> {
     let mut parts = vec![String::new()];
     let mut depth = 0;
     for c in message.chars() {
@@ -184,21 +184,21 @@ fn parts(message: &str) -> Vec<String> {
     parts
         .iter()
         .map(|part| part.trim_matches(is_separator).to_owned())
-        .filter(|part| part.len() >= PART_MIN)
+        .filter(|part| part.len() >= FRAGMENT_BYTES_MIN)
         .collect()
 }
 
 /// Returns all string literals in `code` that are long enough to identify a message.
 fn literals(code: &str) -> BTreeSet<String> {
     code.match_indices('"')
-        .filter_map(|(at, _)| literal(&code[at..]))
-        .filter(|text| text.len() >= PART_MIN)
+        .filter_map(|(at, _)| parse_literal(&code[at..]))
+        .filter(|text| text.len() >= FRAGMENT_BYTES_MIN)
         .collect()
 }
 
 /// Returns the name of the error whose `#[error(…)]` attribute begins at byte `at` of `code`. The
 /// name is `Enum::Variant` or a struct's name.
-fn name(code: &str, at: usize) -> Option<String> {
+fn error_name(code: &str, at: usize) -> Option<String> {
     let first_word = |text: &str| {
         text.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default().to_owned()
     };
@@ -221,11 +221,11 @@ fn name(code: &str, at: usize) -> Option<String> {
 /// Returns the error messages in `code` that have more than one word. A `thiserror` message comes
 /// with the name of its struct or variant.
 fn messages(code: &str) -> Vec<(String, Option<String>)> {
-    let found = OPENINGS.iter().flat_map(|opening| code.match_indices(opening));
+    let found = MESSAGE_PREFIXES.iter().flat_map(|opening| code.match_indices(opening));
     found
         .filter_map(|(at, opening)| {
-            let message = literal(&code[at + opening.len()..])?;
-            let name = if opening == ERROR { name(code, at) } else { None };
+            let message = parse_literal(&code[at + opening.len()..])?;
+            let name = if opening == ERROR_ATTRIBUTE { error_name(code, at) } else { None };
             (message.split_whitespace().count() > 1).then_some((message, name))
         })
         .collect()
@@ -233,47 +233,47 @@ fn messages(code: &str) -> Vec<(String, Option<String>)> {
 
 /// The text of all tests, in which the check searches for error messages. It includes test scripts,
 /// such as the state machine's, whose lines hold expected responses.
-struct Said {
+struct TestCorpus {
     /// The Rust source of all tests.
     code: String,
     /// The tests' string literals and the scripts' lines.
     texts: BTreeSet<String>,
     /// All of `texts` joined into one string, for fast substring searches.
-    all: String,
+    joined_texts: String,
 }
 
-impl Said {
+impl TestCorpus {
     /// Builds the corpus from the tests' Rust source and the script files in the repository.
-    fn of(code: String) -> Self {
+    fn new(code: String) -> Self {
         let mut texts = literals(&code);
         let mut scripts = Vec::new();
-        files(&root().join("store/tests/scripts"), &mut scripts);
-        files(&root().join("jepsen/tests/real/files/sources"), &mut scripts);
+        collect_files(&root().join("store/tests/scripts"), &mut scripts);
+        collect_files(&root().join("jepsen/tests/real/files/sources"), &mut scripts);
 
         for script in scripts {
             let text = std::fs::read_to_string(script).expect("a script");
             texts.extend(
                 text.lines()
                     .map(str::trim)
-                    .filter(|line| line.len() >= PART_MIN)
+                    .filter(|line| line.len() >= FRAGMENT_BYTES_MIN)
                     .map(str::to_owned),
             );
         }
 
         let all = texts.iter().map(String::as_str).collect::<Vec<_>>().join("\n\n");
-        Self { code, texts, all }
+        Self { code, texts, joined_texts: all }
     }
 
     /// Returns whether some test mentions the error's `name` or matches one of the message's fixed
     /// `fragments`. A message without fragments cannot be identified and counts as covered.
-    fn provokes(&self, fragments: &[String], name: Option<&str>) -> bool {
+    fn covers(&self, fragments: &[String], name: Option<&str>) -> bool {
         let is_named = |name: &str| {
             self.code
                 .match_indices(name)
                 .any(|(at, _)| !self.code[at + name.len()..].starts_with(char::is_alphanumeric))
         };
         fragments.is_empty()
-            || fragments.iter().any(|fragment| self.all.contains(fragment.as_str()))
+            || fragments.iter().any(|fragment| self.joined_texts.contains(fragment.as_str()))
             || name.is_some_and(is_named)
             || fragments
                 .iter()
@@ -282,24 +282,24 @@ impl Said {
 }
 
 #[test]
-fn every_message_is_provoked_or_listed() {
+fn every_error_message_is_tested_or_listed() {
     // Collect all messages, and the test modules that are in the same files.
     let mut files = Vec::new();
     let mut tests = String::new();
     let mut found = BTreeMap::new();
-    for dir in CODE {
-        sources(&root().join(dir), &mut files);
+    for dir in SOURCE_DIRS {
+        collect_rust_files(&root().join(dir), &mut files);
     }
     for file in &files {
-        let (code, test) = halves(file);
+        let (code, test) = split_code_and_tests(file);
         tests += &test;
         found.extend(messages(&code));
     }
 
     // Add the integration tests.
     let mut test_files = Vec::new();
-    for dir in TESTS {
-        sources(&root().join(dir), &mut test_files);
+    for dir in TEST_DIRS {
+        collect_rust_files(&root().join(dir), &mut test_files);
     }
 
     // The `tidy` checks run none of the programs, so their strings do not count.
@@ -308,7 +308,7 @@ fn every_message_is_provoked_or_listed() {
         tests += &std::fs::read_to_string(file).expect("a source");
     }
 
-    let corpus = Said::of(tests);
+    let corpus = TestCorpus::new(tests);
     let listed: Vec<(&str, &str)> = UNPROVOKED
         .lines()
         .filter(|line| !line.starts_with('#'))
@@ -320,7 +320,7 @@ fn every_message_is_provoked_or_listed() {
     let is_unique =
         |part: &String| found.keys().filter(|message| message.contains(part.as_str())).count() == 1;
     let identifying_fragments = |message: &str| {
-        let parts = parts(message);
+        let parts = fixed_fragments(message);
         if parts.iter().any(is_unique) {
             parts.into_iter().filter(is_unique).collect()
         } else {
@@ -332,8 +332,7 @@ fn every_message_is_provoked_or_listed() {
     let missing: Vec<&String> = found
         .iter()
         .filter(|(message, name)| {
-            !is_listed(message)
-                && !corpus.provokes(&identifying_fragments(message), name.as_deref())
+            !is_listed(message) && !corpus.covers(&identifying_fragments(message), name.as_deref())
         })
         .map(|(message, _)| message)
         .collect();
@@ -357,11 +356,11 @@ fn every_message_is_provoked_or_listed() {
 fn messages_are_found_in_code() {
     let code =
         "#[error(\"a {0} is\n    wrong\")] CliError::Usage(format!(\"two \\\n      lines\"))";
-    assert_eq!(literal(&code["#[error(".len()..]).as_deref(), Some("a {0} is\n    wrong"));
+    assert_eq!(parse_literal(&code["#[error(".len()..]).as_deref(), Some("a {0} is\n    wrong"));
 
     let at = code.find("Usage(").expect("there") + "Usage(".len();
-    assert_eq!(literal(&code[at..]).as_deref(), Some("two lines"));
-    assert_eq!(parts("the {name} of {} things are wrong"), ["things are wrong"]);
+    assert_eq!(parse_literal(&code[at..]).as_deref(), Some("two lines"));
+    assert_eq!(fixed_fragments("the {name} of {} things are wrong"), ["things are wrong"]);
 
     let code = "pub enum Wrong {\n    /// Why.\n    #[error(\"it is wrong\")]\n    Here { at: \
                 u8 },\n\

@@ -20,7 +20,7 @@ fn run(program: &str, arguments: &[&str]) -> Output {
     let output = Command::new(program)
         .args(arguments)
         .env("LC_ALL", "C")
-        .env("PATH", path())
+        .env("PATH", path_with_sbin())
         .current_dir(root())
         .output();
     output.unwrap_or_else(|error| {
@@ -29,12 +29,12 @@ fn run(program: &str, arguments: &[&str]) -> Output {
 }
 
 /// Returns `PATH` extended with the `sbin` directories, which not every user has on it.
-fn path() -> String {
+fn path_with_sbin() -> String {
     format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default())
 }
 
 /// Formats a command's exit code, stdout and stderr as one string.
-fn said(output: &Output) -> String {
+fn describe_output(output: &Output) -> String {
     let out = String::from_utf8_lossy(&output.stdout);
     let err = String::from_utf8_lossy(&output.stderr);
     format!("exit {:?}\n{out}{err}", output.status.code())

@@ -2,7 +2,7 @@
 //! lintian, and installed with dpkg into an empty root directory, where every file must be in its
 //! standard location.
 
-use super::{path, root, run, said};
+use super::{describe_output, path_with_sbin, root, run};
 use saltern_lab::fleet::binaries::Binaries;
 use std::collections::BTreeMap;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -13,10 +13,10 @@ use std::process::Command;
 /// The lintian tag that is suppressed here, because test builds may link to a RocksDB library that
 /// `ops/setup` fetched. Real packages have RocksDB compiled in, which another test in this file
 /// checks.
-const SUPPRESSED: &str = "custom-library-search-path";
+const SUPPRESSED_TAG: &str = "custom-library-search-path";
 
 /// The paths that must exist after installing the packages, each with its file mode.
-const LANDS: [(&str, u32); 25] = [
+const INSTALLED_PATHS: [(&str, u32); 25] = [
     ("usr/bin/saltern", 0o755),
     ("usr/bin/saltern-master", 0o755),
     ("usr/bin/saltern-minion", 0o755),
@@ -45,31 +45,31 @@ const LANDS: [(&str, u32); 25] = [
 ];
 
 /// Builds the Debian packages in `dir` from the already compiled programs, and returns their paths.
-fn made(dir: &Path) -> Vec<PathBuf> {
+fn build_packages(dir: &Path) -> Vec<PathBuf> {
     let built = Binaries::find().expect("cargo build --workspace --bins");
     let from = built.cli.parent().expect("a directory").display().to_string();
     let out = dir.display().to_string();
     let output = run("ops/package", &["--built", &from, "--out", &out, "--compress", "gzip"]);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", describe_output(&output));
     String::from_utf8_lossy(&output.stdout).lines().map(PathBuf::from).collect()
 }
 
 #[test]
-fn packages_are_clean_and_land_where_they_should() {
+fn packages_pass_lintian_install_run_and_purge() {
     let dir = tempfile::tempdir().expect("a directory");
-    let packages = made(&dir.path().join("out"));
+    let packages = build_packages(&dir.path().join("out"));
     assert_eq!(packages.len(), 3, "{packages:?}");
 
-    lintian_finds_no_error(&packages);
+    check_with_lintian(&packages);
     let scratch = dir.path().join("root");
     install(&scratch, &packages);
-    everything_lands(&scratch);
-    programs_run(&scratch);
-    a_master_that_root_founds_belongs_to_its_user(&scratch);
-    removal_keeps_the_truth(&scratch);
+    check_installed_files(&scratch);
+    check_installed_programs_run(&scratch);
+    check_init_as_root_creates_data_for_the_master_user(&scratch);
+    check_purge_keeps_master_data(&scratch);
 }
 
-fn lintian_finds_no_error(packages: &[PathBuf]) {
+fn check_with_lintian(packages: &[PathBuf]) {
     let files: Vec<String> = packages.iter().map(|package| package.display().to_string()).collect();
     let mut arguments = vec![
         "--fail-on",
@@ -78,12 +78,12 @@ fn lintian_finds_no_error(packages: &[PathBuf]) {
         "--tag-display-limit",
         "0",
         "--suppress-tags",
-        SUPPRESSED,
+        SUPPRESSED_TAG,
     ];
 
     arguments.extend(files.iter().map(String::as_str));
     let output = run("lintian", &arguments);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", describe_output(&output));
 }
 
 /// Runs dpkg with `scratch` as its root directory and database. Maintainer scripts run without a
@@ -101,7 +101,7 @@ fn dpkg(scratch: &Path, arguments: &[&str]) -> std::process::Output {
 
     command
         .args(arguments)
-        .env("PATH", path())
+        .env("PATH", path_with_sbin())
         .env("DEBIAN_FRONTEND", "noninteractive")
         .env("LC_ALL", "C");
     command.output().expect("dpkg is part of every Debian")
@@ -128,7 +128,7 @@ fn install(scratch: &Path, packages: &[PathBuf]) {
     let arguments: Vec<&str> =
         std::iter::once("--install").chain(files.iter().map(String::as_str)).collect();
     let output = dpkg(scratch, &arguments);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", describe_output(&output));
 
     let selections =
         String::from_utf8_lossy(&dpkg(scratch, &["--get-selections"]).stdout).into_owned();
@@ -141,8 +141,8 @@ fn install(scratch: &Path, packages: &[PathBuf]) {
 }
 
 /// Checks the locations, modes and owners of the files that were installed under `scratch`.
-fn everything_lands(scratch: &Path) {
-    for (relative_path, mode) in LANDS {
+fn check_installed_files(scratch: &Path) {
+    for (relative_path, mode) in INSTALLED_PATHS {
         let metadata = std::fs::metadata(scratch.join(relative_path))
             .unwrap_or_else(|error| panic!("{relative_path}: {error}"));
         assert_eq!(metadata.permissions().mode() & 0o7777, mode, "the mode of {relative_path}");
@@ -166,7 +166,7 @@ fn everything_lands(scratch: &Path) {
     }
 
     // The master's data belongs to the user that the package created, and the minion's to root.
-    let master_uid = user_of_masters(scratch);
+    let master_uid = master_user_id(scratch);
     let owner = |relative_path: &str| {
         std::fs::metadata(scratch.join(relative_path)).expect(relative_path).uid()
     };
@@ -178,7 +178,7 @@ fn everything_lands(scratch: &Path) {
 
 /// Returns the uid of the `saltern` user that the package created under `scratch`, and checks that
 /// this user cannot log in.
-fn user_of_masters(scratch: &Path) -> u32 {
+fn master_user_id(scratch: &Path) -> u32 {
     let users = std::fs::read_to_string(scratch.join("etc/passwd")).expect("users");
     let entries: BTreeMap<&str, &str> =
         users.lines().filter_map(|line| Some((line.split(':').next()?, line))).collect();
@@ -189,12 +189,12 @@ fn user_of_masters(scratch: &Path) -> u32 {
 
 /// Checks the tutorial's sequence: after root runs `saltern-master init`, the data belongs to the
 /// `saltern` user and that user can read it, as the systemd unit requires.
-fn a_master_that_root_founds_belongs_to_its_user(scratch: &Path) {
+fn check_init_as_root_creates_data_for_the_master_user(scratch: &Path) {
     let dir = scratch.join("var/lib/saltern/master");
     let config = scratch.join("etc/saltern/master.yaml");
-    let master_uid = user_of_masters(scratch);
+    let master_uid = master_user_id(scratch);
 
-    let library = library_for_others(scratch);
+    let library = copy_rocksdb_library(scratch);
     let run_master_as = |user: u32, arguments: &[&str]| {
         let mut command = Command::new(scratch.join("usr/bin/saltern-master"));
         command
@@ -218,7 +218,7 @@ fn a_master_that_root_founds_belongs_to_its_user(scratch: &Path) {
     let passphrase = passphrase_file.display().to_string();
     let bootstrapped =
         run_master_as(0, &["init", "--root-key", &root_key, "--passphrase-file", &passphrase]);
-    assert!(bootstrapped.status.success(), "{}", said(&bootstrapped));
+    assert!(bootstrapped.status.success(), "{}", describe_output(&bootstrapped));
 
     for entry in std::fs::read_dir(&dir).expect("a directory").flatten() {
         assert_eq!(
@@ -234,7 +234,7 @@ fn a_master_that_root_founds_belongs_to_its_user(scratch: &Path) {
     let home = scratch.parent().expect("a directory");
     std::fs::set_permissions(home, std::fs::Permissions::from_mode(0o755)).expect("its own");
     let checked = run_master_as(master_uid, &["check"]);
-    let text = said(&checked);
+    let text = describe_output(&checked);
     assert!(
         text.contains("the credentials") && text.contains("master 1"),
         "its own user cannot read it: {text}"
@@ -244,28 +244,28 @@ fn a_master_that_root_founds_belongs_to_its_user(scratch: &Path) {
 /// Copies the directory of the master's shared RocksDB library into `scratch` and returns the copy,
 /// or `None` if the master needs no such library. `ops/setup` may have put the original where other
 /// users cannot read it.
-fn library_for_others(scratch: &Path) -> Option<PathBuf> {
+fn copy_rocksdb_library(scratch: &Path) -> Option<PathBuf> {
     let program = scratch.join("usr/bin/saltern-master").display().to_string();
-    let libraries = said(&run("ldd", &[&program]));
+    let libraries = describe_output(&run("ldd", &[&program]));
     let from = libraries
         .split_whitespace()
         .find(|word| word.starts_with('/') && word.contains("/librocksdb.so"))?;
     let from = Path::new(from).parent()?.display().to_string();
     let to = scratch.join("library");
     let output = run("cp", &["-r", &from, &to.display().to_string()]);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", describe_output(&output));
     Some(to)
 }
 
 /// Checks that the programs installed under `scratch` print their version and help, and that the
 /// manual page renders.
-fn programs_run(scratch: &Path) {
+fn check_installed_programs_run(scratch: &Path) {
     for program in ["saltern", "saltern-master", "saltern-minion"] {
         let output = Command::new(scratch.join("usr/bin").join(program))
             .arg("--version")
             .output()
             .expect("it starts");
-        let text = said(&output);
+        let text = describe_output(&output);
         assert!(
             output.status.success() && text.contains(env!("CARGO_PKG_VERSION")),
             "{program}: {text}"
@@ -276,24 +276,28 @@ fn programs_run(scratch: &Path) {
         .arg("--help")
         .output()
         .expect("it starts");
-    assert!(salt.status.success() && said(&salt).contains("jobs.lookup_jid"), "{}", said(&salt));
+    assert!(
+        salt.status.success() && describe_output(&salt).contains("jobs.lookup_jid"),
+        "{}",
+        describe_output(&salt)
+    );
 
     let page = scratch.join("usr/share/man/man1/saltern.1.gz").display().to_string();
     let output = run("man", &["--warnings", "-l", &page]);
     assert!(
-        output.status.success() && said(&output).contains("saltern key accept"),
+        output.status.success() && describe_output(&output).contains("saltern key accept"),
         "{}",
-        said(&output)
+        describe_output(&output)
     );
 }
 
 /// Checks that purging the packages removes the programs and their configuration, but keeps the
 /// master's data.
-fn removal_keeps_the_truth(scratch: &Path) {
+fn check_purge_keeps_master_data(scratch: &Path) {
     let kept = scratch.join("var/lib/saltern/master/identity.key");
     std::fs::write(&kept, "the truth").expect("written");
     let output = dpkg(scratch, &["--purge", "saltern-master", "saltern-minion", "saltern"]);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", describe_output(&output));
     assert!(kept.exists() && !scratch.join("usr/bin/saltern-master").exists());
     assert!(!scratch.join("etc/saltern/master.yaml").exists(), "a purge takes configuration away");
 }
@@ -317,13 +321,13 @@ fn a_master_as_packages_have_it_carries_rocksdb_inside() {
     let commands =
         format!("{export} CARGO_TARGET_DIR=\"{cache}\"\n{build} && echo \"$CARGO_TARGET_DIR\"");
     let output = run("bash", &["-euc", &commands]);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", describe_output(&output));
 
     // The program must not need a shared RocksDB library.
     let built =
         PathBuf::from(String::from_utf8_lossy(&output.stdout).trim()).join("debug/saltern-master");
     let program = built.display().to_string();
-    let dynamic_section = said(&run("readelf", &["--dynamic", &program]));
+    let dynamic_section = describe_output(&run("readelf", &["--dynamic", &program]));
     assert!(
         dynamic_section.contains("libc.so")
             && !dynamic_section.contains("rocksdb")
@@ -341,7 +345,7 @@ fn a_master_as_packages_have_it_carries_rocksdb_inside() {
         ["--root-key", &root_key, "--passphrase-file", &passphrase_file.display().to_string()];
     let bootstrapped =
         run(&program, &[&["init", "--id", "m1", "--data-dir", &data], &key_options[..]].concat());
-    assert!(bootstrapped.status.success(), "{}", said(&bootstrapped));
+    assert!(bootstrapped.status.success(), "{}", describe_output(&bootstrapped));
 }
 
 /// The `Containerfile` installs the Debian packages and runs the master as the `saltern` user.

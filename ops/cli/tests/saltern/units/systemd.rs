@@ -1,7 +1,7 @@
 //! Tests the systemd units. systemd must accept them, they must start programs that exist, and the
 //! master must be strictly sandboxed.
 
-use super::{root, run, said};
+use super::{describe_output, root, run};
 
 /// The highest exposure score that `systemd-analyze security` may give the master's unit. The score
 /// was 1.4 when this limit was set.
@@ -17,7 +17,7 @@ fn values<'a>(unit: &'a str, name: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn units_name_programs_that_are_built_and_commands_that_they_have() {
+fn units_start_existing_programs_with_valid_arguments() {
     let built =
         saltern_lab::fleet::binaries::Binaries::find().expect("cargo build --workspace --bins");
     for (name, program) in
@@ -31,12 +31,12 @@ fn units_name_programs_that_are_built_and_commands_that_they_have() {
 
         let help = [&words[1..], &["--help"]].concat();
         let output = std::process::Command::new(program).args(&help).output().expect("it starts");
-        assert!(output.status.success(), "{name}: {start:?}: {}", said(&output));
+        assert!(output.status.success(), "{name}: {start:?}: {}", describe_output(&output));
     }
 }
 
 #[test]
-fn the_master_is_shut_in_and_jobs_outlive_the_minion() {
+fn master_is_sandboxed_and_jobs_outlive_the_minion() {
     let master = unit("saltern-master.service");
     let minion = unit("saltern-minion.service");
     for text in [&master, &minion] {
@@ -63,7 +63,7 @@ fn the_master_is_shut_in_and_jobs_outlive_the_minion() {
         "systemd-analyze",
         &["security", "--offline=true", "--no-pager", &unit.display().to_string()],
     );
-    let text = said(&output);
+    let text = describe_output(&output);
     let line = text
         .lines()
         .find(|line| line.contains("Overall exposure level"))
@@ -80,7 +80,7 @@ fn the_master_is_shut_in_and_jobs_outlive_the_minion() {
 /// `systemd-analyze verify` accepts every line of both units. `ExecStart` is replaced first,
 /// because the programs are not installed on this machine.
 #[test]
-fn systemd_takes_every_line() {
+fn systemd_accepts_every_line() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut paths = Vec::new();
     for name in ["saltern-master.service", "saltern-minion.service"] {
@@ -92,7 +92,7 @@ fn systemd_takes_every_line() {
     }
 
     let output = run("systemd-analyze", &["verify", "--man=no", &paths[0], &paths[1]]);
-    let text = said(&output);
+    let text = describe_output(&output);
 
     // Ignore complaints about this machine's own units.
     let complaints: Vec<&str> = text.lines().filter(|line| line.contains("saltern")).collect();
@@ -102,6 +102,6 @@ fn systemd_takes_every_line() {
     // Verify that an unknown setting does cause a complaint, so that the check above is meaningful.
     std::fs::write(&paths[0], format!("{}\nNoSuchSetting=yes\n", unit("saltern-master.service")))
         .expect("written");
-    let text = said(&run("systemd-analyze", &["verify", "--man=no", &paths[0]]));
+    let text = describe_output(&run("systemd-analyze", &["verify", "--man=no", &paths[0]]));
     assert!(text.contains("NoSuchSetting") || text.contains("Unknown key"), "{text}");
 }

@@ -6,44 +6,44 @@
 //! A missed goal does not fail the benchmark. It is printed next to the measurement and the
 //! machine's load, and the reader decides.
 
-use crate::figure::{Aim, Figure, Side};
+use crate::figure::{Figure, Goal, LimitKind};
 
 /// A performance goal: the measurement's name, whether the limit is an upper or a lower bound, the
 /// limit, and the minimum number of minions for which the goal applies.
-struct Limit(&'static str, Side, f64, usize);
+struct Limit(&'static str, LimitKind, f64, usize);
 
 /// The minimum number of minions on one of three masters in a full-size fleet. This is a little
 /// less than a third, because rendezvous hashing does not divide minions exactly.
-const THIRD: usize = 1_800;
+const THIRD_OF_FLEET: usize = 1_800;
 
 /// The number of minions in a full-size fleet.
-const FLEET: usize = 6_000;
+const FULL_FLEET: usize = 6_000;
 
 /// The number of minions in the small workload, which is as many as stock Salt can run on one
 /// machine.
-const SMALL: usize = 25;
+const SMALL_FLEET: usize = 25;
 
 const LIMITS: [Limit; 20] = [
-    Limit("kib_per_minion", Side::AtMost, 64.0, FLEET),
-    Limit("ping_fleet_s_p99", Side::AtMost, 2.0, FLEET),
-    Limit("ping_elections", Side::AtMost, 0.0, FLEET),
-    Limit("publish_fleet_s_p99", Side::AtMost, 1.0, FLEET),
-    Limit("jobs_to_all_elections", Side::AtMost, 0.0, FLEET),
-    Limit("reattach_third_s", Side::AtMost, 4.0, THIRD),
-    Limit("gap_kill_attempts_per_minion", Side::AtMost, 1.0, THIRD),
-    Limit("gap_stop_s_max", Side::AtMost, 8.0, THIRD),
-    Limit("gap_stop_attempts_per_minion", Side::AtMost, 1.0, THIRD),
-    Limit("gap_blackhole_s_max", Side::AtMost, 8.0, THIRD),
-    Limit("gap_blackhole_attempts_per_minion", Side::AtMost, 1.0, THIRD),
-    Limit("gap_drain_attempts_per_minion", Side::AtMost, 1.0, THIRD),
-    Limit("drain_s", Side::AtMost, 60.0, THIRD),
-    Limit("restart_all_s", Side::AtMost, 20.0, FLEET),
-    Limit("cli_ping_1_ms", Side::AtMost, 50.0, SMALL),
-    Limit("cli_ping_10_ms", Side::AtMost, 100.0, SMALL),
-    Limit("cli_ping_25_ms", Side::AtMost, 150.0, SMALL),
-    Limit("minion_rss_mib", Side::AtMost, 12.0, SMALL),
-    Limit("minion_start_s", Side::AtMost, 0.3, SMALL),
-    Limit("returns_acked_per_s", Side::AtLeast, 1_000.0, SMALL),
+    Limit("kib_per_minion", LimitKind::AtMost, 64.0, FULL_FLEET),
+    Limit("ping_fleet_s_p99", LimitKind::AtMost, 2.0, FULL_FLEET),
+    Limit("ping_elections", LimitKind::AtMost, 0.0, FULL_FLEET),
+    Limit("publish_fleet_s_p99", LimitKind::AtMost, 1.0, FULL_FLEET),
+    Limit("jobs_to_all_elections", LimitKind::AtMost, 0.0, FULL_FLEET),
+    Limit("reattach_third_s", LimitKind::AtMost, 4.0, THIRD_OF_FLEET),
+    Limit("gap_kill_attempts_per_minion", LimitKind::AtMost, 1.0, THIRD_OF_FLEET),
+    Limit("gap_stop_s_max", LimitKind::AtMost, 8.0, THIRD_OF_FLEET),
+    Limit("gap_stop_attempts_per_minion", LimitKind::AtMost, 1.0, THIRD_OF_FLEET),
+    Limit("gap_blackhole_s_max", LimitKind::AtMost, 8.0, THIRD_OF_FLEET),
+    Limit("gap_blackhole_attempts_per_minion", LimitKind::AtMost, 1.0, THIRD_OF_FLEET),
+    Limit("gap_drain_attempts_per_minion", LimitKind::AtMost, 1.0, THIRD_OF_FLEET),
+    Limit("drain_s", LimitKind::AtMost, 60.0, THIRD_OF_FLEET),
+    Limit("restart_all_s", LimitKind::AtMost, 20.0, FULL_FLEET),
+    Limit("cli_ping_1_ms", LimitKind::AtMost, 50.0, SMALL_FLEET),
+    Limit("cli_ping_10_ms", LimitKind::AtMost, 100.0, SMALL_FLEET),
+    Limit("cli_ping_25_ms", LimitKind::AtMost, 150.0, SMALL_FLEET),
+    Limit("minion_rss_mib", LimitKind::AtMost, 12.0, SMALL_FLEET),
+    Limit("minion_start_s", LimitKind::AtMost, 0.3, SMALL_FLEET),
+    Limit("returns_acked_per_s", LimitKind::AtLeast, 1_000.0, SMALL_FLEET),
 ];
 
 /// The factor by which Saltern should outperform stock Salt, by the name of the measurement.
@@ -52,14 +52,16 @@ const RATIOS: [(&str, f64); 3] =
 
 /// Returns `figure` with its performance goal attached, if a goal applies to its number of minions.
 /// A measurement of another product is judged by its ratio to Saltern.
-pub fn judged(figure: Figure) -> Figure {
+pub fn with_goal(figure: Figure) -> Figure {
     let aim = if figure.peer.is_some() {
         let ratio = RATIOS.iter().find(|(name, _)| *name == figure.name);
-        ratio.zip(figure.ratio).map(|((_, limit), ratio)| Aim::new(Side::AtLeast, *limit, ratio))
+        ratio
+            .zip(figure.ratio)
+            .map(|((_, limit), ratio)| Goal::new(LimitKind::AtLeast, *limit, ratio))
     } else {
         let minions = figure.minions.unwrap_or(0);
         let limit = LIMITS.iter().find(|limit| limit.0 == figure.name && minions >= limit.3);
-        limit.map(|Limit(_, side, limit, _)| Aim::new(*side, *limit, figure.value))
+        limit.map(|Limit(_, side, limit, _)| Goal::new(*side, *limit, figure.value))
     };
     Figure { aim, ..figure }
 }
@@ -69,20 +71,24 @@ mod tests {
     use super::*;
 
     /// Returns whether `figure` meets its goal, or `None` if no goal applies.
-    fn kept(figure: Figure) -> Option<bool> {
-        judged(figure).aim.map(|aim| aim.kept)
+    fn meets_goal(figure: Figure) -> Option<bool> {
+        with_goal(figure).aim.map(|aim| aim.kept)
     }
 
     #[test]
-    fn a_limit_is_for_the_fleet_that_it_was_set_for() {
+    fn a_goal_applies_only_to_a_large_enough_fleet() {
         let ping =
             |value, minions| Figure::new("ping_fleet_s_p99", value, "s").with_minions(minions);
         assert_eq!(
-            [kept(ping(1.9, 6_000)), kept(ping(2.1, 6_000)), kept(ping(2.1, 300))],
+            [
+                meets_goal(ping(1.9, 6_000)),
+                meets_goal(ping(2.1, 6_000)),
+                meets_goal(ping(2.1, 300))
+            ],
             [Some(true), Some(false), None]
         );
         assert_eq!(
-            kept(Figure::new("attach_per_s", 1.0, "minions/s").with_minions(6_000)),
+            meets_goal(Figure::new("attach_per_s", 1.0, "minions/s").with_minions(6_000)),
             None,
             "it has no limit"
         );
@@ -93,6 +99,9 @@ mod tests {
         let peer = |ours| {
             Figure::new("cli_ping_25_ms", 4_000.0, "ms").with_minions(25).of_peer("salt", ours)
         };
-        assert_eq!([kept(peer(80_000.0)), kept(peer(76_000.0))], [Some(true), Some(false)]);
+        assert_eq!(
+            [meets_goal(peer(80_000.0)), meets_goal(peer(76_000.0))],
+            [Some(true), Some(false)]
+        );
     }
 }

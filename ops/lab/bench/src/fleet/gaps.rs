@@ -9,22 +9,22 @@
 //! finishes and returns during the fault. A round is valid only if every minion returns this job
 //! and a later one, and runs neither twice.
 
-use super::testbed::{MASTERS, Moved, PATIENCE, Testbed};
+use super::testbed::{FLEET_TIMEOUT, MASTERS, MinionMove, Testbed};
 use super::{Arguments, hole};
 use anyhow::{Context, ensure};
 use saltern_lab::fleet::jobs;
 use saltern_lab::measure::percentile;
 use saltern_wire::JobId;
-use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest};
+use saltern_wire::api::member::{MemberChange, MemberRequest, MemberResponse};
 use saltern_wire::io::Clock;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The longest time that the fleet may take to recover from a fault.
-const BACK: Duration = Duration::from_secs(120);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The pause between two polls of a job's or a drain's progress.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The running time of the job during which a fault is injected, in seconds.
 const JOB_DURING_FAULT_SECONDS: f64 = 10.0;
@@ -72,7 +72,7 @@ pub async fn measure(
     let mut attempts_per_minion = 0.0_f64;
     for round in 1..=arguments.rounds() {
         // Balance the minions over the masters, then pick the busiest master.
-        testbed.spread().await?;
+        testbed.rebalance().await?;
         let figures = testbed.swarm.figures().await?;
         let (name, _) = figures
             .masters
@@ -84,16 +84,16 @@ pub async fn measure(
 
         // Start a job on all minions, so that the fault interrupts work in progress.
         let attempts_before = figures.attempts;
-        let job = submit(testbed, Some(victim), JOB_DURING_FAULT_SECONDS).await?;
-        until_running(testbed, job).await?;
+        let job = submit_sleep_job(testbed, Some(victim), JOB_DURING_FAULT_SECONDS).await?;
+        wait_until_running(testbed, job).await?;
 
         // List the master's minions only now, because some may have moved back to their preferred
         // master in the meantime. Then inject the fault and wait for them to move.
         let affected = testbed.minions_of(name);
         affected_count = affected.len();
         let fault_at_us = testbed.wall_us();
-        let drain_seconds = strike(testbed, fault, victim).await?;
-        let moves = until_moved(testbed, name, &affected).await?;
+        let drain_seconds = inject_fault(testbed, fault, victim).await?;
+        let moves = wait_until_moved(testbed, name, &affected).await?;
         let round_gaps = gaps_of(&moves, name, &affected, fault_at_us, fault);
         ensure!(
             round_gaps.len() == affected.len(),
@@ -110,18 +110,18 @@ pub async fn measure(
             .max((after.attempts - attempts_before) as f64 / affected_count.max(1) as f64);
 
         // Check that no job was lost or ran twice, then undo the fault.
-        let later = submit(testbed, Some(victim), JOB_AFTER_FAULT_SECONDS).await?;
+        let later = submit_sleep_job(testbed, Some(victim), JOB_AFTER_FAULT_SECONDS).await?;
         for jid in [job, later] {
-            settled(testbed, jid, victim).await?;
+            wait_for_all_returns(testbed, jid, victim).await?;
         }
 
         ensure!(after.doubled == 0, "{} jobs began twice on a minion", after.doubled);
-        mend(testbed, fault, victim).await?;
+        undo_fault(testbed, fault, victim).await?;
     }
 
     let name = fault.name();
     for (suffix, percent) in [("p50", 50), ("p99", 99), ("max", 100)] {
-        arguments.put(
+        arguments.print_figure(
             format!("gap_{name}_s_{suffix}"),
             percentile(gaps.clone(), percent),
             "s",
@@ -131,17 +131,22 @@ pub async fn measure(
 
     // Attempts to open new standby sessions afterwards are not counted. A minion that already had a
     // standby session needs no attempt at all.
-    arguments.put(
+    arguments.print_figure(
         format!("gap_{name}_attempts_per_minion"),
         attempts_per_minion,
         "attempts",
         affected_count,
     );
     if fault == Fault::Kill {
-        arguments.put("reattach_third_s", percentile(longest_gaps, 50), "s", affected_count);
+        arguments.print_figure(
+            "reattach_third_s",
+            percentile(longest_gaps, 50),
+            "s",
+            affected_count,
+        );
     }
     if !drain_times.is_empty() {
-        arguments.put("drain_s", percentile(drain_times, 50), "s", affected_count);
+        arguments.print_figure("drain_s", percentile(drain_times, 50), "s", affected_count);
     }
 
     Ok(())
@@ -149,36 +154,45 @@ pub async fn measure(
 
 /// Submits a job that sleeps for `seconds` on all minions, through any master except `excluded`.
 /// The job counts as making changes, so minions must not run it twice.
-async fn submit(testbed: &Testbed, excluded: Option<usize>, seconds: f64) -> anyhow::Result<JobId> {
+async fn submit_sleep_job(
+    testbed: &Testbed,
+    excluded: Option<usize>,
+    seconds: f64,
+) -> anyhow::Result<JobId> {
     let others: Vec<usize> = (0..MASTERS).filter(|number| Some(*number) != excluded).collect();
     let job = jobs::for_all("test.sleep", &[serde_json::json!(seconds)]);
     Ok(jobs::submit(&mut testbed.cluster.client_of(&others), &job).await?.jid)
 }
 
 /// Waits until every minion has started the job `jid`. Fails on a timeout.
-async fn until_running(testbed: &mut Testbed, jid: JobId) -> anyhow::Result<()> {
+async fn wait_until_running(testbed: &mut Testbed, jid: JobId) -> anyhow::Result<()> {
     let began = testbed.clock.monotonic();
     loop {
-        let mark = testbed.swarm.order(&format!("job {jid}")).await?.mark.unwrap_or_default();
+        let mark =
+            testbed.swarm.send_command(&format!("job {jid}")).await?.mark.unwrap_or_default();
         if mark.count >= testbed.minions as u64 {
             return Ok(());
         }
 
         ensure!(
-            testbed.clock.monotonic().saturating_sub(began) < PATIENCE,
+            testbed.clock.monotonic().saturating_sub(began) < FLEET_TIMEOUT,
             "{jid} runs on {} of {} minions",
             mark.count,
             testbed.minions
         );
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Waits for the job `jid` through any master except `excluded`. Fails unless every minion returns
 /// it.
-async fn settled(testbed: &Testbed, jid: JobId, excluded: usize) -> anyhow::Result<()> {
+async fn wait_for_all_returns(
+    testbed: &Testbed,
+    jid: JobId,
+    excluded: usize,
+) -> anyhow::Result<()> {
     let others: Vec<usize> = (0..MASTERS).filter(|number| *number != excluded).collect();
-    let view = jobs::wait(&mut testbed.cluster.client_of(&others), jid, PATIENCE).await?;
+    let view = jobs::wait(&mut testbed.cluster.client_of(&others), jid, FLEET_TIMEOUT).await?;
     let lost: Vec<_> = view.missing.iter().take(3).collect();
     ensure!(
         view.returns.len() == testbed.minions,
@@ -190,7 +204,11 @@ async fn settled(testbed: &Testbed, jid: JobId, excluded: usize) -> anyhow::Resu
 
 /// Injects `fault` into the master with index `number`. Returns the duration of a drain in seconds,
 /// and `None` for the other faults.
-async fn strike(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::Result<Option<f64>> {
+async fn inject_fault(
+    testbed: &mut Testbed,
+    fault: Fault,
+    number: usize,
+) -> anyhow::Result<Option<f64>> {
     match fault {
         Fault::Kill => {
             testbed.cluster.fleet.masters[number].process.take().context("it runs")?.kill()
@@ -201,7 +219,7 @@ async fn strike(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::R
         Fault::Blackhole => hole::cut(testbed, number).await?,
         Fault::Drain => {
             let began = testbed.clock.monotonic();
-            change(testbed, MemberChange::Drain, number).await?;
+            change_membership(testbed, MemberChange::Drain, number).await?;
             return Ok(Some(testbed.clock.monotonic().saturating_sub(began).as_secs_f64()));
         }
     }
@@ -211,40 +229,46 @@ async fn strike(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::R
 
 /// Requests a membership change for the master with index `number`, and polls with dry runs until
 /// the cluster has completed it. Fails on a timeout.
-async fn change(testbed: &Testbed, change: MemberChange, number: usize) -> anyhow::Result<()> {
+async fn change_membership(
+    testbed: &Testbed,
+    change: MemberChange,
+    number: usize,
+) -> anyhow::Result<()> {
     let master = testbed.cluster.fleet.masters[number].name.clone();
     let request =
         |dry_run| MemberRequest { change, master: master.clone(), master_list: None, dry_run };
     let mut client = testbed.client();
     let mut response =
-        client.post::<_, MemberAnswer>("/v1/cluster/members", &request(false)).await?.value;
+        client.post::<_, MemberResponse>("/v1/cluster/members", &request(false)).await?.value;
     let completion = async {
         while !response.complete {
-            tokio::time::sleep(LOOK).await;
-            response =
-                client.post::<_, MemberAnswer>("/v1/cluster/members", &request(true)).await?.value;
+            tokio::time::sleep(POLL_INTERVAL).await;
+            response = client
+                .post::<_, MemberResponse>("/v1/cluster/members", &request(true))
+                .await?
+                .value;
         }
         anyhow::Ok(())
     };
 
-    tokio::time::timeout(PATIENCE, completion)
+    tokio::time::timeout(FLEET_TIMEOUT, completion)
         .await
         .with_context(|| format!("{change} {master} takes too long"))?
 }
 
 /// Undoes `fault` at the master with index `number`, and waits until all masters and minions are
 /// back.
-async fn mend(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::Result<()> {
+async fn undo_fault(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::Result<()> {
     match fault {
         Fault::Kill => testbed.cluster.fleet.start_master(number)?,
         Fault::Stop => {
             testbed.cluster.fleet.masters[number].process.as_ref().context("it was frozen")?.thaw()
         }
         Fault::Blackhole => hole::heal(testbed, number).await?,
-        Fault::Drain => change(testbed, MemberChange::Undrain, number).await?,
+        Fault::Drain => change_membership(testbed, MemberChange::Undrain, number).await?,
     }
 
-    testbed.cluster.wait_for_serving(number, BACK).await?;
+    testbed.cluster.wait_for_serving(number, RECOVERY_TIMEOUT).await?;
     testbed.cluster.wait_for_voters(MASTERS).await?;
     testbed.wait_for_all("the fleet to be whole again").await?;
     Ok(())
@@ -252,15 +276,15 @@ async fn mend(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::Res
 
 /// Waits until all of `minions` are attached to a master other than `old_master`, and returns the
 /// moves that were reported meanwhile. Fails on a timeout.
-async fn until_moved(
+async fn wait_until_moved(
     testbed: &mut Testbed,
     old_master: &str,
     minions: &[String],
-) -> anyhow::Result<Vec<Moved>> {
+) -> anyhow::Result<Vec<MinionMove>> {
     let mut moves = Vec::new();
     let began = testbed.clock.monotonic();
     loop {
-        moves.extend(testbed.moved());
+        moves.extend(testbed.take_moves());
         let mut current_master: BTreeMap<&str, Option<&str>> = BTreeMap::new();
         for moved in &moves {
             current_master.insert(&moved.minion, moved.master.as_deref());
@@ -280,7 +304,7 @@ async fn until_moved(
 
         let waited = testbed.clock.monotonic().saturating_sub(began);
         ensure!(
-            waited < BACK,
+            waited < RECOVERY_TIMEOUT,
             "{missing} of {} minions of {old_master} are away after {} s",
             minions.len(),
             waited.as_secs()
@@ -296,7 +320,7 @@ async fn until_moved(
 /// A gap starts at the wall-clock time `fault_at_us`. For a drain, it starts when the minion was
 /// last left without a master.
 fn gaps_of(
-    moved: &[Moved],
+    moved: &[MinionMove],
     old_master: &str,
     minions: &[String],
     fault_at_us: u64,
@@ -332,7 +356,7 @@ pub async fn restart_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
     eprintln!("… all masters are killed and start again");
 
     // Discard the moves from before the fault.
-    testbed.moved();
+    testbed.take_moves();
     for master in &mut testbed.cluster.fleet.masters {
         master.process.take().context("it runs")?.kill();
     }
@@ -347,7 +371,7 @@ pub async fn restart_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
     let mut reattached_at_us: BTreeMap<String, Option<u64>> = BTreeMap::new();
     let began = testbed.clock.monotonic();
     while reattached_at_us.values().flatten().count() < testbed.minions {
-        for moved in testbed.moved() {
+        for moved in testbed.take_moves() {
             let attached_at_us = moved.master.is_some().then_some(moved.at_us);
             if attached_at_us.is_none() || reattached_at_us.contains_key(&moved.minion) {
                 reattached_at_us.insert(moved.minion, attached_at_us);
@@ -356,7 +380,7 @@ pub async fn restart_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
 
         let waited = testbed.clock.monotonic().saturating_sub(began);
         ensure!(
-            waited < PATIENCE,
+            waited < FLEET_TIMEOUT,
             "{} of {} are back",
             reattached_at_us.values().flatten().count(),
             testbed.minions
@@ -365,7 +389,7 @@ pub async fn restart_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
     }
 
     let last = reattached_at_us.values().flatten().max().copied().unwrap_or(killed_at_us);
-    arguments.put(
+    arguments.print_figure(
         "restart_all_s",
         last.saturating_sub(killed_at_us) as f64 / 1e6,
         "s",
@@ -382,7 +406,7 @@ mod tests {
 
     #[test]
     fn gaps_are_counted_from_the_fault_or_from_the_moment_without_a_master() {
-        let moved = |minion: &str, master: Option<&str>, at_us| Moved {
+        let moved = |minion: &str, master: Option<&str>, at_us| MinionMove {
             minion: minion.into(),
             master: master.map(str::to_owned),
             at_us,

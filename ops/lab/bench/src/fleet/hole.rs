@@ -26,23 +26,32 @@ pub async fn cut(testbed: &Testbed, number: usize) -> anyhow::Result<()> {
 
     let drill = DRILL.to_owned();
     let title = "a black-holed master".to_owned();
-    ask(
+    send_drill_request(
         testbed,
         number,
         &DrillRequest::Begin { drill: drill.clone(), title, lease_ms: LEASE_MS_MAX },
     )
     .await?;
-    ask(testbed, number, &DrillRequest::Inject { drill, fault, duration_ms: LEASE_MS_MAX }).await
+    send_drill_request(
+        testbed,
+        number,
+        &DrillRequest::Inject { drill, fault, duration_ms: LEASE_MS_MAX },
+    )
+    .await
 }
 
 /// Ends the cut of the master with index `number`.
 ///
 /// Fails if the request to end the drill fails.
 pub async fn heal(testbed: &Testbed, number: usize) -> anyhow::Result<()> {
-    ask(testbed, number, &DrillRequest::End { drill: DRILL.to_owned() }).await
+    send_drill_request(testbed, number, &DrillRequest::End { drill: DRILL.to_owned() }).await
 }
 
-async fn ask(testbed: &Testbed, number: usize, request: &DrillRequest) -> anyhow::Result<()> {
+async fn send_drill_request(
+    testbed: &Testbed,
+    number: usize,
+    request: &DrillRequest,
+) -> anyhow::Result<()> {
     let mut client = testbed.cluster.client(number);
     client
         .post::<_, DrillView>("/v1/drill", request)

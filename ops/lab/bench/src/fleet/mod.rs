@@ -61,7 +61,7 @@ pub enum Part {
 }
 
 /// All measurements of the fleet benchmark, in the order in which they are taken.
-const ALL: [Part; 11] = [
+const ALL_PARTS: [Part; 11] = [
     Part::Memory,
     Part::Attach,
     Part::Ping,
@@ -112,7 +112,7 @@ pub struct Arguments {
 
 impl Arguments {
     fn wants(&self, part: Part) -> bool {
-        if self.only.is_empty() { ALL.contains(&part) } else { self.only.contains(&part) }
+        if self.only.is_empty() { ALL_PARTS.contains(&part) } else { self.only.contains(&part) }
     }
 
     fn minions(&self) -> usize {
@@ -135,8 +135,14 @@ impl Arguments {
 
     /// Prints a measurement that involved `minions` minions, with its performance goal if it has
     /// one.
-    fn put(&self, name: impl Into<String>, value: f64, unit: &'static str, minions: usize) {
-        aim::judged(Figure::new(name, value, unit).with_minions(minions)).print(self.output);
+    fn print_figure(
+        &self,
+        name: impl Into<String>,
+        value: f64,
+        unit: &'static str,
+        minions: usize,
+    ) {
+        aim::with_goal(Figure::new(name, value, unit).with_minions(minions)).print(self.output);
     }
 }
 
@@ -146,9 +152,9 @@ impl Arguments {
 /// time.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.dir())?;
-    if ALL.iter().any(|part| *part != Part::Small && arguments.wants(*part)) {
+    if ALL_PARTS.iter().any(|part| *part != Part::Small && arguments.wants(*part)) {
         let mut testbed = Testbed::lay(arguments, &dir.path().join("fleet")).await?;
-        large(arguments, &mut testbed).await?;
+        measure_with_swarm(arguments, &mut testbed).await?;
         testbed.swarm.quit().await?;
     }
 
@@ -162,8 +168,8 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
 }
 
 /// Takes the selected measurements that need the large swarm of simulated minions.
-async fn large(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
-    work::memory_of_new(arguments, testbed).await?;
+async fn measure_with_swarm(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
+    work::memory_per_new_minion(arguments, testbed).await?;
     if arguments.wants(Part::Memory) {
         work::memory(arguments, testbed).await?;
     }

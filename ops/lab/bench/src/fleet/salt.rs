@@ -1,6 +1,6 @@
 //! Runs the small workload on stock Salt, through the script `ops/lab/bench/peers/salt`.
 
-use super::small::{MINIONS, Reached, TARGETS};
+use super::small::{MINIONS, SalternResults, TARGETS};
 use super::{Arguments, aim};
 use crate::figure::Figure;
 use crate::peer;
@@ -12,7 +12,7 @@ use std::process::Stdio;
 /// Saltern's result in `ours` is better.
 ///
 /// Fails if the script cannot be run, prints a malformed line, or exits with an error.
-pub fn compare(arguments: &Arguments, dir: &Path, ours: &Reached) -> anyhow::Result<()> {
+pub fn compare(arguments: &Arguments, dir: &Path, ours: &SalternResults) -> anyhow::Result<()> {
     eprintln!("… stock Salt: one master, {MINIONS} minions");
     let mut script = peer::script("salt");
     script.arg(dir).arg(MINIONS.to_string()).args(TARGETS.map(|count| count.to_string()));
@@ -42,7 +42,7 @@ pub fn compare(arguments: &Arguments, dir: &Path, ours: &Reached) -> anyhow::Res
             our_value.map(
                 |our_value| if unit == "returns/s" { our_value / value } else { value / our_value },
             );
-        aim::judged(figure).print(arguments.output);
+        aim::with_goal(figure).print(arguments.output);
     }
 
     ensure!(output.status.success(), "ops/lab/bench/peers/salt ended with {}", output.status);

@@ -6,7 +6,7 @@ use super::testbed::metric;
 use super::{Arguments, work};
 use anyhow::{Context, ensure};
 use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::{Plan, jobs};
+use saltern_lab::fleet::{FleetPlan, jobs};
 use saltern_lab::measure::percentile;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::{MinionList, Presence};
@@ -29,13 +29,13 @@ const RUNS: usize = 20;
 const JOBS: usize = 400;
 
 /// The timeout for each wait in the small workload.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Saltern's measured values by name, for comparison with stock Salt.
-pub type Reached = BTreeMap<String, f64>;
+pub type SalternResults = BTreeMap<String, f64>;
 
 /// Returns a list target that names the first `count` minions, such as `minion-1,minion-2`.
-pub fn first(count: usize) -> String {
+pub fn list_target(count: usize) -> String {
     (1..=count).map(|number| format!("minion-{number}")).collect::<Vec<_>>().join(",")
 }
 
@@ -43,14 +43,15 @@ pub fn first(count: usize) -> String {
 /// all.
 ///
 /// Fails if the cluster cannot be started, or a command or job fails or times out.
-pub async fn measure(arguments: &Arguments, dir: &Path) -> anyhow::Result<Reached> {
+pub async fn measure(arguments: &Arguments, dir: &Path) -> anyhow::Result<SalternResults> {
     std::fs::create_dir_all(dir)?;
     let clock = SystemClock::new();
-    let plan = Plan { masters: 3, minions: MINIONS, dir: dir.to_path_buf(), ..Plan::default() };
+    let plan =
+        FleetPlan { masters: 3, minions: MINIONS, dir: dir.to_path_buf(), ..FleetPlan::default() };
     let mut cluster = Cluster::bring_up(plan, &mut |progress| eprintln!("… {progress}")).await?;
-    let mut results = Reached::new();
+    let mut results = SalternResults::new();
     let mut record = |name: String, value: f64, unit| {
-        arguments.put(name.clone(), value, unit, MINIONS);
+        arguments.print_figure(name.clone(), value, unit, MINIONS);
         results.insert(name, value);
     };
 
@@ -74,8 +75,10 @@ pub async fn measure(arguments: &Arguments, dir: &Path) -> anyhow::Result<Reache
         let mut wall_times_ms = Vec::new();
         for _ in 0..RUNS {
             let mut command = Command::new(&program);
-            command.args(["run", "-L", &first(count), "test.ping"]).env("SALTERN_SERVER", &server);
-            wall_times_ms.push(wall(&clock, command).await? * 1e3);
+            command
+                .args(["run", "-L", &list_target(count), "test.ping"])
+                .env("SALTERN_SERVER", &server);
+            wall_times_ms.push(time_command(&clock, command).await? * 1e3);
         }
         record(format!("cli_ping_{count}_ms"), percentile(wall_times_ms, 50), "ms");
     }
@@ -85,8 +88,8 @@ pub async fn measure(arguments: &Arguments, dir: &Path) -> anyhow::Result<Reache
     let took =
         work::submit_and_wait(&cluster, &clock, &jobs::for_all("test.ping", &[]), JOBS).await?;
     record("returns_acked_per_s".into(), (JOBS * MINIONS) as f64 / took, "returns/s");
-    record("minion_start_s".into(), start(&mut cluster, &clock).await?, "s");
-    let (answering, took) = frozen(&mut cluster, &clock).await?;
+    record("minion_start_s".into(), measure_minion_start(&mut cluster, &clock).await?, "s");
+    let (answering, took) = ping_with_frozen_master(&mut cluster, &clock).await?;
     record("frozen_answering".into(), answering as f64, "minions");
     record("frozen_answered_s".into(), took, "s");
     Ok(results)
@@ -94,7 +97,10 @@ pub async fn measure(arguments: &Arguments, dir: &Path) -> anyhow::Result<Reache
 
 /// Freezes the master with the most minions and pings all minions through the other masters.
 /// Returns the number of minions that returned, and how many seconds the job took.
-async fn frozen(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<(usize, f64)> {
+async fn ping_with_frozen_master(
+    cluster: &mut Cluster,
+    clock: &SystemClock,
+) -> anyhow::Result<(usize, f64)> {
     let standby_sessions = |cluster: &Cluster| -> anyhow::Result<f64> {
         (0..cluster.fleet.masters.len())
             .map(|number| metric(cluster, number, "saltern_sessions_standby"))
@@ -105,7 +111,7 @@ async fn frozen(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<(u
     let began = clock.monotonic();
     while standby_sessions(cluster)? < MINIONS as f64 {
         ensure!(
-            clock.monotonic().saturating_sub(began) < PATIENCE,
+            clock.monotonic().saturating_sub(began) < TIMEOUT,
             "not every minion holds a second session"
         );
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -133,8 +139,7 @@ async fn frozen(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<(u
     process.freeze();
     let began = clock.monotonic();
     let result =
-        jobs::run(&mut cluster.client_of(&others), &jobs::for_all("test.ping", &[]), PATIENCE)
-            .await;
+        jobs::run(&mut cluster.client_of(&others), &jobs::for_all("test.ping", &[]), TIMEOUT).await;
     let took = clock.monotonic().saturating_sub(began).as_secs_f64();
     process.thaw();
     Ok((result?.returns.len(), took))
@@ -149,7 +154,7 @@ fn resident_kib(process: u32) -> Option<u64> {
 /// Runs `command` with its output discarded and returns its wall time, in seconds.
 ///
 /// Fails if the command cannot be started or exits with an error.
-pub async fn wall(clock: &SystemClock, mut command: Command) -> anyhow::Result<f64> {
+pub async fn time_command(clock: &SystemClock, mut command: Command) -> anyhow::Result<f64> {
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let description = format!("{command:?}");
     let began = clock.monotonic();
@@ -161,7 +166,7 @@ pub async fn wall(clock: &SystemClock, mut command: Command) -> anyhow::Result<f
 
 /// Returns the time in seconds from starting a minion's process until a master lists it as
 /// connected. The minion's key is already accepted. The result is the median of five restarts.
-async fn start(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<f64> {
+async fn measure_minion_start(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<f64> {
     eprintln!("… starting a minion");
     let mut start_times = Vec::new();
     for _ in 0..5 {
@@ -191,7 +196,7 @@ async fn start(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<f64
             anyhow::Ok(())
         };
 
-        tokio::time::timeout(PATIENCE, reconnected).await??;
+        tokio::time::timeout(TIMEOUT, reconnected).await??;
         start_times.push(clock.monotonic().saturating_sub(began).as_secs_f64());
     }
 

@@ -2,16 +2,16 @@
 //! minions. It also tracks which master each minion is attached to.
 
 use super::Arguments;
-use crate::raft::group::used_by;
+use crate::raft::group::process_cpu_us;
 use anyhow::{Context, ensure};
 use saltern_client::Client;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::swarm::{Swarm, SwarmPlan};
-use saltern_lab::fleet::{Plan, REGION};
+use saltern_lab::fleet::{DEFAULT_REGION, FleetPlan};
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::ClusterStatus;
 use saltern_wire::io::Clock;
-use saltern_wire::testing::swarm::Figures;
+use saltern_wire::testing::swarm::SwarmStats;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::path::Path;
@@ -22,14 +22,14 @@ pub const MASTERS: usize = 3;
 
 /// The longest wait for the fleet to reach an expected state. It is ten times what Saltern
 /// promises.
-pub const PATIENCE: Duration = Duration::from_secs(180);
+pub const FLEET_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The number of new minions that are started per second. The rate is limited because each new
 /// minion costs the masters several log entries and two handshakes.
-const FIRST_PER_SECOND: usize = 100;
+const NEW_MINIONS_PER_SECOND: usize = 100;
 
 /// The pause between two requests to accept all pending keys.
-const ACCEPT_AGAIN: Duration = Duration::from_secs(1);
+const ACCEPT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The pause between two polls while waiting for the minions' standby sessions.
 const SETTLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -53,12 +53,12 @@ pub struct Testbed {
     /// The total memory of the masters before any minion existed, in KiB.
     pub masters_alone_kib: u64,
     /// The master to which each minion is attached, according to the swarm events read so far.
-    places: BTreeMap<String, Option<String>>,
+    current_masters: BTreeMap<String, Option<String>>,
 }
 
 /// An event in which a minion attached to a master or lost its master.
 #[derive(Debug, Clone)]
-pub struct Moved {
+pub struct MinionMove {
     /// The minion's id.
     pub minion: String,
     /// The minion's new master, or `None` if the minion lost its master.
@@ -74,7 +74,7 @@ impl Testbed {
     /// Fails if a process cannot be started or the minions do not attach in time.
     pub async fn lay(arguments: &Arguments, dir: &Path) -> anyhow::Result<Self> {
         let minions = arguments.minions();
-        let plan = Plan {
+        let plan = FleetPlan {
             masters: MASTERS,
             dir: dir.to_path_buf(),
             // All minions connect from one address, and all may end up on one master.
@@ -83,7 +83,7 @@ impl Testbed {
                 minions * 4,
                 arguments.extra
             ),
-            ..Plan::default()
+            ..FleetPlan::default()
         };
 
         let mut cluster =
@@ -105,15 +105,16 @@ impl Testbed {
                 .collect(),
             ca_fingerprint: cluster.ca_fingerprint.clone(),
             // Without a region, minions choose by round trips, which a busy machine distorts.
-            extra: format!("region: {REGION}\n{}", arguments.minion_extra),
-            per_second: FIRST_PER_SECOND,
+            extra: format!("region: {DEFAULT_REGION}\n{}", arguments.minion_extra),
+            per_second: NEW_MINIONS_PER_SECOND,
         };
 
         // Start the minions gradually, and keep accepting their keys until all are attached.
         eprintln!("… starting a swarm of {minions}, whose keys are accepted as they come");
         let mut swarm = Swarm::start(&swarm_plan)?;
         let clock = SystemClock::new();
-        let deadline = PATIENCE + Duration::from_secs((minions / FIRST_PER_SECOND) as u64);
+        let deadline =
+            FLEET_TIMEOUT + Duration::from_secs((minions / NEW_MINIONS_PER_SECOND) as u64);
         loop {
             let figures = swarm.figures().await?;
             if figures.ready == minions {
@@ -128,11 +129,11 @@ impl Testbed {
             }
 
             ensure!(clock.monotonic() < deadline, "{} of {minions} minions work", figures.ready);
-            tokio::time::sleep(ACCEPT_AGAIN).await;
+            tokio::time::sleep(ACCEPT_INTERVAL).await;
         }
 
         let places = BTreeMap::new();
-        Ok(Self { cluster, swarm, minions, clock, masters_alone_kib, places })
+        Ok(Self { cluster, swarm, minions, clock, masters_alone_kib, current_masters: places })
     }
 
     /// Returns an API client for all masters that are running.
@@ -145,11 +146,15 @@ impl Testbed {
 
     /// Returns the minions' moves since the previous call, in order of time, and updates the record
     /// of each minion's current master.
-    pub fn moved(&mut self) -> Vec<Moved> {
-        let mut moved: Vec<Moved> = Vec::new();
-        for event in self.swarm.events() {
-            self.places.insert(event.minion.clone(), event.master.clone());
-            moved.push(Moved { minion: event.minion, master: event.master, at_us: event.at_us });
+    pub fn take_moves(&mut self) -> Vec<MinionMove> {
+        let mut moved: Vec<MinionMove> = Vec::new();
+        for event in self.swarm.take_events() {
+            self.current_masters.insert(event.minion.clone(), event.master.clone());
+            moved.push(MinionMove {
+                minion: event.minion,
+                master: event.master,
+                at_us: event.at_us,
+            });
         }
         moved.sort_by_key(|moved| moved.at_us);
         moved
@@ -158,19 +163,20 @@ impl Testbed {
     /// Returns the ids of the minions that are attached to the master `name`. Consumes the pending
     /// moves.
     pub fn minions_of(&mut self, name: &str) -> Vec<String> {
-        self.moved();
-        let here = self.places.iter().filter(|(_, master)| master.as_deref() == Some(name));
+        self.take_moves();
+        let here =
+            self.current_masters.iter().filter(|(_, master)| master.as_deref() == Some(name));
         here.map(|(minion, _)| minion.clone()).collect()
     }
 
     /// Waits until every minion is attached, and returns the swarm's statistics.
     ///
     /// Fails on a timeout, with `what` in the message as the thing that was awaited.
-    pub async fn wait_for_all(&mut self, what: &str) -> anyhow::Result<Figures> {
+    pub async fn wait_for_all(&mut self, what: &str) -> anyhow::Result<SwarmStats> {
         let minions = self.minions;
         Ok(self
             .swarm
-            .wait(what, PATIENCE, |figures| figures.ready == minions && figures.waiting == 0)
+            .wait(what, FLEET_TIMEOUT, |figures| figures.ready == minions && figures.waiting == 0)
             .await?)
     }
 
@@ -183,10 +189,11 @@ impl Testbed {
         let mut most_standby = 0;
         let mut quiet_polls = 0;
         let began = self.clock.monotonic();
-        while quiet_polls < SETTLED_POLLS && self.clock.monotonic().saturating_sub(began) < PATIENCE
+        while quiet_polls < SETTLED_POLLS
+            && self.clock.monotonic().saturating_sub(began) < FLEET_TIMEOUT
         {
             let figures = self.swarm.figures().await?;
-            let is_quiet = self.moved().is_empty() && figures.standby <= most_standby;
+            let is_quiet = self.take_moves().is_empty() && figures.standby <= most_standby;
             quiet_polls = if is_quiet { quiet_polls + 1 } else { 0 };
             most_standby = most_standby.max(figures.standby);
             tokio::time::sleep(SETTLE_POLL_INTERVAL).await;
@@ -202,18 +209,18 @@ impl Testbed {
     /// their master by rendezvous hashing, so each master gets about a third.
     ///
     /// Fails if the swarm does not respond or the minions do not attach in time.
-    pub async fn spread(&mut self) -> anyhow::Result<()> {
+    pub async fn rebalance(&mut self) -> anyhow::Result<()> {
         let figures = self.swarm.figures().await?;
         let most = figures.masters.values().max().copied().unwrap_or(0);
         if figures.masters.len() < MASTERS || most * 100 > self.minions * SPREAD_PERCENT_MAX {
             eprintln!("… spreading the fleet over the masters");
-            self.swarm.order("stop all").await?;
-            self.swarm.order("start").await?;
+            self.swarm.send_command("stop all").await?;
+            self.swarm.send_command("start").await?;
             self.wait_for_all("the fleet to be spread").await?;
         }
 
         self.settle().await?;
-        self.moved();
+        self.take_moves();
         Ok(())
     }
 
@@ -247,10 +254,10 @@ impl Testbed {
     }
 
     /// Returns the total CPU time that the running masters have used, in microseconds.
-    pub fn processor_us(&self) -> f64 {
+    pub fn masters_cpu_us(&self) -> f64 {
         let processes =
             self.cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
-        processes.filter_map(|process| used_by(process.id())).sum()
+        processes.filter_map(|process| process_cpu_us(process.id())).sum()
     }
 
     /// Returns the total memory (proportional set size) of the running masters, in KiB.

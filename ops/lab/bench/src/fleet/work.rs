@@ -5,7 +5,7 @@
 //! CPU time is reported too, because it is more reliable than wall time on a busy machine.
 
 use super::Arguments;
-use super::testbed::{MASTERS, PATIENCE, Testbed};
+use super::testbed::{FLEET_TIMEOUT, MASTERS, Testbed};
 use anyhow::{Context, bail, ensure};
 use saltern_client::Client;
 use saltern_lab::fleet::bring_up::Cluster;
@@ -13,7 +13,7 @@ use saltern_lab::fleet::jobs;
 use saltern_lab::measure::percentile;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::JobId;
-use saltern_wire::api::{JobPage, JobState, Submit};
+use saltern_wire::api::{JobPage, JobState, SubmitJobRequest};
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;
 use std::time::Duration;
@@ -21,10 +21,10 @@ use tokio::task::JoinSet;
 
 /// The pause between two polls of a job, and so the resolution of the job's measured time. Each
 /// poll costs a master a few hundred microseconds.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The time for which the fleet is left idle before its memory is read.
-const REST: Duration = Duration::from_secs(5);
+const IDLE_TIME: Duration = Duration::from_secs(5);
 
 /// The number of clients that submit jobs concurrently.
 const SUBMITTERS: usize = 16;
@@ -40,25 +40,31 @@ const RETURNS: usize = 120_000;
 const JOBS_TO_ALL_MAX: usize = 400;
 
 /// The Raft and CPU counters at the start of a burst of load, from which its cost is computed.
-struct Calm {
+struct BurstBaseline {
     /// The index of the master that was the leader.
     leader: usize,
     term: f64,
     /// The leader's applied log index.
     entries: f64,
     /// The masters' total CPU time, in microseconds.
-    used_us: f64,
+    masters_cpu_us: f64,
     /// The swarm's total CPU time, in microseconds.
-    swarm_us: u64,
+    swarm_cpu_us: u64,
 }
 
-impl Calm {
+impl BurstBaseline {
     async fn begin(testbed: &mut Testbed) -> anyhow::Result<Self> {
         let leader = testbed.leader().await?;
         let term = testbed.metric(leader, "saltern_raft_term")?;
         let entries = testbed.metric(leader, "saltern_raft_applied_index")?;
         let swarm_us = testbed.swarm.figures().await?.processor_us;
-        Ok(Self { leader, term, entries, used_us: testbed.processor_us(), swarm_us })
+        Ok(Self {
+            leader,
+            term,
+            entries,
+            masters_cpu_us: testbed.masters_cpu_us(),
+            swarm_cpu_us: swarm_us,
+        })
     }
 
     /// Prints the cost of the burst of load that began at this baseline, under names that start
@@ -66,23 +72,24 @@ impl Calm {
     ///
     /// The cost is the swarm's and the masters' CPU time for each of the `count` operations, the
     /// number of log entries and elections, and the longest heartbeat.
-    async fn end(
+    async fn print_cost(
         self,
         arguments: &Arguments,
         testbed: &mut Testbed,
         burst: &str,
         count: usize,
     ) -> anyhow::Result<()> {
-        let used_us = testbed.processor_us() - self.used_us;
-        let swarm_us = testbed.swarm.figures().await?.processor_us.saturating_sub(self.swarm_us);
-        arguments.put(
+        let used_us = testbed.masters_cpu_us() - self.masters_cpu_us;
+        let swarm_us =
+            testbed.swarm.figures().await?.processor_us.saturating_sub(self.swarm_cpu_us);
+        arguments.print_figure(
             format!("{burst}_swarm_cpu_us"),
             swarm_us as f64 / count.max(1) as f64,
             "µs",
             testbed.minions,
         );
 
-        arguments.put(
+        arguments.print_figure(
             format!("{burst}_masters_cpu_us"),
             used_us / count.max(1) as f64,
             "µs",
@@ -90,13 +97,28 @@ impl Calm {
         );
 
         let entries = testbed.metric(self.leader, "saltern_raft_applied_index")? - self.entries;
-        arguments.put(format!("{burst}_entries"), entries, "entries", testbed.minions);
+        arguments.print_figure(format!("{burst}_entries"), entries, "entries", testbed.minions);
         let elections = testbed.metric(self.leader, "saltern_raft_term")? - self.term;
         let longest = testbed.metric(self.leader, "saltern_heartbeat_max_seconds")?;
         let limit = testbed.metric(self.leader, "saltern_heartbeat_limit_seconds")?;
-        arguments.put(format!("{burst}_elections"), elections, "elections", testbed.minions);
-        arguments.put(format!("{burst}_heartbeat_ms_max"), longest * 1e3, "ms", testbed.minions);
-        arguments.put(format!("{burst}_heartbeat_ms_limit"), limit * 1e3, "ms", testbed.minions);
+        arguments.print_figure(
+            format!("{burst}_elections"),
+            elections,
+            "elections",
+            testbed.minions,
+        );
+        arguments.print_figure(
+            format!("{burst}_heartbeat_ms_max"),
+            longest * 1e3,
+            "ms",
+            testbed.minions,
+        );
+        arguments.print_figure(
+            format!("{burst}_heartbeat_ms_limit"),
+            limit * 1e3,
+            "ms",
+            testbed.minions,
+        );
         Ok(())
     }
 }
@@ -106,12 +128,15 @@ impl Calm {
 /// Also prints the swarm's own memory per minion.
 ///
 /// Fails if the swarm does not respond.
-pub async fn memory_of_new(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
+pub async fn memory_per_new_minion(
+    arguments: &Arguments,
+    testbed: &mut Testbed,
+) -> anyhow::Result<()> {
     testbed.settle().await?;
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(IDLE_TIME).await;
 
     let growth_kib = testbed.masters_kib().saturating_sub(testbed.masters_alone_kib);
-    arguments.put(
+    arguments.print_figure(
         "kib_per_new_minion",
         growth_kib as f64 / testbed.minions as f64,
         "KiB",
@@ -120,7 +145,7 @@ pub async fn memory_of_new(arguments: &Arguments, testbed: &mut Testbed) -> anyh
 
     let figures = testbed.swarm.figures().await?;
     let swarm_kib_each = figures.resident_kib as f64 / testbed.minions as f64;
-    arguments.put("swarm_kib_per_minion", swarm_kib_each, "KiB", testbed.minions);
+    arguments.print_figure("swarm_kib_per_minion", swarm_kib_each, "KiB", testbed.minions);
     Ok(())
 }
 
@@ -135,7 +160,7 @@ pub async fn memory(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Res
     eprintln!("… what masters hold for an idle minion");
 
     // Restart the masters without minions, so that no memory is left over from earlier sessions.
-    testbed.swarm.order("stop all").await?;
+    testbed.swarm.send_command("stop all").await?;
     for master in &mut testbed.cluster.fleet.masters {
         master.process.take().context("it runs")?.kill();
     }
@@ -145,22 +170,22 @@ pub async fn memory(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Res
     }
 
     testbed.cluster.wait_for_voters(MASTERS).await?;
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(IDLE_TIME).await;
     let without_minions_kib = testbed.masters_kib();
 
     // Attach the minions and measure again.
-    testbed.swarm.order("start").await?;
+    testbed.swarm.send_command("start").await?;
     testbed.wait_for_all("all minions to be attached").await?;
     testbed.settle().await?;
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(IDLE_TIME).await;
     let growth_kib = testbed.masters_kib().saturating_sub(without_minions_kib);
-    arguments.put(
+    arguments.print_figure(
         "kib_per_minion",
         growth_kib as f64 / testbed.minions as f64,
         "KiB",
         testbed.minions,
     );
-    testbed.moved();
+    testbed.take_moves();
     Ok(())
 }
 
@@ -170,29 +195,35 @@ pub async fn memory(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Res
 /// Fails if the minions do not attach in time.
 pub async fn attach(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     eprintln!("… {} minions attach at once", testbed.minions);
-    testbed.swarm.order("stop all").await?;
-    testbed.moved();
+    testbed.swarm.send_command("stop all").await?;
+    testbed.take_moves();
 
-    let baseline = Calm::begin(testbed).await?;
+    let baseline = BurstBaseline::begin(testbed).await?;
     let before = testbed.swarm.figures().await?;
     let began_us = testbed.wall_us();
-    testbed.swarm.order("start").await?;
+    testbed.swarm.send_command("start").await?;
     let figures = testbed.wait_for_all("all minions to be attached").await?;
 
-    let took =
-        last_us(testbed).context("no minion attached")?.saturating_sub(began_us) as f64 / 1e6;
-    arguments.put("attach_per_s", testbed.minions as f64 / took, "minions/s", testbed.minions);
-    arguments.put("attach_all_s", took, "s", testbed.minions);
+    let took = last_attach_us(testbed).context("no minion attached")?.saturating_sub(began_us)
+        as f64
+        / 1e6;
+    arguments.print_figure(
+        "attach_per_s",
+        testbed.minions as f64 / took,
+        "minions/s",
+        testbed.minions,
+    );
+    arguments.print_figure("attach_all_s", took, "s", testbed.minions);
     let failed = figures.dials_failed.saturating_sub(before.dials_failed);
-    arguments.put("attach_dials_failed", failed as f64, "dials", testbed.minions);
-    baseline.end(arguments, testbed, "attach", testbed.minions).await
+    arguments.print_figure("attach_dials_failed", failed as f64, "dials", testbed.minions);
+    baseline.print_cost(arguments, testbed, "attach", testbed.minions).await
 }
 
 /// Consumes the pending moves and returns the wall-clock time of the last attach among them, in
 /// microseconds. Returns `None` if no minion attached.
-fn last_us(testbed: &mut Testbed) -> Option<u64> {
+fn last_attach_us(testbed: &mut Testbed) -> Option<u64> {
     testbed
-        .moved()
+        .take_moves()
         .into_iter()
         .filter(|moved| moved.master.is_some())
         .map(|moved| moved.at_us)
@@ -205,33 +236,40 @@ fn last_us(testbed: &mut Testbed) -> Option<u64> {
 pub async fn ping(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     eprintln!("… test.ping to {} minions", testbed.minions);
     testbed.settle().await?;
-    let baseline = Calm::begin(testbed).await?;
+    let baseline = BurstBaseline::begin(testbed).await?;
 
     let mut client = testbed.client();
     let mut wall_times = Vec::new();
     for _ in 0..arguments.repeats() {
         let began = testbed.clock.monotonic();
         let jid = jobs::submit(&mut client, &jobs::for_all("test.ping", &[])).await?.jid;
-        until_done(&mut client, jid).await?;
+        wait_until_done(&mut client, jid).await?;
         wall_times.push(testbed.clock.monotonic().saturating_sub(began).as_secs_f64());
     }
 
-    tell_each(&wall_times);
-    arguments.put("ping_fleet_s_p50", percentile(wall_times.clone(), 50), "s", testbed.minions);
-    arguments.put("ping_fleet_s_p99", percentile(wall_times, 99), "s", testbed.minions);
-    baseline.end(arguments, testbed, "ping", testbed.minions * arguments.repeats() as usize).await
+    print_round_times(&wall_times);
+    arguments.print_figure(
+        "ping_fleet_s_p50",
+        percentile(wall_times.clone(), 50),
+        "s",
+        testbed.minions,
+    );
+    arguments.print_figure("ping_fleet_s_p99", percentile(wall_times, 99), "s", testbed.minions);
+    baseline
+        .print_cost(arguments, testbed, "ping", testbed.minions * arguments.repeats() as usize)
+        .await
 }
 
 /// Prints the time of every round in order, to stderr. The order shows whether one round was an
 /// outlier or the rounds slowed down steadily.
-fn tell_each(wall_times: &[f64]) {
+fn print_round_times(wall_times: &[f64]) {
     let each: Vec<_> = wall_times.iter().map(|wall| format!("{wall:.2}")).collect();
     eprintln!("… seconds, one round after the other: {}", each.join(" "));
 }
 
 /// Waits until the job `jid`, which must be the newest job, is done. Fails on a timeout, or if a
 /// minion did not return. The error then names the first such minion and the reason.
-async fn until_done(client: &mut Client, jid: JobId) -> anyhow::Result<()> {
+async fn wait_until_done(client: &mut Client, jid: JobId) -> anyhow::Result<()> {
     let poll = async {
         loop {
             let page = client.get::<JobPage>("/v1/jobs", "limit=1").await?.value;
@@ -239,11 +277,11 @@ async fn until_done(client: &mut Client, jid: JobId) -> anyhow::Result<()> {
             if let Some(job) = job.filter(|job| job.state == JobState::Done) {
                 return anyhow::Ok(job);
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
 
-    let job = tokio::time::timeout(PATIENCE, poll)
+    let job = tokio::time::timeout(FLEET_TIMEOUT, poll)
         .await
         .with_context(|| format!("{jid} is not done"))??;
     if job.returned != job.targeted {
@@ -271,10 +309,11 @@ pub async fn publish(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Re
         let job = jobs::for_all("test.echo", &[serde_json::json!(format!("mark:{name}"))]);
         let began_us = testbed.wall_us();
         let jid = jobs::submit(&mut client, &job).await?.jid;
-        until_done(&mut client, jid).await?;
+        wait_until_done(&mut client, jid).await?;
 
         // The swarm records how often, and when last, its minions echoed this round's marker.
-        let mark = testbed.swarm.order(&format!("mark {name}")).await?.mark.unwrap_or_default();
+        let mark =
+            testbed.swarm.send_command(&format!("mark {name}")).await?.mark.unwrap_or_default();
         ensure!(
             mark.count == testbed.minions as u64,
             "{jid}: it ran {} times on {}",
@@ -284,10 +323,25 @@ pub async fn publish(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Re
         wall_times.push(mark.last_us.saturating_sub(began_us) as f64 / 1e6);
     }
 
-    tell_each(&wall_times);
-    arguments.put("publish_fleet_s_p50", percentile(wall_times.clone(), 50), "s", testbed.minions);
-    arguments.put("publish_fleet_s_p99", percentile(wall_times.clone(), 99), "s", testbed.minions);
-    arguments.put("publish_fleet_s_max", percentile(wall_times, 100), "s", testbed.minions);
+    print_round_times(&wall_times);
+    arguments.print_figure(
+        "publish_fleet_s_p50",
+        percentile(wall_times.clone(), 50),
+        "s",
+        testbed.minions,
+    );
+    arguments.print_figure(
+        "publish_fleet_s_p99",
+        percentile(wall_times.clone(), 99),
+        "s",
+        testbed.minions,
+    );
+    arguments.print_figure(
+        "publish_fleet_s_max",
+        percentile(wall_times, 100),
+        "s",
+        testbed.minions,
+    );
     Ok(())
 }
 
@@ -299,10 +353,10 @@ pub async fn jobs_to_one(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
     eprintln!("… jobs to one minion");
     let count = if arguments.quick { JOBS_TO_ONE / 10 } else { JOBS_TO_ONE };
     let job = jobs::job(TargetKind::List, "web-1", "test.ping", &[]);
-    let baseline = Calm::begin(testbed).await?;
+    let baseline = BurstBaseline::begin(testbed).await?;
     let took = submit_and_wait(&testbed.cluster, &testbed.clock, &job, count).await?;
-    arguments.put("jobs_per_s_one", count as f64 / took, "jobs/s", testbed.minions);
-    baseline.end(arguments, testbed, "jobs_to_one", count).await
+    arguments.print_figure("jobs_per_s_one", count as f64 / took, "jobs/s", testbed.minions);
+    baseline.print_cost(arguments, testbed, "jobs_to_one", count).await
 }
 
 /// Submits many concurrent jobs to all minions, and prints the jobs and the committed returns per
@@ -313,19 +367,19 @@ pub async fn jobs_to_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
     let returns = if arguments.quick { RETURNS / 10 } else { RETURNS };
     let count = (returns / testbed.minions).clamp(2, JOBS_TO_ALL_MAX);
     eprintln!("… {count} jobs to all");
-    let baseline = Calm::begin(testbed).await?;
+    let baseline = BurstBaseline::begin(testbed).await?;
     let took =
         submit_and_wait(&testbed.cluster, &testbed.clock, &jobs::for_all("test.ping", &[]), count)
             .await?;
-    arguments.put("jobs_per_s_all", count as f64 / took, "jobs/s", testbed.minions);
+    arguments.print_figure("jobs_per_s_all", count as f64 / took, "jobs/s", testbed.minions);
 
-    arguments.put(
+    arguments.print_figure(
         "returns_acked_per_s",
         (count * testbed.minions) as f64 / took,
         "returns/s",
         testbed.minions,
     );
-    baseline.end(arguments, testbed, "jobs_to_all", count * testbed.minions).await
+    baseline.print_cost(arguments, testbed, "jobs_to_all", count * testbed.minions).await
 }
 
 /// Submits `job` `count` times from concurrent clients, waits until no job is open, and returns the
@@ -336,7 +390,7 @@ pub async fn jobs_to_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
 pub async fn submit_and_wait(
     cluster: &Cluster,
     clock: &SystemClock,
-    job: &Submit,
+    job: &SubmitJobRequest,
     count: usize,
 ) -> anyhow::Result<f64> {
     // Divide the jobs evenly among the clients, and the clients among the masters.
@@ -363,12 +417,12 @@ pub async fn submit_and_wait(
     let all_done = async {
         while !client.get::<JobPage>("/v1/jobs", "limit=1&active=true").await?.value.jobs.is_empty()
         {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         anyhow::Ok(())
     };
 
-    tokio::time::timeout(PATIENCE, all_done).await.context("jobs stay open")??;
+    tokio::time::timeout(FLEET_TIMEOUT, all_done).await.context("jobs stay open")??;
     let took = clock.monotonic().saturating_sub(began).as_secs_f64();
 
     // Check, outside the measured time, that the latest jobs have all their returns.

@@ -9,7 +9,7 @@
 pub mod testbed;
 
 use super::Output;
-use super::figure::{Aim, Figure, Side};
+use super::figure::{Figure, Goal, LimitKind};
 use anyhow::ensure;
 use saltern_lab::inside;
 use saltern_lab::measure::percentile;
@@ -106,7 +106,7 @@ async fn measure_long_link(
 
     let name = format!("download_10mb_loss_{loss_percent}_s");
     let ours = percentile(ours, 50);
-    with_aim(Figure::new(&name, ours, "s"), seconds_max).print(arguments.output);
+    with_upper_limit(Figure::new(&name, ours, "s"), seconds_max).print(arguments.output);
     Figure::new(name, percentile(plain, 50), "s").of_peer("tcp-bbr", ours).print(arguments.output);
     Figure::new(format!("sessions_lost_loss_{loss_percent}"), lost as f64, "sessions")
         .print(arguments.output);
@@ -123,12 +123,12 @@ async fn measure_slow_link(testbed: &mut Testbed, arguments: &Arguments) -> anyh
     }
 
     Figure::seconds("download_1mb_128_kbit_s", took).print(arguments.output);
-    with_aim(Figure::new("sessions_lost_128_kbit", lost.len() as f64, "sessions"), 0.0)
+    with_upper_limit(Figure::new("sessions_lost_128_kbit", lost.len() as f64, "sessions"), 0.0)
         .print(arguments.output);
     Ok(())
 }
 
 /// Returns `figure` with the goal that its value is no more than `at_most`.
-fn with_aim(figure: Figure, at_most: f64) -> Figure {
-    Figure { aim: Some(Aim::new(Side::AtMost, at_most, figure.value)), ..figure }
+fn with_upper_limit(figure: Figure, at_most: f64) -> Figure {
+    Figure { aim: Some(Goal::new(LimitKind::AtMost, at_most, figure.value)), ..figure }
 }

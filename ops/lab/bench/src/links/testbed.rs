@@ -8,15 +8,15 @@ use anyhow::{Context, anyhow, ensure};
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::process::Process;
-use saltern_lab::fleet::{Plan, jobs};
+use saltern_lab::fleet::{FleetPlan, jobs};
 use saltern_lab::inside::tool;
 use saltern_lab::net::access::AccessLink;
-use saltern_lab::net::impairments::Weather;
-use saltern_lab::net::{Net, Wires, starter};
+use saltern_lab::net::impairments::LinkConditions;
+use saltern_lab::net::{LinkKind, Net, write_launcher};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::congestion::Congestion;
 use saltern_wire::Value;
-use saltern_wire::api::{JobState, Submit};
+use saltern_wire::api::{JobState, SubmitJobRequest};
 use saltern_wire::io::{Clock, Entropy};
 use std::fs;
 use std::num::NonZeroU64;
@@ -36,7 +36,7 @@ pub const SLOW_LINK: AccessLink = AccessLink {
 };
 
 /// The longest wait for a job or for the minion's sessions.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The pause between two checks of a condition.
 const POLL: Duration = Duration::from_millis(100);
@@ -61,16 +61,16 @@ impl Testbed {
         minion_extra: &str,
     ) -> anyhow::Result<Self> {
         let directory = tempfile::Builder::new().prefix("saltern-links-").tempdir()?;
-        let net = Net::lay(masters, 1, Wires::Switch(Weather::CLEAR), 1)?;
+        let net = Net::create(masters, 1, LinkKind::Switch(LinkConditions::CLEAR), 1)?;
         net.set_default_congestion("cubic")?;
 
         // Start the programs through scripts that enter each process's network namespace.
         let binaries = Binaries::find()?;
         let scripts_dir = directory.path().join("bin");
-        let master = starter(&scripts_dir, &binaries.master)?;
-        let minion = starter(&scripts_dir, &binaries.minion)?;
+        let master = write_launcher(&scripts_dir, &binaries.master)?;
+        let minion = write_launcher(&scripts_dir, &binaries.minion)?;
 
-        let plan = Plan {
+        let plan = FleetPlan {
             masters,
             minions: 1,
             dir: directory.path().into(),
@@ -81,7 +81,7 @@ impl Testbed {
             minion_extra: format!("standby_delay_ms_max: 1000\n{minion_extra}"),
             programs: Some(Binaries { master, minion, ..binaries }),
             addresses: net.masters(),
-            ..Plan::default()
+            ..FleetPlan::default()
         };
 
         let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
@@ -109,7 +109,7 @@ impl Testbed {
             anyhow::Ok(())
         };
 
-        tokio::time::timeout(PATIENCE, connected).await.context("the minion did not connect")??;
+        tokio::time::timeout(TIMEOUT, connected).await.context("the minion did not connect")??;
 
         // The last handshake takes a few round trips after its TCP connection is established.
         tokio::time::sleep(link.round_trip * 5).await;
@@ -153,7 +153,7 @@ impl Testbed {
         let receiver =
             tokio::task::spawn_blocking(move || on_host("minion-1", &["bash", "-c", &script]));
 
-        let (mut stream, _) = tokio::time::timeout(PATIENCE, listener.accept()).await??;
+        let (mut stream, _) = tokio::time::timeout(TIMEOUT, listener.accept()).await??;
         let bbr = Congestion::default();
         bbr.select(&stream);
         if let Some(refusal) = bbr.refusal() {
@@ -177,10 +177,10 @@ impl Testbed {
     /// Runs `job` and returns the minion's return value.
     ///
     /// Fails if the job does not finish in time or the minion does not return.
-    pub async fn run_job(&self, job: Submit) -> anyhow::Result<Value> {
+    pub async fn run_job(&self, job: SubmitJobRequest) -> anyhow::Result<Value> {
         let mut client = self.cluster.client(0);
         let jid = jobs::submit(&mut client, &job).await?.jid;
-        let view = jobs::wait(&mut client, jid, PATIENCE).await?;
+        let view = jobs::wait(&mut client, jid, TIMEOUT).await?;
 
         let lost = self.lost_sessions();
         ensure!(
@@ -198,8 +198,11 @@ impl Testbed {
     /// Returns the minion's log lines about each primary or standby session that it has lost since
     /// it was last started.
     pub fn lost_sessions(&self) -> Vec<String> {
-        let log =
-            self.cluster.fleet.minions[0].process.as_ref().map(Process::said).unwrap_or_default();
+        let log = self.cluster.fleet.minions[0]
+            .process
+            .as_ref()
+            .map(Process::read_log)
+            .unwrap_or_default();
         log.lines().filter(|line| line.contains(" left ")).map(str::to_owned).collect()
     }
 

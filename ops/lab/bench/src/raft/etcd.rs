@@ -5,7 +5,7 @@
 //! own `etcdctl check perf`. The other, in this module, uses persistent connections to the leader's
 //! HTTP gateway.
 
-use super::writers::{Writer, rate};
+use super::writers::{Writer, measure_write_rate};
 use crate::peer::Peer;
 use anyhow::Context;
 use saltern_wire::io::Clock;
@@ -20,13 +20,13 @@ use tokio::net::TcpStream;
 pub const NAME: &str = "etcd";
 
 /// The product name that is printed with the result of etcd's own load generator.
-pub const CHECKED_NAME: &str = "etcdctl check perf";
+pub const CHECK_PERF_NAME: &str = "etcdctl check perf";
 
 /// The longest wait for etcd's members to elect a leader.
-const LEADER_PATIENCE: Duration = Duration::from_secs(60);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The timeout for `etcdctl check perf`, which writes for a minute.
-const CHECK_PATIENCE: Duration = Duration::from_secs(150);
+const CHECK_PERF_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// The size of each value that is written, in bytes before base64 encoding.
 const VALUE_BYTES: usize = 256;
@@ -38,7 +38,7 @@ const POLL: Duration = Duration::from_millis(100);
 pub struct Etcd {
     peer: Peer,
     /// The client port of etcd's leader.
-    leader: u16,
+    leader_port: u16,
 }
 
 impl Etcd {
@@ -48,8 +48,8 @@ impl Etcd {
     /// Fails if the start script cannot be run or no leader is elected in time.
     pub async fn start(dir: &Path) -> anyhow::Result<Option<Self>> {
         let Some(peer) = Peer::start(NAME, dir)? else { return Ok(None) };
-        let mut etcd = Self { peer, leader: 0 };
-        etcd.leader = tokio::time::timeout(LEADER_PATIENCE, etcd.find_leader())
+        let mut etcd = Self { peer, leader_port: 0 };
+        etcd.leader_port = tokio::time::timeout(ELECTION_TIMEOUT, etcd.find_leader())
             .await
             .context("etcd has no leader")?;
         Ok(Some(etcd))
@@ -59,7 +59,7 @@ impl Etcd {
     async fn find_leader(&self) -> u16 {
         loop {
             for port in &self.peer.ports {
-                if let Ok(status) = ask_once(*port, "/v3/maintenance/status", &json!({})).await
+                if let Ok(status) = post_once(*port, "/v3/maintenance/status", &json!({})).await
                     && status["leader"].is_string()
                     && status["leader"] == status["header"]["member_id"]
                 {
@@ -74,19 +74,19 @@ impl Etcd {
     /// and returns the writes per second.
     ///
     /// Fails if a connection or a write fails.
-    pub async fn through_gateway(
+    pub async fn measure_gateway_writes(
         &self,
         writers: u32,
         duration: Duration,
         clock: &(impl Clock + Clone + 'static),
     ) -> anyhow::Result<f64> {
-        let port = self.leader;
+        let port = self.leader_port;
         let value = base64_of(VALUE_BYTES);
-        rate(writers, duration, clock, |number| {
+        measure_write_rate(writers, duration, clock, |number| {
             // The gateway expects keys in base64. Twelve letters and digits are already valid
             // base64.
             let put = json!({ "key": format!("bench{number:07}"), "value": value }).to_string();
-            async move { Ok(Put { gateway: Gateway::connect(port).await?, put }) }
+            async move { Ok(EtcdWriter { gateway: Gateway::connect(port).await?, put }) }
         })
         .await
     }
@@ -96,7 +96,7 @@ impl Etcd {
     ///
     /// Fails if `etcdctl` cannot be run, times out, or prints no throughput.
     pub async fn check_perf(&self) -> anyhow::Result<f64> {
-        let endpoint = format!("http://127.0.0.1:{}", self.leader);
+        let endpoint = format!("http://127.0.0.1:{}", self.leader_port);
         let mut command = tokio::process::Command::new("etcdctl");
         command.env("ETCDCTL_API", "3").args([
             "--endpoints",
@@ -107,17 +107,17 @@ impl Etcd {
         ]);
 
         command.stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
-        let output = tokio::time::timeout(CHECK_PATIENCE, command.output())
+        let output = tokio::time::timeout(CHECK_PERF_TIMEOUT, command.output())
             .await
             .context("it takes too long")??;
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-        throughput_in(&stdout)
+        parse_throughput(&stdout)
             .with_context(|| format!("etcdctl check perf told no throughput: {stdout}"))
     }
 }
 
 /// Returns the number before "writes/s" in the output of `etcdctl check perf`, if there is one.
-fn throughput_in(stdout: &str) -> Option<f64> {
+fn parse_throughput(stdout: &str) -> Option<f64> {
     let (before, _) = stdout.split_once(" writes/s")?;
     before.rsplit(' ').next()?.parse().ok()
 }
@@ -129,13 +129,13 @@ fn base64_of(bytes: usize) -> String {
 }
 
 /// A benchmark writer that repeatedly writes one key to etcd.
-struct Put {
+struct EtcdWriter {
     gateway: Gateway,
     /// The JSON body of the put request.
     put: String,
 }
 
-impl Writer for Put {
+impl Writer for EtcdWriter {
     async fn write(&mut self) -> anyhow::Result<()> {
         self.gateway.post("/v3/kv/put", &self.put).await?;
         Ok(())
@@ -193,7 +193,7 @@ impl Gateway {
 }
 
 /// Sends one JSON request to the etcd member at `port` over a new connection.
-async fn ask_once(port: u16, path: &str, body: &Value) -> anyhow::Result<Value> {
+async fn post_once(port: u16, path: &str, body: &Value) -> anyhow::Result<Value> {
     let answer = Gateway::connect(port).await?.post(path, &body.to_string()).await?;
     Ok(serde_json::from_slice(&answer)?)
 }
@@ -203,15 +203,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_throughput_is_found_in_what_etcdctl_says() {
+    fn the_throughput_is_parsed_from_the_output_of_etcdctl() {
         assert_eq!(
-            throughput_in("60 / 60 Booooom !\nFAIL: Throughput too low: 3412 writes/s\n"),
+            parse_throughput("60 / 60 Booooom !\nFAIL: Throughput too low: 3412 writes/s\n"),
             Some(3412.0)
         );
         assert_eq!(
-            throughput_in("PASS: Throughput is 7985 writes/s\nPASS: Slowest request took 0.1s"),
+            parse_throughput("PASS: Throughput is 7985 writes/s\nPASS: Slowest request took 0.1s"),
             Some(7985.0)
         );
-        assert_eq!(throughput_in("nothing"), None);
+        assert_eq!(parse_throughput("nothing"), None);
     }
 }

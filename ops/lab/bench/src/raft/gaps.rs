@@ -1,17 +1,17 @@
 //! Measures for how long writes stop when the Raft leader dies or transfers its leadership.
 
-use super::group::{ASK_WITHIN, Group};
+use super::group::{REQUEST_TIMEOUT, RaftGroup};
 use anyhow::Context;
 use saltern_lab::measure::percentile;
 use serde_json::json;
 use std::time::Duration;
 
 /// The time for which writers run before the leader is changed.
-const BEFORE: Duration = Duration::from_millis(500);
+const WARM_UP: Duration = Duration::from_millis(500);
 
 /// The way in which the benchmark forces a change of leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Change {
+pub enum LeaderChange {
     /// Kills the leader with SIGKILL.
     Kill,
     /// Has the leader transfer its leadership to another member.
@@ -24,15 +24,15 @@ pub enum Change {
 /// Returns the median and the maximum of these gaps, in milliseconds.
 ///
 /// Fails if a member does not respond, nothing is written, or a killed member does not catch up.
-pub async fn rounds(
-    group: &mut Group,
-    change: Change,
+pub async fn measure_rounds(
+    group: &mut RaftGroup,
+    change: LeaderChange,
     rounds: u32,
     window: Duration,
 ) -> anyhow::Result<(f64, f64)> {
     let mut gaps = Vec::new();
     for round in 1..=rounds {
-        let gap = one(group, change, window).await?;
+        let gap = measure_round(group, change, window).await?;
         eprintln!("… {change:?} {round} of {rounds}: {gap:.0} ms");
         gaps.push(gap);
     }
@@ -40,25 +40,29 @@ pub async fn rounds(
 }
 
 /// Changes the leader once and returns the longest gap in another member's writes, in milliseconds.
-async fn one(group: &mut Group, change: Change, window: Duration) -> anyhow::Result<f64> {
+async fn measure_round(
+    group: &mut RaftGroup,
+    change: LeaderChange,
+    window: Duration,
+) -> anyhow::Result<f64> {
     let leader = group.leader().await?.number;
     let survivor = (*group.others(leader).first().context("there are survivors")?).clone();
-    let survivor_id = group.standing(survivor.number).await?.number("id")?;
+    let survivor_id = group.status(survivor.number).await?.number("id")?;
 
     // Start writing through a surviving member before the leader changes.
     let request = json!({ "do": "gap", "millis": window.as_millis() as u64 });
     let probe = tokio::spawn({
         let survivor = survivor.clone();
-        async move { survivor.ask(request, window + ASK_WITHIN).await }
+        async move { survivor.request(request, window + REQUEST_TIMEOUT).await }
     });
-    tokio::time::sleep(BEFORE).await;
+    tokio::time::sleep(WARM_UP).await;
 
     match change {
-        Change::Kill => group.kill(leader)?,
-        Change::Transfer => {
+        LeaderChange::Kill => group.kill(leader)?,
+        LeaderChange::Transfer => {
             group
                 .member(leader)
-                .ask(json!({ "do": "transfer", "to": survivor_id as u64 }), ASK_WITHIN)
+                .request(json!({ "do": "transfer", "to": survivor_id as u64 }), REQUEST_TIMEOUT)
                 .await?;
         }
     }
@@ -67,10 +71,10 @@ async fn one(group: &mut Group, change: Change, window: Duration) -> anyhow::Res
     anyhow::ensure!(response.number("count")? > 0.0, "nothing was written at all");
 
     // Bring a killed leader back and let it catch up, ready for the next round.
-    if change == Change::Kill {
-        let applied = group.standing(survivor.number).await?.number("applied")?;
+    if change == LeaderChange::Kill {
+        let applied = group.status(survivor.number).await?.number("applied")?;
         group.restart(leader)?;
-        group.wait_for(leader, applied, ASK_WITHIN).await?;
+        group.wait_for_applied(leader, applied, REQUEST_TIMEOUT).await?;
     }
 
     response.number("gap_ms")

@@ -1,11 +1,11 @@
 //! Starts, kills and inspects the three member processes of the Raft benchmark.
 
-use super::member::{Member, SOCKET, Said};
-use crate::threads::Threads;
+use super::member::{Member, MemberResponse, SOCKET};
+use crate::threads::ThreadCounters;
 use anyhow::Context;
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::fleet::bring_up::Cluster;
-use saltern_lab::fleet::{DIR_PLACEHOLDER, Environment, Plan};
+use saltern_lab::fleet::{DIR_PLACEHOLDER, Environment, FleetPlan};
 use saltern_lab::relay::Distances;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -24,16 +24,16 @@ pub const MINIONS: u32 = 10_000;
 const PROGRAM: &str = "raft-member";
 
 /// The timeout for a short request to a member.
-pub const ASK_WITHIN: Duration = Duration::from_secs(60);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The longest wait for the group to have a leader.
-const LEADER_PATIENCE: Duration = Duration::from_secs(60);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pause between two polls of the members' status.
 const POLL: Duration = Duration::from_millis(20);
 
 /// The Raft group that the benchmark measures: three master processes with a control socket each.
-pub struct Group {
+pub struct RaftGroup {
     /// The members' processes.
     pub cluster: Cluster,
     members: Vec<Member>,
@@ -41,27 +41,27 @@ pub struct Group {
     _dir: tempfile::TempDir,
 }
 
-impl Group {
+impl RaftGroup {
     /// Starts the group in a temporary directory under `parent`, and accepts the minions' keys.
     /// `extra` holds extra lines for every member's configuration.
     ///
     /// Fails if the member program is missing or the group does not start.
     pub async fn start(parent: &Path, extra: &str) -> anyhow::Result<Self> {
-        Self::start_apart(parent, extra, None).await
+        Self::start_with_distances(parent, extra, None).await
     }
 
     /// Starts the group like [`Self::start`], with each member in its own region. If `distances` is
     /// set, the traffic between regions is delayed accordingly.
     ///
     /// Fails if the member program is missing or the group does not start.
-    pub async fn start_apart(
+    pub async fn start_with_distances(
         parent: &Path,
         extra: &str,
         distances: Option<Distances>,
     ) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(parent)?;
         let socket = format!("{DIR_PLACEHOLDER}/{SOCKET}");
-        let plan = Plan {
+        let plan = FleetPlan {
             masters: MEMBERS,
             dir: dir.path().to_path_buf(),
             master_extra: format!("auto_accept: true\nlog_level: error\n{extra}"),
@@ -69,7 +69,7 @@ impl Group {
             programs: Some(programs()?),
             regions: REGIONS.map(str::to_owned).to_vec(),
             distances,
-            ..Plan::default()
+            ..FleetPlan::default()
         };
 
         let cluster = Cluster::bring_up_masters(plan, &mut |what| eprintln!("… {what}")).await?;
@@ -81,7 +81,7 @@ impl Group {
         group
             .leader()
             .await?
-            .ask(json!({ "do": "prepare", "minions": MINIONS }), ASK_WITHIN * 4)
+            .request(json!({ "do": "prepare", "minions": MINIONS }), REQUEST_TIMEOUT * 4)
             .await?;
         Ok(group)
     }
@@ -95,19 +95,19 @@ impl Group {
     pub fn others(&self, number: usize) -> Vec<&Member> {
         self.members
             .iter()
-            .filter(|member| member.number != number && self.runs(member.number))
+            .filter(|member| member.number != number && self.is_running(member.number))
             .collect()
     }
 
-    fn runs(&self, number: usize) -> bool {
+    fn is_running(&self, number: usize) -> bool {
         self.cluster.fleet.masters[number].process.is_some()
     }
 
     /// Returns a member's Raft status, with the values `id`, `leads`, `term` and `applied`.
     ///
     /// Fails if the member does not respond in time.
-    pub async fn standing(&self, number: usize) -> anyhow::Result<Said> {
-        self.members[number].ask(json!({ "do": "where" }), ASK_WITHIN).await
+    pub async fn status(&self, number: usize) -> anyhow::Result<MemberResponse> {
+        self.members[number].request(json!({ "do": "where" }), REQUEST_TIMEOUT).await
     }
 
     /// Waits until a member is the leader, and returns that member.
@@ -116,15 +116,15 @@ impl Group {
     pub async fn leader(&self) -> anyhow::Result<&Member> {
         let poll = async {
             loop {
-                for member in self.members.iter().filter(|member| self.runs(member.number)) {
-                    if self.standing(member.number).await?.number("leads")? > 0.0 {
+                for member in self.members.iter().filter(|member| self.is_running(member.number)) {
+                    if self.status(member.number).await?.number("leads")? > 0.0 {
                         return anyhow::Ok(member);
                     }
                 }
                 tokio::time::sleep(POLL).await;
             }
         };
-        tokio::time::timeout(LEADER_PATIENCE, poll).await.context("no member leads")?
+        tokio::time::timeout(LEADER_TIMEOUT, poll).await.context("no member leads")?
     }
 
     /// Kills the member with index `number` with SIGKILL.
@@ -145,14 +145,14 @@ impl Group {
     /// Waits until the member with index `number` has applied the log up to `index`.
     ///
     /// Fails if that takes longer than `within` or the member does not respond.
-    pub async fn wait_for(
+    pub async fn wait_for_applied(
         &self,
         number: usize,
         index: f64,
         within: Duration,
     ) -> anyhow::Result<()> {
         let poll = async {
-            while self.standing(number).await?.number("applied")? < index {
+            while self.status(number).await?.number("applied")? < index {
                 tokio::time::sleep(POLL).await;
             }
             anyhow::Ok(())
@@ -164,22 +164,22 @@ impl Group {
     }
 
     /// Returns the total number of bytes that the running members have written to disk.
-    pub fn written(&self) -> f64 {
+    pub fn bytes_written(&self) -> f64 {
         let processes =
             self.cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
         processes.filter_map(|process| written_by(process.id())).sum()
     }
 
     /// Returns the total CPU time that the running members have used, in microseconds.
-    pub fn processor_us(&self) -> f64 {
+    pub fn cpu_us(&self) -> f64 {
         let processes =
             self.cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
-        processes.filter_map(|process| used_by(process.id())).sum()
+        processes.filter_map(|process| process_cpu_us(process.id())).sum()
     }
 
     /// Returns a snapshot of the CPU counters of all running members' threads.
-    pub fn threads(&self) -> Threads {
-        Threads::of(
+    pub fn threads(&self) -> ThreadCounters {
+        ThreadCounters::read(
             self.cluster
                 .fleet
                 .masters
@@ -190,7 +190,7 @@ impl Group {
 }
 
 /// Returns the user and system CPU time of a process in microseconds, or `None` if it has exited.
-pub fn used_by(process: u32) -> Option<f64> {
+pub fn process_cpu_us(process: u32) -> Option<f64> {
     let stat = procfs::process::Process::new(process.cast_signed()).ok()?.stat().ok()?;
     Some((stat.utime + stat.stime) as f64 * 1e6 / procfs::ticks_per_second() as f64)
 }

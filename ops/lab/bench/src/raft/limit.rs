@@ -28,7 +28,7 @@ pub async fn fdatasync_per_s(
     for number in 0..loops {
         let path = dir.join(format!("limit-{number}"));
         let clock = clock.clone();
-        running.spawn_blocking(move || one_loop(&path, duration, &clock));
+        running.spawn_blocking(move || sync_loop(&path, duration, &clock));
     }
 
     let mut sum = 0.0;
@@ -39,7 +39,7 @@ pub async fn fdatasync_per_s(
 }
 
 /// Writes and syncs pages of a new file at `path` for `duration`, and returns the syncs per second.
-fn one_loop(path: &Path, duration: Duration, clock: &impl Clock) -> anyhow::Result<f64> {
+fn sync_loop(path: &Path, duration: Duration, clock: &impl Clock) -> anyhow::Result<f64> {
     let mut file = File::options().create(true).truncate(true).write(true).open(path)?;
     file.write_all(&vec![1; PAGE_BYTES * usize::try_from(PAGES)?])?;
     file.sync_all()?;

@@ -11,7 +11,7 @@ use tokio::net::UnixStream;
 pub const SOCKET: &str = "bench.sock";
 
 /// The longest wait for a newly started member to open its control socket.
-const START_PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pause between two attempts to connect.
 const POLL: Duration = Duration::from_millis(10);
@@ -26,9 +26,9 @@ pub struct Member {
 
 /// A benchmark member's response to a request: a JSON object of named numbers.
 #[derive(Debug, Clone)]
-pub struct Said(Value);
+pub struct MemberResponse(Value);
 
-impl Said {
+impl MemberResponse {
     /// Returns the number called `name`.
     ///
     /// Fails if the response has no such number.
@@ -49,15 +49,19 @@ impl Member {
     /// Sends one JSON request to the member and waits for its response.
     ///
     /// Fails if the member reports an error, exits, or does not respond before `timeout`.
-    pub async fn ask(&self, request: Value, timeout: Duration) -> anyhow::Result<Said> {
-        let result = tokio::time::timeout(timeout, self.converse(&request)).await;
+    pub async fn request(
+        &self,
+        request: Value,
+        timeout: Duration,
+    ) -> anyhow::Result<MemberResponse> {
+        let result = tokio::time::timeout(timeout, self.exchange(&request)).await;
         result.with_context(|| {
             format!("member {} did not answer {request} within {timeout:?}", self.number + 1)
         })?
     }
 
     /// Sends `request` as one line on a new connection and reads one line in response.
-    async fn converse(&self, request: &Value) -> anyhow::Result<Said> {
+    async fn exchange(&self, request: &Value) -> anyhow::Result<MemberResponse> {
         let mut stream = self.connect().await?;
         stream.write_all(format!("{request}\n").as_bytes()).await?;
         let mut line = String::new();
@@ -70,13 +74,13 @@ impl Member {
             Some(error) => {
                 anyhow::bail!("member {} cannot answer {request}: {error}", self.number + 1)
             }
-            None => Ok(Said(response)),
+            None => Ok(MemberResponse(response)),
         }
     }
 
     /// Connects to the member's control socket, retrying while the member starts up.
     async fn connect(&self) -> anyhow::Result<UnixStream> {
-        let mut tries = START_PATIENCE.as_millis() / POLL.as_millis();
+        let mut tries = START_TIMEOUT.as_millis() / POLL.as_millis();
         loop {
             match UnixStream::connect(&self.socket).await {
                 Ok(stream) => return Ok(stream),

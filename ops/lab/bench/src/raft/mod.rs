@@ -31,9 +31,9 @@ mod writers;
 use super::Output;
 use super::figure::Figure;
 use etcd::Etcd;
-use gaps::Change;
-use group::{ASK_WITHIN, Group, MEMBERS};
-use member::Said;
+use gaps::LeaderChange;
+use group::{MEMBERS, REQUEST_TIMEOUT, RaftGroup};
+use member::MemberResponse;
 use nats::Nats;
 use saltern_lab::relay::Distances;
 use saltern_pubsub::clock::SystemClock;
@@ -45,10 +45,10 @@ use std::time::Duration;
 const PAYLOAD_BYTES: f64 = 256.0;
 
 /// The number of concurrent writers at which etcd's own load generator is run as well.
-const CHECKED_WRITERS: u32 = 256;
+const ETCD_CHECK_PERF_WRITERS: u32 = 256;
 
 /// The number of concurrent writers at which write amplification is measured.
-const AMPLIFIED_WRITERS: u32 = 256;
+const WRITE_AMPLIFICATION_WRITERS: u32 = 256;
 
 /// The number of outstanding job returns to prepare for each millisecond that returns are measured.
 /// This is more than the cluster can commit, so the writers never run out.
@@ -58,11 +58,11 @@ const RETURNS_PER_MS: u64 = 60;
 const ROUND_TRIP: Duration = Duration::from_millis(100);
 
 /// The time for which writes are observed around a change of leader. It covers several elections.
-const WATCHED: Duration = Duration::from_secs(3);
+const GAP_WINDOW: Duration = Duration::from_secs(3);
 
 /// The time for which writes are observed around a change of leader across regions, where an
 /// election takes seconds.
-const WATCHED_APART: Duration = Duration::from_secs(10);
+const GAP_WINDOW_GEO: Duration = Duration::from_secs(10);
 
 /// One of the measurements of the Raft benchmark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -86,7 +86,7 @@ pub enum Part {
 }
 
 /// All measurements of the Raft benchmark.
-const ALL: [Part; 8] = [
+const ALL_PARTS: [Part; 8] = [
     Part::Writes,
     Part::Batched,
     Part::Returns,
@@ -134,7 +134,7 @@ pub struct Arguments {
 
 impl Arguments {
     fn wants(&self, part: Part) -> bool {
-        if self.only.is_empty() { ALL.contains(&part) } else { self.only.contains(&part) }
+        if self.only.is_empty() { ALL_PARTS.contains(&part) } else { self.only.contains(&part) }
     }
 
     fn rounds(&self) -> u32 {
@@ -150,7 +150,7 @@ impl Arguments {
     }
 
     /// Returns the duration of each write measurement.
-    fn within(&self) -> Duration {
+    fn write_duration(&self) -> Duration {
         Duration::from_millis(self.millis.unwrap_or(if self.quick { 2_000 } else { 5_000 }))
     }
 
@@ -164,7 +164,7 @@ impl Arguments {
 }
 
 /// One run of the Raft benchmark: its arguments, and the other products that it compares with.
-struct Run<'a> {
+struct RaftBenchmark<'a> {
     arguments: &'a Arguments,
     clock: SystemClock,
     etcd: Option<Etcd>,
@@ -176,7 +176,7 @@ struct Run<'a> {
 /// Fails if a cluster cannot be started, or a member reports an error or does not respond in time.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.dir())?;
-    let mut run = Run { arguments, clock: SystemClock::new(), etcd: None, nats: None };
+    let mut run = RaftBenchmark { arguments, clock: SystemClock::new(), etcd: None, nats: None };
     if arguments.peers && arguments.wants(Part::Writes) {
         run.etcd = Etcd::start(dir.path()).await?;
         run.nats = Nats::start(dir.path()).await?;
@@ -186,8 +186,8 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let local_parts =
         [Part::Writes, Part::Batched, Part::Returns, Part::Revoke, Part::Kill, Part::Transfer];
     if local_parts.iter().any(|part| arguments.wants(*part)) {
-        let mut group = Group::start(dir.path(), &arguments.extra).await?;
-        run.near(&mut group).await?;
+        let mut group = RaftGroup::start(dir.path(), &arguments.extra).await?;
+        run.measure_local(&mut group).await?;
     }
 
     // Stop etcd and NATS. Each remaining measurement starts its own group.
@@ -195,26 +195,26 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     if arguments.wants(Part::Geo) {
         let extra = format!("profile: geo\n{}", arguments.extra);
         let distances = Some(Distances::equal(ROUND_TRIP));
-        let mut group = Group::start_apart(dir.path(), &extra, distances).await?;
-        run.geo(&mut group).await?;
+        let mut group = RaftGroup::start_with_distances(dir.path(), &extra, distances).await?;
+        run.measure_geo(&mut group).await?;
     }
 
     if arguments.wants(Part::Snapshot) {
-        let mut group = Group::start(dir.path(), &arguments.extra).await?;
-        run.snapshot(&mut group).await?;
+        let mut group = RaftGroup::start(dir.path(), &arguments.extra).await?;
+        run.measure_snapshot(&mut group).await?;
     }
 
     Ok(())
 }
 
-impl Run<'_> {
-    fn put(&self, name: impl Into<String>, value: f64, unit: &'static str) {
+impl RaftBenchmark<'_> {
+    fn print_figure(&self, name: impl Into<String>, value: f64, unit: &'static str) {
         Figure::new(name, value, unit).print(self.arguments.output);
     }
 
     /// Prints the measurement `value` of the other product `peer`, with its ratio to Saltern's
     /// value `ours`.
-    fn put_peer(
+    fn print_peer_figure(
         &self,
         peer: &'static str,
         name: impl Into<String>,
@@ -226,33 +226,47 @@ impl Run<'_> {
     }
 
     /// Takes the selected measurements that run without simulated latency between the members.
-    async fn near(&self, group: &mut Group) -> anyhow::Result<()> {
+    async fn measure_local(&self, group: &mut RaftGroup) -> anyhow::Result<()> {
         let arguments = self.arguments;
         if arguments.wants(Part::Writes) {
-            self.writes(group).await?;
+            self.measure_writes(group).await?;
         }
         if arguments.wants(Part::Batched) {
             for writers in arguments.writers() {
-                self.batched(group, writers).await?;
+                self.measure_batched_returns(group, writers).await?;
             }
         }
         if arguments.wants(Part::Returns) {
             let leader = group.leader().await?;
-            let response = leader.ask(json!({ "do": "returns" }), ASK_WITHIN).await?;
-            self.put(
+            let response = leader.request(json!({ "do": "returns" }), REQUEST_TIMEOUT).await?;
+            self.print_figure(
                 format!("returns_{}_s", response.number("count")?),
                 response.number("seconds")?,
                 "s",
             );
         }
         if arguments.wants(Part::Revoke) {
-            self.revoke(group).await?;
+            self.measure_revocations(group).await?;
         }
         if arguments.wants(Part::Kill) {
-            self.gaps(group, "gap_kill", Change::Kill, arguments.rounds(), WATCHED).await?;
+            self.measure_gaps(
+                group,
+                "gap_kill",
+                LeaderChange::Kill,
+                arguments.rounds(),
+                GAP_WINDOW,
+            )
+            .await?;
         }
         if arguments.wants(Part::Transfer) {
-            self.gaps(group, "gap_transfer", Change::Transfer, arguments.rounds(), WATCHED).await?;
+            self.measure_gaps(
+                group,
+                "gap_transfer",
+                LeaderChange::Transfer,
+                arguments.rounds(),
+                GAP_WINDOW,
+            )
+            .await?;
         }
 
         Ok(())
@@ -260,29 +274,29 @@ impl Run<'_> {
 
     /// Measures the disk's sync rate, and then single-entry writes for each number of concurrent
     /// writers. Repeats the writes on etcd and NATS if they are running.
-    async fn writes(&self, group: &Group) -> anyhow::Result<()> {
+    async fn measure_writes(&self, group: &RaftGroup) -> anyhow::Result<()> {
         eprintln!("… what the disk allows");
         let dir = self.arguments.dir();
         let syncs_per_s =
-            limit::fdatasync_per_s(&dir, MEMBERS, self.arguments.within(), &self.clock).await?;
-        self.put("fdatasync_per_s", syncs_per_s, "syncs/s");
+            limit::fdatasync_per_s(&dir, MEMBERS, self.arguments.write_duration(), &self.clock)
+                .await?;
+        self.print_figure("fdatasync_per_s", syncs_per_s, "syncs/s");
 
         for writers in self.arguments.writers() {
             eprintln!("… single writes by {writers}");
-            let cpu_before_us = group.processor_us();
+            let cpu_before_us = group.cpu_us();
             let threads_before = group.threads();
-            let response = self.load(group, "single", writers).await?;
-            let cpu_per_write_us =
-                (group.processor_us() - cpu_before_us) / response.number("count")?;
+            let response = self.generate_load(group, "single", writers).await?;
+            let cpu_per_write_us = (group.cpu_us() - cpu_before_us) / response.number("count")?;
             let rate = rate(&response)?;
             let name = format!("writes_single_{writers}");
-            self.put(&name, rate, "writes/s");
-            self.put(format!("write_p50_ms_{writers}"), response.number("p50_ms")?, "ms");
-            self.put(format!("write_p99_ms_{writers}"), response.number("p99_ms")?, "ms");
-            self.put(format!("write_cpu_us_{writers}"), cpu_per_write_us, "µs");
+            self.print_figure(&name, rate, "writes/s");
+            self.print_figure(format!("write_p50_ms_{writers}"), response.number("p50_ms")?, "ms");
+            self.print_figure(format!("write_p99_ms_{writers}"), response.number("p99_ms")?, "ms");
+            self.print_figure(format!("write_cpu_us_{writers}"), cpu_per_write_us, "µs");
             let switches: u64 =
                 group.threads().since(&threads_before).values().map(|usage| usage.switches).sum();
-            self.put(
+            self.print_figure(
                 format!("write_switches_{writers}"),
                 switches as f64 / response.number("count")?,
                 "switches",
@@ -290,23 +304,25 @@ impl Run<'_> {
 
             // Compare with the disk's limit and with the other products.
             if writers == 1 {
-                self.put_peer("fdatasync", &name, syncs_per_s, rate, "syncs/s");
+                self.print_peer_figure("fdatasync", &name, syncs_per_s, rate, "syncs/s");
             }
             if let Some(nats) = &self.nats {
                 eprintln!("… the same on NATS");
-                let peer_rate = nats.publish(writers, self.arguments.within(), &self.clock).await?;
-                self.put_peer(nats.name(), &name, peer_rate, rate, "writes/s");
+                let peer_rate =
+                    nats.publish(writers, self.arguments.write_duration(), &self.clock).await?;
+                self.print_peer_figure(nats.name(), &name, peer_rate, rate, "writes/s");
             }
 
             let Some(etcd) = &self.etcd else { continue };
             eprintln!("… the same on etcd");
-            let peer_rate =
-                etcd.through_gateway(writers, self.arguments.within(), &self.clock).await?;
-            self.put_peer(etcd::NAME, &name, peer_rate, rate, "writes/s");
+            let peer_rate = etcd
+                .measure_gateway_writes(writers, self.arguments.write_duration(), &self.clock)
+                .await?;
+            self.print_peer_figure(etcd::NAME, &name, peer_rate, rate, "writes/s");
 
-            if writers == CHECKED_WRITERS && !self.arguments.quick {
-                self.put_peer(
-                    etcd::CHECKED_NAME,
+            if writers == ETCD_CHECK_PERF_WRITERS && !self.arguments.quick {
+                self.print_peer_figure(
+                    etcd::CHECK_PERF_NAME,
                     &name,
                     etcd.check_perf().await?,
                     rate,
@@ -320,28 +336,28 @@ impl Run<'_> {
 
     /// Measures the rate and CPU cost of job returns, which are committed in batches, with
     /// `writers` concurrent writers.
-    async fn batched(&self, group: &Group, writers: u32) -> anyhow::Result<()> {
+    async fn measure_batched_returns(&self, group: &RaftGroup, writers: u32) -> anyhow::Result<()> {
         eprintln!("… returns by {writers}");
-        let outstanding_returns = self.arguments.within().as_millis() as u64 * RETURNS_PER_MS;
+        let outstanding_returns =
+            self.arguments.write_duration().as_millis() as u64 * RETURNS_PER_MS;
         group
             .leader()
             .await?
-            .ask(json!({ "do": "lay_in", "returns": outstanding_returns }), ASK_WITHIN)
+            .request(json!({ "do": "lay_in", "returns": outstanding_returns }), REQUEST_TIMEOUT)
             .await?;
 
-        let written_before = group.written();
-        let cpu_before_us = group.processor_us();
-        let response = self.load(group, "batched", writers).await?;
-        let cpu_per_return_us =
-            (group.processor_us() - cpu_before_us) / response.number("count")?;
-        self.put(format!("writes_batched_{writers}"), rate(&response)?, "returns/s");
-        self.put(format!("return_cpu_us_{writers}"), cpu_per_return_us, "µs");
+        let written_before = group.bytes_written();
+        let cpu_before_us = group.cpu_us();
+        let response = self.generate_load(group, "batched", writers).await?;
+        let cpu_per_return_us = (group.cpu_us() - cpu_before_us) / response.number("count")?;
+        self.print_figure(format!("writes_batched_{writers}"), rate(&response)?, "returns/s");
+        self.print_figure(format!("return_cpu_us_{writers}"), cpu_per_return_us, "µs");
 
-        if writers == AMPLIFIED_WRITERS {
+        if writers == WRITE_AMPLIFICATION_WRITERS {
             let payload = response.number("count")? * PAYLOAD_BYTES * MEMBERS as f64;
-            self.put(
+            self.print_figure(
                 "write_amplification",
-                (group.written() - written_before) / payload,
+                (group.bytes_written() - written_before) / payload,
                 "bytes/byte",
             );
         }
@@ -351,27 +367,33 @@ impl Run<'_> {
 
     /// Has the leader generate writes of the kind `kind` (`single` or `batched`) with `writers`
     /// concurrent writers, and returns its statistics.
-    async fn load(&self, group: &Group, kind: &str, writers: u32) -> anyhow::Result<Said> {
-        let duration = self.arguments.within();
+    async fn generate_load(
+        &self,
+        group: &RaftGroup,
+        kind: &str,
+        writers: u32,
+    ) -> anyhow::Result<MemberResponse> {
+        let duration = self.arguments.write_duration();
         let leader = group.leader().await?;
         let request =
             json!({ "do": kind, "writers": writers, "millis": duration.as_millis() as u64 });
-        leader.ask(request, duration + ASK_WITHIN).await
+        leader.request(request, duration + REQUEST_TIMEOUT).await
     }
 
     /// Measures the latency of key revocations, first alone and then while 16 MiB returns arrive.
-    async fn revoke(&self, group: &Group) -> anyhow::Result<()> {
+    async fn measure_revocations(&self, group: &RaftGroup) -> anyhow::Result<()> {
         eprintln!("… revocations, alone and beside returns of 16 MiB");
-        let duration = self.arguments.within();
+        let duration = self.arguments.write_duration();
         for (large, name) in [(false, "revoke_ms"), (true, "revoke_under_16mib_returns_ms")] {
             let request =
                 json!({ "do": "revoke", "large": large, "millis": duration.as_millis() as u64 });
-            let response = group.leader().await?.ask(request, duration + ASK_WITHIN).await?;
-            self.put(format!("{name}_p50"), response.number("p50_ms")?, "ms");
-            self.put(format!("{name}_p99"), response.number("p99_ms")?, "ms");
+            let response =
+                group.leader().await?.request(request, duration + REQUEST_TIMEOUT).await?;
+            self.print_figure(format!("{name}_p50"), response.number("p50_ms")?, "ms");
+            self.print_figure(format!("{name}_p99"), response.number("p99_ms")?, "ms");
 
             if large {
-                self.put(
+                self.print_figure(
                     "returns_16mib_mib_per_s",
                     response.number("large_mib")? / duration.as_secs_f64(),
                     "MiB/s",
@@ -383,48 +405,59 @@ impl Run<'_> {
     }
 
     /// Changes the leader `rounds` times, and prints the median and the longest gap in writes.
-    async fn gaps(
+    async fn measure_gaps(
         &self,
-        group: &mut Group,
+        group: &mut RaftGroup,
         name: &str,
-        change: Change,
+        change: LeaderChange,
         rounds: u32,
         watched: Duration,
     ) -> anyhow::Result<()> {
-        let (p50, max) = gaps::rounds(group, change, rounds, watched).await?;
-        self.put(format!("{name}_ms_p50"), p50, "ms");
-        self.put(format!("{name}_ms_max"), max, "ms");
+        let (p50, max) = gaps::measure_rounds(group, change, rounds, watched).await?;
+        self.print_figure(format!("{name}_ms_p50"), p50, "ms");
+        self.print_figure(format!("{name}_ms_max"), max, "ms");
         Ok(())
     }
 
     /// Measures commit latency and failover with the members in different regions.
-    async fn geo(&self, group: &mut Group) -> anyhow::Result<()> {
+    async fn measure_geo(&self, group: &mut RaftGroup) -> anyhow::Result<()> {
         eprintln!("… commits over a round trip of {ROUND_TRIP:?}");
-        let response = self.load(group, "single", 1).await?;
-        self.put("commit_rtt100_ms_p50", response.number("p50_ms")?, "ms");
-        self.gaps(group, "gap_kill_geo", Change::Kill, self.arguments.rounds(), WATCHED_APART).await
+        let response = self.generate_load(group, "single", 1).await?;
+        self.print_figure("commit_rtt100_ms_p50", response.number("p50_ms")?, "ms");
+        self.measure_gaps(
+            group,
+            "gap_kill_geo",
+            LeaderChange::Kill,
+            self.arguments.rounds(),
+            GAP_WINDOW_GEO,
+        )
+        .await
     }
 
     /// Measures how long a large state takes to snapshot, to send to a member, and to load at a
     /// restart.
-    async fn snapshot(&self, group: &mut Group) -> anyhow::Result<()> {
+    async fn measure_snapshot(&self, group: &mut RaftGroup) -> anyhow::Result<()> {
         let mib = self.arguments.mib();
         let size = if mib == 1024 { "1gb".to_owned() } else { format!("{mib}mib") };
         let took = snapshot::measure(group, mib, &self.clock).await?;
-        self.put(format!("snapshot_{size}_s"), took.made + took.shipped, "s");
-        self.put(format!("snapshot_{size}_made_s"), took.made, "s");
-        self.put(format!("snapshot_{size}_shipped_s"), took.shipped, "s");
-        self.put(
+        self.print_figure(
+            format!("snapshot_{size}_s"),
+            took.create_seconds + took.transfer_seconds,
+            "s",
+        );
+        self.print_figure(format!("snapshot_{size}_made_s"), took.create_seconds, "s");
+        self.print_figure(format!("snapshot_{size}_shipped_s"), took.transfer_seconds, "s");
+        self.print_figure(
             format!("snapshot_{size}_elections"),
-            f64::from(u8::from(!took.led_on)),
+            f64::from(u8::from(!took.leader_unchanged)),
             "elections",
         );
-        self.put(format!("restart_{size}_s"), took.restarted, "s");
+        self.print_figure(format!("restart_{size}_s"), took.restart_seconds, "s");
         Ok(())
     }
 }
 
 /// Returns the operations per second from a member's statistics.
-fn rate(response: &Said) -> anyhow::Result<f64> {
+fn rate(response: &MemberResponse) -> anyhow::Result<f64> {
     Ok(response.number("count")? / response.number("seconds")?)
 }

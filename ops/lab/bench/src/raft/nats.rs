@@ -7,7 +7,7 @@
 //! `sync_interval: always`, which is used where available. The printed product name shows which
 //! mode was measured.
 
-use super::writers::{Writer, rate};
+use super::writers::{Writer, measure_write_rate};
 use crate::peer::{MEMBERS, Peer};
 use anyhow::Context;
 use saltern_wire::io::Clock;
@@ -18,10 +18,10 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 /// The longest wait until the NATS cluster is able to create a stream.
-const START_PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The timeout for one reply from NATS.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(20);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The pause between two attempts to create the stream.
 const POLL: Duration = Duration::from_millis(200);
@@ -30,7 +30,7 @@ const POLL: Duration = Duration::from_millis(200);
 const VALUE_BYTES: usize = 256;
 
 /// The maximum size of a reply, in bytes. A stream's description takes only a few hundred.
-const ANSWER_BYTES_MAX: usize = 64 * 1024;
+const REPLY_BYTES_MAX: usize = 64 * 1024;
 
 /// The prefix of the subject on which a connection receives replies.
 const INBOX: &str = "_INBOX.saltern";
@@ -49,7 +49,7 @@ impl Nats {
     /// Fails if the start script cannot be run or the stream cannot be created in time.
     pub async fn start(dir: &Path) -> anyhow::Result<Option<Self>> {
         let Some(peer) = Peer::start("nats", dir)? else { return Ok(None) };
-        let made = tokio::time::timeout(START_PATIENCE, make_stream(&peer.ports)).await;
+        let made = tokio::time::timeout(START_TIMEOUT, create_stream(&peer.ports)).await;
         Ok(Some(Self {
             peer,
             port: made.context("no stream can be made: the members do not find each other")?,
@@ -72,25 +72,25 @@ impl Nats {
         clock: &(impl Clock + Clone + 'static),
     ) -> anyhow::Result<f64> {
         let port = self.port;
-        rate(writers, duration, clock, |number| async move {
+        measure_write_rate(writers, duration, clock, |number| async move {
             let subject = format!("bench.{number}");
             let value = "x".repeat(VALUE_BYTES);
-            Ok(Publishing { connection: Connection::open(port).await?, subject, value })
+            Ok(NatsWriter { connection: Connection::open(port).await?, subject, value })
         })
         .await
     }
 }
 
 /// A benchmark writer that repeatedly publishes one message to NATS.
-struct Publishing {
+struct NatsWriter {
     connection: Connection,
     subject: String,
     value: String,
 }
 
-impl Writer for Publishing {
+impl Writer for NatsWriter {
     async fn write(&mut self) -> anyhow::Result<()> {
-        let reply = self.connection.ask(&self.subject, &self.value).await?;
+        let reply = self.connection.request(&self.subject, &self.value).await?;
         anyhow::ensure!(reply["seq"].is_number(), "a message was not taken: {reply}");
         Ok(())
     }
@@ -98,7 +98,7 @@ impl Writer for Publishing {
 
 /// Creates the stream, retrying until that succeeds, and returns the client port of the stream's
 /// leader. A client of any other member would measure an extra hop.
-async fn make_stream(ports: &[u16]) -> u16 {
+async fn create_stream(ports: &[u16]) -> u16 {
     let config = json!({
         "name": "BENCH",
         "subjects": ["bench.*"],
@@ -108,7 +108,7 @@ async fn make_stream(ports: &[u16]) -> u16 {
     loop {
         if let Ok(mut connection) = Connection::open(ports[0]).await
             && let Ok(reply) =
-                connection.ask("$JS.API.STREAM.CREATE.BENCH", &config.to_string()).await
+                connection.request("$JS.API.STREAM.CREATE.BENCH", &config.to_string()).await
             && let Some(leader) = reply["cluster"]["leader"].as_str()
             && let Some(number) =
                 leader.strip_prefix("nats-").and_then(|number| number.parse::<usize>().ok())
@@ -147,15 +147,15 @@ impl Connection {
     }
 
     /// Publishes `body` to `subject` and waits for the JSON reply.
-    async fn ask(&mut self, subject: &str, body: &str) -> anyhow::Result<Value> {
+    async fn request(&mut self, subject: &str, body: &str) -> anyhow::Result<Value> {
         let message = format!("PUB {subject} {} {}\r\n{body}\r\n", self.inbox()?, body.len());
         self.stream.write_all(message.as_bytes()).await?;
-        tokio::time::timeout(ANSWER_PATIENCE, self.answer()).await.context("no answer in time")?
+        tokio::time::timeout(REPLY_TIMEOUT, self.read_reply()).await.context("no answer in time")?
     }
 
     /// Reads protocol lines until a message arrives, and returns its JSON payload. Answers the
     /// server's pings meanwhile.
-    async fn answer(&mut self) -> anyhow::Result<Value> {
+    async fn read_reply(&mut self) -> anyhow::Result<Value> {
         loop {
             let mut line = String::new();
             anyhow::ensure!(
@@ -178,8 +178,8 @@ impl Connection {
                 .and_then(|len| len.parse().ok())
                 .context("a message without length")?;
             anyhow::ensure!(
-                len <= ANSWER_BYTES_MAX,
-                "an answer of {len} bytes: at most {ANSWER_BYTES_MAX} are taken"
+                len <= REPLY_BYTES_MAX,
+                "an answer of {len} bytes: at most {REPLY_BYTES_MAX} are taken"
             );
             let mut body = vec![0; len + 2];
             self.stream.read_exact(&mut body).await?;

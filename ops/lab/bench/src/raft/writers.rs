@@ -18,7 +18,7 @@ pub trait Writer: Send + 'static {
 /// `open` connects the writer with the given index, starting at 0.
 ///
 /// Fails if any writer fails.
-pub async fn rate<W: Writer, O>(
+pub async fn measure_write_rate<W: Writer, O>(
     writers: u32,
     duration: Duration,
     clock: &(impl Clock + Clone + 'static),

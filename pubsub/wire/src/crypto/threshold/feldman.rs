@@ -5,7 +5,9 @@
 //! reveals no coefficient, but lets any master compute the public key of every part that the dealer
 //! hands out. So a new holder can detect a wrong part and identify the dealer that sent it.
 
-use super::{Holders, Share, Sharing, ThresholdError, place, point, weight};
+use super::{
+    Holders, Share, Sharing, ThresholdError, decompress_point, lagrange_weight, x_coordinate,
+};
 use crate::crypto::identity::PublicKey;
 use crate::id::MasterId;
 use curve25519_dalek::edwards::EdwardsPoint;
@@ -35,32 +37,39 @@ impl DealerCommitment {
     /// Commits to the polynomial with which `dealer` splits its `share` for `sharing`.
     pub fn new(share: &Share, dealer: MasterId, sharing: &Sharing) -> Self {
         let coefficients = share.polynomial(dealer, sharing);
-        Self(coefficients.iter().map(|coefficient| Share::of(*coefficient).public_key()).collect())
+        Self(
+            coefficients
+                .iter()
+                .map(|coefficient| Share::from_scalar(*coefficient).public_key())
+                .collect(),
+        )
     }
 
     /// Returns whether the committed polynomial hides the share that `dealer` has according to
     /// `current`, and whether its degree is low enough for the threshold of `sharing`.
-    pub fn fits_share(&self, dealer: MasterId, current: &Holders, sharing: &Sharing) -> bool {
+    pub fn matches_share(&self, dealer: MasterId, current: &Holders, sharing: &Sharing) -> bool {
         if self.0.len() > usize::from(sharing.threshold) {
             return false;
         }
-        let Some(Ok(share)) = current.share_of(dealer).as_ref().map(point) else { return false };
+        let Some(Ok(share)) = current.share_of(dealer).as_ref().map(decompress_point) else {
+            return false;
+        };
 
-        let weighted_share = share * weight(&sharing.dealers, dealer, Scalar::ZERO);
+        let weighted_share = share * lagrange_weight(&sharing.dealers, dealer, Scalar::ZERO);
         self.value_at(Scalar::ZERO) == Ok(weighted_share)
     }
 
     /// Returns whether `part`, which `holder` received from the dealer, lies on the committed
     /// polynomial.
-    pub fn fits_part(&self, holder: MasterId, part: &Share) -> bool {
-        self.value_at(place(holder)) == Ok(EdwardsPoint::mul_base(&part.scalar()))
+    pub fn matches_part(&self, holder: MasterId, part: &Share) -> bool {
+        self.value_at(x_coordinate(holder)) == Ok(EdwardsPoint::mul_base(&part.scalar()))
     }
 
     /// Returns the public key of the polynomial's value at `at`, computed by Horner's rule.
     fn value_at(&self, at: Scalar) -> Result<EdwardsPoint, ThresholdError> {
         let mut value = EdwardsPoint::identity();
         for coefficient in self.0.iter().rev() {
-            value = value * at + point(coefficient)?;
+            value = value * at + decompress_point(coefficient)?;
         }
         Ok(value)
     }
@@ -76,7 +85,7 @@ pub fn public_share(
 ) -> Result<PublicKey, ThresholdError> {
     let mut sum = EdwardsPoint::identity();
     for commitment in commitments {
-        sum += commitment.value_at(place(holder))?;
+        sum += commitment.value_at(x_coordinate(holder))?;
     }
     Ok(PublicKey(sum.compress().to_bytes()))
 }

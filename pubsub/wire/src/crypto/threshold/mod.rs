@@ -129,7 +129,7 @@ impl Encoded for Custody {
 impl Custody {
     /// Creates the record of a key that `holders` hold, with no resharing in progress and no
     /// accusations.
-    pub fn of(holders: Holders) -> Self {
+    pub fn new(holders: Holders) -> Self {
         Self { holders, sharing: None, commitments: Vec::new(), accusations: Vec::new() }
     }
 
@@ -142,11 +142,13 @@ impl Custody {
 
 impl Share {
     /// Derives a new, unshared key from 32 random bytes.
-    pub fn whole(seed: &Zeroizing<[u8; 32]>) -> Self {
-        Self::of(scalar_of(blake3::Hasher::new_keyed(seed).update(b"saltern whole key")))
+    pub fn from_seed(seed: &Zeroizing<[u8; 32]>) -> Self {
+        Self::from_scalar(scalar_from_hash(
+            blake3::Hasher::new_keyed(seed).update(b"saltern whole key"),
+        ))
     }
 
-    fn of(scalar: Scalar) -> Self {
+    fn from_scalar(scalar: Scalar) -> Self {
         Self(Zeroizing::new(scalar.to_bytes()))
     }
 
@@ -157,7 +159,7 @@ impl Share {
         let scalar: Option<Scalar> = Scalar::from_canonical_bytes(**bytes).into();
         scalar
             .filter(|scalar| *scalar != Scalar::ZERO)
-            .map(Self::of)
+            .map(Self::from_scalar)
             .ok_or(ThresholdError::Malformed("a share"))
     }
 
@@ -180,17 +182,17 @@ impl Share {
     /// `other` derives the same bytes from this key's public key.
     ///
     /// Fails with `Malformed` if `other` is not a point of the curve.
-    pub fn agree(&self, other: &PublicKey) -> Result<Zeroizing<[u8; 32]>, ThresholdError> {
-        let shared = (point(other)?.mul_by_cofactor() * self.scalar()).compress();
+    pub fn diffie_hellman(&self, other: &PublicKey) -> Result<Zeroizing<[u8; 32]>, ThresholdError> {
+        let shared = (decompress_point(other)?.mul_by_cofactor() * self.scalar()).compress();
         Ok(Zeroizing::new(blake3::derive_key("saltern 2026 agreed key", shared.as_bytes())))
     }
 
     /// Computes the part that `dealer`, the owner of this share, gives to the new `holder` in
     /// `sharing`. The part is the value of the dealer's polynomial at the holder's id.
     pub fn part_for(&self, dealer: MasterId, holder: MasterId, sharing: &Sharing) -> Self {
-        let at = place(holder);
+        let at = x_coordinate(holder);
         let coefficients = self.polynomial(dealer, sharing);
-        Self::of(
+        Self::from_scalar(
             coefficients
                 .iter()
                 .rev()
@@ -205,12 +207,12 @@ impl Share {
     /// from `sharing`, so that dealing twice gives the same parts.
     fn polynomial(&self, dealer: MasterId, sharing: &Sharing) -> Zeroizing<Vec<Scalar>> {
         let mut coefficients = Zeroizing::new(Vec::with_capacity(usize::from(sharing.threshold)));
-        coefficients.push(weight(&sharing.dealers, dealer, Scalar::ZERO) * self.scalar());
+        coefficients.push(lagrange_weight(&sharing.dealers, dealer, Scalar::ZERO) * self.scalar());
 
         let encoded_sharing = encode(sharing);
         for degree in 1..sharing.threshold {
             let mut hasher = blake3::Hasher::new_keyed(&self.0);
-            coefficients.push(scalar_of(
+            coefficients.push(scalar_from_hash(
                 hasher
                     .update(b"saltern sharing")
                     .update(&degree.to_be_bytes())
@@ -223,7 +225,7 @@ impl Share {
     /// Computes a holder's new share by adding up the parts that it received, one from every
     /// dealer.
     pub fn add_up(parts: &[Self]) -> Self {
-        Self::of(parts.iter().map(Self::scalar).sum())
+        Self::from_scalar(parts.iter().map(Self::scalar).sum())
     }
 
     /// Reconstructs the whole key from a threshold of shares that come from the same sharing.
@@ -232,10 +234,12 @@ impl Share {
     /// key with the expected one.
     pub fn combine(shares: &[(MasterId, Self)]) -> Self {
         let ids: Vec<MasterId> = shares.iter().map(|(holder, _)| *holder).collect();
-        Self::of(
+        Self::from_scalar(
             shares
                 .iter()
-                .map(|(holder, share)| weight(&ids, *holder, Scalar::ZERO) * share.scalar())
+                .map(|(holder, share)| {
+                    lagrange_weight(&ids, *holder, Scalar::ZERO) * share.scalar()
+                })
                 .sum(),
         )
     }
@@ -243,8 +247,9 @@ impl Share {
     /// Signs `message` with an unshared key, following RFC 8032 (section 5.1.6) from the point
     /// where the secret scalar is known. The signature is deterministic.
     pub fn sign_alone(&self, message: &[u8]) -> Signature {
-        let nonce =
-            scalar_of(blake3::Hasher::new_keyed(&self.0).update(b"saltern nonce").update(message));
+        let nonce = scalar_from_hash(
+            blake3::Hasher::new_keyed(&self.0).update(b"saltern nonce").update(message),
+        );
         let commitment = (ED25519_BASEPOINT_POINT * nonce).compress().to_bytes();
         let challenge = frost::Ed25519Sha512::H2(
             &[commitment.as_slice(), &self.public_key().0, message].concat(),
@@ -258,7 +263,7 @@ impl Share {
 }
 
 /// Derives a scalar by reducing 64 bytes of the hasher's output modulo the group order.
-fn scalar_of(hasher: &blake3::Hasher) -> Scalar {
+fn scalar_from_hash(hasher: &blake3::Hasher) -> Scalar {
     let mut wide = Zeroizing::new([0; 64]);
     hasher.finalize_xof().fill(wide.as_mut_slice());
     Scalar::from_bytes_mod_order_wide(&wide)
@@ -266,22 +271,23 @@ fn scalar_of(hasher: &blake3::Hasher) -> Scalar {
 
 /// Returns the x coordinate of a master's share on the polynomial, which is its id. Ids begin at 1,
 /// so no share is the value at zero, which is the key.
-fn place(master: MasterId) -> Scalar {
+fn x_coordinate(master: MasterId) -> Scalar {
     Scalar::from(master.0)
 }
 
 /// Returns the Lagrange coefficient of the share of `master`, for interpolating the polynomial's
 /// value at `at` from the shares of `points`.
-fn weight(points: &[MasterId], master: MasterId, at: Scalar) -> Scalar {
-    let others = || points.iter().filter(|other| **other != master).map(|other| place(*other));
+fn lagrange_weight(points: &[MasterId], master: MasterId, at: Scalar) -> Scalar {
+    let others =
+        || points.iter().filter(|other| **other != master).map(|other| x_coordinate(*other));
     let numerator: Scalar = others().map(|other| at - other).product();
-    let denominator: Scalar = others().map(|other| place(master) - other).product();
+    let denominator: Scalar = others().map(|other| x_coordinate(master) - other).product();
     numerator * denominator.invert()
 }
 
 impl Holders {
     /// Describes a key that is not shared, because `holder` has all of it.
-    pub fn alone(number: u64, holder: MasterId, key: PublicKey) -> Self {
+    pub fn single(number: u64, holder: MasterId, key: PublicKey) -> Self {
         Self { number, threshold: 1, shares: vec![(holder, key)] }
     }
 
@@ -300,33 +306,35 @@ impl Holders {
     ///
     /// Fails with `Malformed` if a public key is not a point of the curve, and with `Protocol` if
     /// there are too few shares or they do not belong to `key`.
-    pub fn fit(&self, key: &PublicKey) -> Result<(), ThresholdError> {
+    pub fn check_shares_of(&self, key: &PublicKey) -> Result<(), ThresholdError> {
         let threshold = usize::from(self.threshold);
         let mismatch = || ThresholdError::Protocol("they are not shares of one key".into());
         if threshold == 0 || self.shares.len() < threshold {
             return Err(mismatch());
         }
 
-        let points = self.shares.iter().map(|(holder, public)| Ok((*holder, point(public)?)));
+        let points =
+            self.shares.iter().map(|(holder, public)| Ok((*holder, decompress_point(public)?)));
         let points = points.collect::<Result<Vec<_>, _>>()?;
 
         // The first `threshold` shares define the polynomial.
         let (first, others) = points.split_at(threshold);
         let ids: Vec<MasterId> = first.iter().map(|(holder, _)| *holder).collect();
         let value_at = |at: Scalar| {
-            let weighted = first.iter().map(|(holder, point)| point * weight(&ids, *holder, at));
+            let weighted =
+                first.iter().map(|(holder, point)| point * lagrange_weight(&ids, *holder, at));
             weighted.fold(EdwardsPoint::identity(), |sum, point| sum + point)
         };
 
         // The polynomial must pass through the key at zero, and through all other shares.
-        let is_consistent = value_at(Scalar::ZERO) == point(key)?
-            && others.iter().all(|(holder, point)| value_at(place(*holder)) == *point);
+        let is_consistent = value_at(Scalar::ZERO) == decompress_point(key)?
+            && others.iter().all(|(holder, point)| value_at(x_coordinate(*holder)) == *point);
         if is_consistent { Ok(()) } else { Err(mismatch()) }
     }
 }
 
 /// Decodes a public key as a point of the curve.
-fn point(key: &PublicKey) -> Result<EdwardsPoint, ThresholdError> {
+fn decompress_point(key: &PublicKey) -> Result<EdwardsPoint, ThresholdError> {
     CompressedEdwardsY(key.0).decompress().ok_or(ThresholdError::Malformed("a public key"))
 }
 
@@ -358,7 +366,7 @@ pub struct PartialSignature([u8; 32]);
 
 /// The public inputs that all signers of one threshold signature have in common.
 #[derive(Debug, Clone, Copy)]
-pub struct Ceremony<'a> {
+pub struct SigningRound<'a> {
     /// The public key under which the signature will verify.
     pub key: &'a PublicKey,
     /// The masters that hold shares of the key.
@@ -377,12 +385,16 @@ pub fn commit(
     share: &Share,
     entropy: &dyn Entropy,
 ) -> Result<(Nonces, Commitment), ThresholdError> {
-    let signing = frost::keys::SigningShare::deserialize(share.0.as_slice()).map_err(protocol)?;
-    let (nonces, commitments) = frost::round1::commit(&signing, &mut Drawn(entropy));
+    let signing =
+        frost::keys::SigningShare::deserialize(share.0.as_slice()).map_err(protocol_error)?;
+    let (nonces, commitments) = frost::round1::commit(&signing, &mut EntropyRng(entropy));
 
     let to_array = |nonce: &frost::round1::NonceCommitment| {
-        let to_array: [u8; 32] =
-            nonce.serialize().map_err(protocol)?.try_into().map_err(|_| malformed_commitment())?;
+        let to_array: [u8; 32] = nonce
+            .serialize()
+            .map_err(protocol_error)?
+            .try_into()
+            .map_err(|_| malformed_commitment())?;
         Ok::<_, ThresholdError>(to_array)
     };
     let commitment = Commitment {
@@ -396,7 +408,7 @@ fn malformed_commitment() -> ThresholdError {
     ThresholdError::Malformed("a commitment")
 }
 
-impl Ceremony<'_> {
+impl SigningRound<'_> {
     /// Converts the commitments and the message to the FROST library's format.
     fn package(&self) -> Result<frost::SigningPackage, ThresholdError> {
         let decode = |bytes: &[u8; 32]| {
@@ -412,7 +424,7 @@ impl Ceremony<'_> {
     }
 
     fn verifying_key(&self) -> Result<frost::VerifyingKey, ThresholdError> {
-        frost::VerifyingKey::deserialize(&self.key.0).map_err(protocol)
+        frost::VerifyingKey::deserialize(&self.key.0).map_err(protocol_error)
     }
 
     /// Computes the partial signature of `signer`, from its share and the `nonces` that it
@@ -427,7 +439,7 @@ impl Ceremony<'_> {
         nonces: Nonces,
     ) -> Result<PartialSignature, ThresholdError> {
         let signing =
-            frost::keys::SigningShare::deserialize(share.0.as_slice()).map_err(protocol)?;
+            frost::keys::SigningShare::deserialize(share.0.as_slice()).map_err(protocol_error)?;
         let verifying = frost::keys::VerifyingShare::from(signing);
         let threshold = self.holders.threshold;
         let key = frost::keys::KeyPackage::new(
@@ -438,8 +450,9 @@ impl Ceremony<'_> {
             threshold,
         );
 
-        let part =
-            frost::round2::sign(&self.package()?, &nonces.0, &key).map_err(protocol)?.serialize();
+        let part = frost::round2::sign(&self.package()?, &nonces.0, &key)
+            .map_err(protocol_error)?
+            .serialize();
         part.try_into()
             .map(PartialSignature)
             .map_err(|_| ThresholdError::Malformed("a part of a signature"))
@@ -465,7 +478,8 @@ impl Ceremony<'_> {
 
         let mut verifying_shares = BTreeMap::new();
         for (master, public) in &self.holders.shares {
-            let share = frost::keys::VerifyingShare::deserialize(&public.0).map_err(protocol)?;
+            let share =
+                frost::keys::VerifyingShare::deserialize(&public.0).map_err(protocol_error)?;
             verifying_shares.insert(identifier(*master)?, share);
         }
 
@@ -479,33 +493,36 @@ impl Ceremony<'_> {
             let culprit = parts
                 .keys()
                 .find(|master| identifier(**master).is_ok_and(|id| culprits.contains(&id)));
-            culprit.map_or_else(|| protocol(error), |master| ThresholdError::WrongPart(*master))
+            culprit
+                .map_or_else(|| protocol_error(error), |master| ThresholdError::WrongPart(*master))
         };
 
-        signature(&frost::aggregate(&self.package()?, &signature_shares, &keys).map_err(blame)?)
+        from_frost_signature(
+            &frost::aggregate(&self.package()?, &signature_shares, &keys).map_err(blame)?,
+        )
     }
 }
 
 /// Returns the FROST participant identifier of `master`.
 fn identifier(master: MasterId) -> Result<frost::Identifier, ThresholdError> {
-    frost::Identifier::deserialize(&place(master).to_bytes()).map_err(protocol)
+    frost::Identifier::deserialize(&x_coordinate(master).to_bytes()).map_err(protocol_error)
 }
 
 /// Converts a signature of the FROST library to this crate's type.
-fn signature(signature: &frost::Signature) -> Result<Signature, ThresholdError> {
-    let bytes = signature.serialize().map_err(protocol)?;
+fn from_frost_signature(signature: &frost::Signature) -> Result<Signature, ThresholdError> {
+    let bytes = signature.serialize().map_err(protocol_error)?;
     bytes.try_into().map(Signature).map_err(|_| ThresholdError::Malformed("a signature"))
 }
 
-fn protocol(error: frost::Error) -> ThresholdError {
+fn protocol_error(error: frost::Error) -> ThresholdError {
     ThresholdError::Protocol(error.to_string())
 }
 
 /// An adapter that presents an [`Entropy`] as the random number generator that the FROST library
 /// needs.
-struct Drawn<'a>(&'a dyn Entropy);
+struct EntropyRng<'a>(&'a dyn Entropy);
 
-impl rand_core::RngCore for Drawn<'_> {
+impl rand_core::RngCore for EntropyRng<'_> {
     fn next_u32(&mut self) -> u32 {
         u32::from_be_bytes(draw(self.0))
     }
@@ -524,7 +541,7 @@ impl rand_core::RngCore for Drawn<'_> {
     }
 }
 
-impl rand_core::CryptoRng for Drawn<'_> {}
+impl rand_core::CryptoRng for EntropyRng<'_> {}
 
 #[cfg(test)]
 mod tests;

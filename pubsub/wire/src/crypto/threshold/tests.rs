@@ -24,24 +24,24 @@ fn ids(ids: &[u64]) -> Vec<MasterId> {
 }
 
 /// A threshold key under test, with the secret shares of all its holders.
-struct Held {
+struct SharedKey {
     key: PublicKey,
     holders: Holders,
     shares: BTreeMap<MasterId, Share>,
 }
 
-impl Held {
+impl SharedKey {
     /// Creates a key that master 1 holds alone.
-    fn whole() -> Self {
-        let share = Share::whole(&Zeroizing::new([5; 32]));
+    fn unshared() -> Self {
+        let share = Share::from_seed(&Zeroizing::new([5; 32]));
         let only = MasterId(1);
         let key = share.public_key();
-        Self { key, holders: Holders::alone(1, only, key), shares: [(only, share)].into() }
+        Self { key, holders: Holders::single(1, only, key), shares: [(only, share)].into() }
     }
 
     /// Reshares the key from the masters `dealers` to the masters `holders`, with a majority as the
     /// new threshold.
-    fn pass_on(&self, dealers: &[u64], holders: &[u64]) -> Self {
+    fn reshare(&self, dealers: &[u64], holders: &[u64]) -> Self {
         let threshold = u16::try_from(holders.len() / 2 + 1).expect("few");
         let number = self.holders.number + 1;
         let sharing = Sharing { number, dealers: ids(dealers), holders: ids(holders), threshold };
@@ -72,8 +72,12 @@ impl Held {
         }
 
         // Round two: every signer makes its partial signature.
-        let ceremony =
-            Ceremony { key: &self.key, holders: &self.holders, commitments: &commitments, message };
+        let ceremony = SigningRound {
+            key: &self.key,
+            holders: &self.holders,
+            commitments: &commitments,
+            message,
+        };
         let mut parts = BTreeMap::new();
         for (signer, share) in signers {
             let signer = MasterId(*signer);
@@ -87,7 +91,7 @@ impl Held {
     }
 
     /// Returns whether the masters `signers` can make a valid signature with their shares.
-    fn signs(&self, signers: &[u64]) -> bool {
+    fn can_sign(&self, signers: &[u64]) -> bool {
         let signers: Vec<_> =
             signers.iter().map(|signer| (*signer, &self.shares[&MasterId(*signer)])).collect();
         // `verify` prefixes the message with its context. An empty context is one zero byte.
@@ -97,22 +101,22 @@ impl Held {
 }
 
 #[test]
-fn a_majority_signs_as_the_whole_key_did_and_fewer_do_not() {
-    let alone = Held::whole();
+fn a_majority_of_holders_can_sign_and_a_minority_cannot() {
+    let alone = SharedKey::unshared();
     let signature = alone.shares[&MasterId(1)].sign_alone(b"\0hello");
     assert_eq!(alone.key.verify("", b"hello", &signature), Ok(()));
-    assert!(alone.signs(&[1]), "alone, the protocol gives the same");
+    assert!(alone.can_sign(&[1]), "alone, the protocol gives the same");
 
     // Reshare the key to three masters, and from those to five.
-    let three = alone.pass_on(&[1], &[1, 2, 3]);
-    let five = three.pass_on(&[3, 2], &[2, 3, 4, 5, 1_000_007]);
+    let three = alone.reshare(&[1], &[1, 2, 3]);
+    let five = three.reshare(&[3, 2], &[2, 3, 4, 5, 1_000_007]);
     for held in [&three, &five] {
-        held.holders.fit(&held.key).expect("shares of one key");
+        held.holders.check_shares_of(&held.key).expect("shares of one key");
     }
 
-    assert!(three.signs(&[1, 2]) && three.signs(&[2, 3]) && three.signs(&[1, 2, 3]));
-    assert!(!three.signs(&[1]) && !three.signs(&[3]));
-    assert!(five.signs(&[2, 4, 1_000_007]) && !five.signs(&[2, 4]));
+    assert!(three.can_sign(&[1, 2]) && three.can_sign(&[2, 3]) && three.can_sign(&[1, 2, 3]));
+    assert!(!three.can_sign(&[1]) && !three.can_sign(&[3]));
+    assert!(five.can_sign(&[2, 4, 1_000_007]) && !five.can_sign(&[2, 4]));
 
     let combined = |ids: &[u64]| {
         let shares: Vec<_> =
@@ -124,10 +128,10 @@ fn a_majority_signs_as_the_whole_key_did_and_fewer_do_not() {
 }
 
 #[test]
-fn a_share_from_before_is_worth_nothing_with_one_from_after() {
-    let before = Held::whole().pass_on(&[1], &[1, 2, 3]);
-    let after = before.pass_on(&[1, 2], &[1, 2]);
-    after.holders.fit(&after.key).expect("shares of one key");
+fn shares_from_before_and_after_a_resharing_cannot_sign_together() {
+    let before = SharedKey::unshared().reshare(&[1], &[1, 2, 3]);
+    let after = before.reshare(&[1, 2], &[1, 2]);
+    after.holders.check_shares_of(&after.key).expect("shares of one key");
     let stolen = &before.shares[&MasterId(3)];
     let stolen_later = &after.shares[&MasterId(1)];
     for held in [&before, &after] {
@@ -139,21 +143,21 @@ fn a_share_from_before_is_worth_nothing_with_one_from_after() {
 }
 
 #[test]
-fn shares_of_another_key_and_of_another_sharing_are_noticed() {
-    let three = Held::whole().pass_on(&[1], &[1, 2, 3]);
-    let again = three.pass_on(&[1, 2], &[1, 2, 3]);
+fn shares_of_another_key_or_sharing_are_detected() {
+    let three = SharedKey::unshared().reshare(&[1], &[1, 2, 3]);
+    let again = three.reshare(&[1, 2], &[1, 2, 3]);
     let mut mixed = three.holders.clone();
     mixed.shares[2] = again.holders.shares[2];
-    assert!(mixed.fit(&three.key).is_err());
-    assert!(three.holders.fit(&three.shares[&MasterId(1)].public_key()).is_err());
+    assert!(mixed.check_shares_of(&three.key).is_err());
+    assert!(three.holders.check_shares_of(&three.shares[&MasterId(1)].public_key()).is_err());
 
     let few = Holders { shares: three.holders.shares[..1].to_vec(), ..three.holders.clone() };
-    assert!(few.fit(&three.key).is_err());
+    assert!(few.check_shares_of(&three.key).is_err());
 }
 
 #[test]
-fn a_dealer_that_is_asked_again_gives_the_same_and_for_another_sharing_something_else() {
-    let held = Held::whole();
+fn parts_are_deterministic_and_differ_between_sharings() {
+    let held = SharedKey::unshared();
     let share = &held.shares[&MasterId(1)];
     let sharing = Sharing { number: 2, dealers: ids(&[1]), holders: ids(&[1, 2]), threshold: 2 };
     let part = share.part_for(MasterId(1), MasterId(2), &sharing);
@@ -163,7 +167,7 @@ fn a_dealer_that_is_asked_again_gives_the_same_and_for_another_sharing_something
 }
 
 #[test]
-fn bytes_that_are_no_share_are_refused() {
+fn invalid_share_bytes_are_rejected_and_debug_hides_the_secret() {
     for bytes in [[0; 32], [0xff; 32]] {
         assert_eq!(
             Share::from_bytes(&Zeroizing::new(bytes)),
@@ -171,7 +175,7 @@ fn bytes_that_are_no_share_are_refused() {
         );
     }
 
-    let share = Share::whole(&Zeroizing::new([5; 32]));
+    let share = Share::from_seed(&Zeroizing::new([5; 32]));
     assert_eq!(Share::from_bytes(&share.to_bytes()), Ok(share.clone()));
     let shown = format!("{share:?}");
     assert!(!shown.contains(&hex::encode(share.to_bytes().as_slice())), "{shown}");
@@ -179,17 +183,17 @@ fn bytes_that_are_no_share_are_refused() {
 
 #[test]
 fn commitments_accept_the_right_parts_and_predict_the_new_shares() {
-    let before = Held::whole().pass_on(&[1], &[1, 2, 3]);
-    let after = before.pass_on(&[3, 1], &[1, 2, 4, 5, 6]);
+    let before = SharedKey::unshared().reshare(&[1], &[1, 2, 3]);
+    let after = before.reshare(&[3, 1], &[1, 2, 4, 5, 6]);
     let sharing = Sharing::new(after.holders.number, ids(&[3, 1]), ids(&[1, 2, 4, 5, 6]));
 
     let mut commitments = Vec::new();
     for dealer in sharing.dealers.iter().copied() {
         let share = &before.shares[&dealer];
         let commitment = DealerCommitment::new(share, dealer, &sharing);
-        assert!(commitment.fits_share(dealer, &before.holders, &sharing));
+        assert!(commitment.matches_share(dealer, &before.holders, &sharing));
         for holder in sharing.holders.iter().copied() {
-            assert!(commitment.fits_part(holder, &share.part_for(dealer, holder, &sharing)));
+            assert!(commitment.matches_part(holder, &share.part_for(dealer, holder, &sharing)));
         }
         commitments.push(commitment);
     }
@@ -201,18 +205,18 @@ fn commitments_accept_the_right_parts_and_predict_the_new_shares() {
 
 #[test]
 fn commitments_expose_a_wrong_part_a_wrong_share_and_a_wrong_degree() {
-    let held = Held::whole().pass_on(&[1], &[1, 2, 3]);
+    let held = SharedKey::unshared().reshare(&[1], &[1, 2, 3]);
     let dealer = MasterId(1);
     let share = &held.shares[&dealer];
     let sharing = Sharing::new(3, ids(&[1, 2]), ids(&[1, 2, 3]));
 
     let commitment = DealerCommitment::new(share, dealer, &sharing);
-    assert!(!commitment.fits_part(MasterId(2), &share.part_for(dealer, MasterId(3), &sharing)));
+    assert!(!commitment.matches_part(MasterId(2), &share.part_for(dealer, MasterId(3), &sharing)));
 
     let of_another_share = DealerCommitment::new(&held.shares[&MasterId(3)], dealer, &sharing);
-    assert!(!of_another_share.fits_share(dealer, &held.holders, &sharing));
+    assert!(!of_another_share.matches_share(dealer, &held.holders, &sharing));
 
     let of_higher_degree =
         DealerCommitment::new(share, dealer, &Sharing { threshold: 3, ..sharing.clone() });
-    assert!(!of_higher_degree.fits_share(dealer, &held.holders, &sharing));
+    assert!(!of_higher_degree.matches_share(dealer, &held.holders, &sharing));
 }

@@ -25,39 +25,39 @@ fn postgres_roles(machine: &Sandbox) {
         "groups": [HOSTILE],
         "valid_until": "2099-01-01",
     });
-    machine.fails("postgres_user.present", ada.clone(), "does not exist");
-    machine.holds("postgres_user.absent", json!({"name": "ada"}));
-    machine.converges("postgres_user.present", json!({"name": HOSTILE, "login": false}));
-    machine.converges("postgres_user.present", ada.clone());
-    let changes = machine.converges(
+    machine.assert_fails("postgres_user.present", ada.clone(), "does not exist");
+    machine.assert_in_sync("postgres_user.absent", json!({"name": "ada"}));
+    machine.assert_converges("postgres_user.present", json!({"name": HOSTILE, "login": false}));
+    machine.assert_converges("postgres_user.present", ada.clone());
+    let changes = machine.assert_converges(
         "postgres_user.present",
         with(&ada, json!({"encrypted": "scram-sha-256", "createdb": true})),
     );
     assert_eq!(changes, json!({"ada": {"createdb": true, "password": true}}));
-    machine.holds("postgres_user.present", ada);
+    machine.assert_in_sync("postgres_user.present", ada);
 
     // Connect as the new role, which may create databases but not grant privileges on others.
     let as_ada =
         json!({"name": HOSTILE, "db_host": "127.0.0.1", "db_user": "ada", "db_password": HOSTILE});
-    machine.fails(
+    machine.assert_fails(
         "postgres_database.absent",
         with(&as_ada, json!({"db_password": "wrong"})),
         "authentication failed",
     );
-    machine.converges("postgres_database.present", as_ada.clone());
-    machine.fails(
+    machine.assert_converges("postgres_database.present", as_ada.clone());
+    machine.assert_fails(
         "postgres_database.present",
         with(&as_ada, json!({"encoding": "LATIN2"})),
         "only by a dump and a restore",
     );
     let foreign =
         json!({"object_name": "shop", "object_type": "database", "privileges": ["create"]});
-    machine.fails(
+    machine.assert_fails(
         "postgres_privileges.present",
         with(&as_ada, foreign),
         "connect as the role that grants it",
     );
-    machine.converges("postgres_database.absent", as_ada);
+    machine.assert_converges("postgres_database.absent", as_ada);
 }
 
 /// Runs `sql` as the superuser in the database `shop`, and returns the output.
@@ -86,23 +86,25 @@ fn postgres_privileges(machine: &Sandbox) {
         on("tablespace", "pg_default", "all"),
         on("group", "pg_monitor", ""),
     ] {
-        machine
-            .converges("postgres_privileges.present", with(&grant, json!({"grant_option": true})));
-        machine.converges("postgres_privileges.absent", grant);
+        machine.assert_converges(
+            "postgres_privileges.present",
+            with(&grant, json!({"grant_option": true})),
+        );
+        machine.assert_converges("postgres_privileges.absent", grant);
     }
 
-    machine.converges(
+    machine.assert_converges(
         "postgres_privileges.absent",
         with(&on("database", "shop", "temp"), json!({"name": "public"})),
     );
     assert_eq!(psql(machine, "SELECT has_database_privilege('ada', 'shop', 'temp')"), "f");
 
-    machine.fails(
+    machine.assert_fails(
         "postgres_privileges.present",
         on("table", "nonesuch", "all"),
         "is in the catalog of maintenance_db",
     );
-    machine.converges("postgres_user.absent", json!({"name": HOSTILE}));
+    machine.assert_converges("postgres_user.absent", json!({"name": HOSTILE}));
 }
 
 /// Checks the states for schemas, extensions and tablespaces, and a recursive change of a
@@ -110,13 +112,16 @@ fn postgres_privileges(machine: &Sandbox) {
 fn postgres_objects(machine: &Sandbox) {
     let schema = json!({"name": "tools", "dbname": "shop"});
     let hstore = json!({"name": "hstore", "maintenance_db": "shop"});
-    machine.converges("postgres_schema.present", schema.clone());
-    machine.converges("postgres_extension.present", with(&hstore, json!({"ext_version": "1.7"})));
-    machine.converges(
+    machine.assert_converges("postgres_schema.present", schema.clone());
+    machine.assert_converges(
+        "postgres_extension.present",
+        with(&hstore, json!({"ext_version": "1.7"})),
+    );
+    machine.assert_converges(
         "postgres_extension.present",
         with(&hstore, json!({"ext_version": "1.8", "schema": "tools"})),
     );
-    machine.converges(
+    machine.assert_converges(
         "postgres_database.present",
         json!({"name": "shop", "owner": "ada", "owner_recurse": true}),
     );
@@ -128,8 +133,8 @@ fn postgres_objects(machine: &Sandbox) {
         "ada"
     );
 
-    machine.converges("postgres_extension.absent", hstore);
-    machine.converges("postgres_schema.absent", schema);
+    machine.assert_converges("postgres_extension.absent", hstore);
+    machine.assert_converges("postgres_schema.absent", schema);
     for (owner, cost) in [("postgres", 1.5), ("ada", 2.5)] {
         let space = json!({
             "name": "space",
@@ -137,10 +142,10 @@ fn postgres_objects(machine: &Sandbox) {
             "owner": owner,
             "options": {"seq_page_cost": cost},
         });
-        machine.converges("postgres_tablespace.present", space);
+        machine.assert_converges("postgres_tablespace.present", space);
     }
 
-    machine.converges("postgres_tablespace.absent", json!({"name": "space"}));
+    machine.assert_converges("postgres_tablespace.absent", json!({"name": "space"}));
 }
 
 #[test]
@@ -154,7 +159,7 @@ fn mariadb_gets_users_databases_and_grants() {
                 "database": database,
             })
         };
-        machine.fails("mysql_grants.present", grant("all", "*.*"), "does not exist");
+        machine.assert_fails("mysql_grants.present", grant("all", "*.*"), "does not exist");
 
         // Create the user, and switch between the ways to log in.
         for login in [
@@ -162,7 +167,7 @@ fn mariadb_gets_users_databases_and_grants() {
             json!({"unix_socket": true}),
             json!({"password": HOSTILE}),
         ] {
-            machine.converges("mysql_user.present", with(&login, json!({"name": HOSTILE})));
+            machine.assert_converges("mysql_user.present", with(&login, json!({"name": HOSTILE})));
         }
 
         // Each form of grant can be given and revoked.
@@ -173,23 +178,25 @@ fn mariadb_gets_users_databases_and_grants() {
             grant("select (id, note),insert", "shop.orders"),
             grant("create temporary tables", &format!("{HOSTILE}.*")),
         ] {
-            machine.converges("mysql_grants.present", grant.clone());
-            machine.converges("mysql_grants.absent", grant);
+            machine.assert_converges("mysql_grants.present", grant.clone());
+            machine.assert_converges("mysql_grants.absent", grant);
         }
 
         // `revoke_first` takes away `drop`. The `_` in the name must not act as a wildcard.
-        machine.converges("mysql_grants.present", grant("create, drop", "my_app.*"));
-        machine.converges(
+        machine.assert_converges("mysql_grants.present", grant("create, drop", "my_app.*"));
+        machine.assert_converges(
             "mysql_grants.present",
             with(&grant("create, alter", "my_app.*"), json!({"revoke_first": true})),
         );
         let as_user =
             json!({"name": "my_app", "connection_user": HOSTILE, "connection_pass": HOSTILE});
-        machine.converges("mysql_database.present", as_user.clone());
-        machine
-            .converges("mysql_database.present", with(&as_user, json!({"character_set": "utf8"})));
-        machine.fails("mysql_database.absent", as_user.clone(), "Access denied");
-        machine.fails(
+        machine.assert_converges("mysql_database.present", as_user.clone());
+        machine.assert_converges(
+            "mysql_database.present",
+            with(&as_user, json!({"character_set": "utf8"})),
+        );
+        machine.assert_fails("mysql_database.absent", as_user.clone(), "Access denied");
+        machine.assert_fails(
             "mysql_database.present",
             with(&as_user, json!({"name": "myxapp"})),
             "Access denied",
@@ -197,17 +204,21 @@ fn mariadb_gets_users_databases_and_grants() {
 
         // Once the user needs a client certificate, the password alone is rejected.
         let tls = |option| with(&grant("usage", "*.*"), json!({"ssl_option": [option]}));
-        machine.fails("mysql_grants.present", tls(json!({"TLS": true})), "ssl_option takes SSL");
-        machine.converges("mysql_grants.present", tls(json!({"SUBJECT": "/CN=a"})));
-        machine.fails("mysql_database.present", as_user, "Access denied");
-        machine.converges(
+        machine.assert_fails(
+            "mysql_grants.present",
+            tls(json!({"TLS": true})),
+            "ssl_option takes SSL",
+        );
+        machine.assert_converges("mysql_grants.present", tls(json!({"SUBJECT": "/CN=a"})));
+        machine.assert_fails("mysql_database.present", as_user, "Access denied");
+        machine.assert_converges(
             "mysql_database.absent",
             json!({"name": "my_app", "connection_default_file": "/etc/mysql/debian.cnf"}),
         );
-        machine.converges("mysql_user.absent", json!({"name": HOSTILE}));
+        machine.assert_converges("mysql_user.absent", json!({"name": HOSTILE}));
 
         // A stopped server is an error, and is not taken to mean that the user is absent.
         machine.sh("systemctl stop mariadb");
-        machine.fails("mysql_user.absent", json!({"name": HOSTILE}), "Can't connect");
+        machine.assert_fails("mysql_user.absent", json!({"name": HOSTILE}), "Can't connect");
     });
 }

@@ -1,13 +1,13 @@
 //! Tests of the Docker states against Debian's Docker daemon and a registry, on the throwaway
 //! machine.
 
-use super::{provider, watched};
+use super::{test_provider, trigger_watch};
 use crate::files::sandbox::{Sandbox, with};
 use serde_json::json;
 
 #[test]
 fn docker_gets_images_containers_and_networks() {
-    provider("docker", "Debian", |machine| {
+    test_provider("docker", "Debian", |machine| {
         images(machine);
         containers(machine);
         networks(machine);
@@ -22,23 +22,23 @@ fn images(machine: &Sandbox) {
         with(
             &app,
             json!({
-                "build": machine.real("/app"),
+                "build": machine.real_path("/app"),
                 "dockerfile": "Recipe",
                 "kwargs": {"buildargs": {"V": version}},
             }),
         )
     };
 
-    machine.converges("docker_image.present", build(1));
-    assert_eq!(watched(machine, "docker_image.present", &build(1)), json!({}));
-    assert_ne!(watched(machine, "docker_image.present", &build(2)), json!({}));
+    machine.assert_converges("docker_image.present", build(1));
+    assert_eq!(trigger_watch(machine, "docker_image.present", &build(1)), json!({}));
+    assert_ne!(trigger_watch(machine, "docker_image.present", &build(2)), json!({}));
 
     machine.sh("docker push localhost:5000/app:1; docker save base > srv/one; \
                 docker save base localhost:5000/app > srv/two");
-    machine.converges("docker_image.absent", json!({"name": "localhost:5000/app:1"}));
-    machine.converges("docker_image.present", app);
-    machine.converges("docker_image.present", json!({"name": "copy", "load": "salt://one"}));
-    machine.fails(
+    machine.assert_converges("docker_image.absent", json!({"name": "localhost:5000/app:1"}));
+    machine.assert_converges("docker_image.present", app);
+    machine.assert_converges("docker_image.present", json!({"name": "copy", "load": "salt://one"}));
+    machine.assert_fails(
         "docker_image.present",
         json!({"name": "other", "load": "salt://two"}),
         "or save only one image",
@@ -58,7 +58,7 @@ fn containers(machine: &Sandbox) {
         "env": "A=1",
         "cap_drop": "MKNOD",
     });
-    machine.holds(running, web.clone());
+    machine.assert_in_sync(running, web.clone());
 
     // Simulate the temporary container that a killed run leaves behind.
     machine.sh("docker create --name web.saltern-new base");
@@ -69,8 +69,8 @@ fn containers(machine: &Sandbox) {
         (json!({"image": "localhost:5000/nonesuch"}), "not found"),
         (json!({"networks": ["nonesuch"]}), "add a docker_network.present"),
     ] {
-        machine.fails(running, with(&web, mistake), expected_error);
-        machine.holds(running, web.clone());
+        machine.assert_fails(running, with(&web, mistake), expected_error);
+        machine.assert_in_sync(running, web.clone());
     }
 
     // A changed configuration replaces the container. So does removing an option.
@@ -84,28 +84,28 @@ fn containers(machine: &Sandbox) {
         "memory": "64m",
         "mounts": [{"type": "tmpfs", "target": "/a"}],
     });
-    machine.converges(running, with(&web, new_options));
-    machine.converges(running, web.clone());
+    machine.assert_converges(running, with(&web, new_options));
+    machine.assert_converges(running, web.clone());
     let linked = json!({"name": "linked", "image": "base", "links": "web:www", "read_only": true});
-    machine.converges(running, linked.clone());
-    let changes = machine.converges(running, with(&linked, json!({"read_only": null})));
+    machine.assert_converges(running, linked.clone());
+    let changes = machine.assert_converges(running, with(&linked, json!({"read_only": null})));
     assert_eq!(
         changes["container"],
         json!({"HostConfig": {"ReadonlyRootfs": {"old": true, "new": null}}})
     );
-    machine.fails(
+    machine.assert_fails(
         running,
         with(&linked, json!({"command": "nonesuch"})),
         "executable file not found",
     );
 
     // A watched change sends the signal in `watch_action`, or else replaces the container.
-    watched(machine, running, &with(&web, json!({"watch_action": "SIGHUP"})));
+    trigger_watch(machine, running, &with(&web, json!({"watch_action": "SIGHUP"})));
     machine.sh("until docker logs web | grep reloaded; do sleep 0.1; done");
-    assert!(watched(machine, running, &web)["container_id"]["removed"].is_array());
+    assert!(trigger_watch(machine, running, &web)["container_id"]["removed"].is_array());
 
     // A name must not be mistaken for the prefix of a container's ID.
-    machine.holds(
+    machine.assert_in_sync(
         "docker_container.absent",
         json!({"name": &machine.sh("docker ps -q")[..2], "force": true}),
     );
@@ -119,16 +119,16 @@ fn networks(machine: &Sandbox) {
         "image": "base",
         "networks": [{"back": {"aliases": "store", "ipv4_address": "10.9.0.7"}}],
     });
-    machine.converges("docker_network.present", back.clone());
-    machine.converges("docker_container.running", db.clone());
-    machine.converges("docker_network.present", with(&back, json!({"containers": ["web"]})));
-    machine.converges("docker_network.present", with(&back, json!({"internal": true})));
-    machine.fails(
+    machine.assert_converges("docker_network.present", back.clone());
+    machine.assert_converges("docker_container.running", db.clone());
+    machine.assert_converges("docker_network.present", with(&back, json!({"containers": ["web"]})));
+    machine.assert_converges("docker_network.present", with(&back, json!({"internal": true})));
+    machine.assert_fails(
         "docker_network.present",
         with(&back, json!({"subnet": "nonsense"})),
         "Docker answers",
     );
-    machine.holds("docker_container.running", db);
-    machine.converges("docker_network.absent", json!({"name": "back"}));
-    machine.fails("docker_network.absent", json!({"name": "bridge"}), "is the daemon's own");
+    machine.assert_in_sync("docker_container.running", db);
+    machine.assert_converges("docker_network.absent", json!({"name": "back"}));
+    machine.assert_fails("docker_network.absent", json!({"name": "bridge"}), "is the daemon's own");
 }

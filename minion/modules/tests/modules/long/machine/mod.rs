@@ -7,8 +7,8 @@ mod faults;
 mod programs;
 
 use crate::files::sandbox::{Sandbox, with};
-use crate::system::scenarios::tell;
-use crate::system::{HERE, REPOSITORY, answers, handle};
+use crate::system::scenarios::run_scenario;
+use crate::system::{REPOSITORY, SYSTEM_TESTS_DIR, assert_calls_return, host_handle};
 use saltern_modules::find_state;
 use serde_json::json;
 use std::path::Path;
@@ -22,11 +22,11 @@ const PACKAGES: &str = "dnf rpm createrepo-c pacman-package-manager makepkg liba
                         docker-registry busybox-static curl";
 
 /// The marker before and after a transcript of commands in a machine's output.
-const CUT: &str = "\n----- transcript -----\n";
+const TRANSCRIPT_MARKER: &str = "\n----- transcript -----\n";
 
 /// Runs a tool from `jepsen/salt` and returns its standard output followed by its standard error.
 /// Panics if the tool fails. `ops/test` skips these tests on hosts that cannot boot a machine.
-fn run(program: &str, arguments: &[String]) -> String {
+fn run_salt_tool(program: &str, arguments: &[String]) -> String {
     let output = Command::new(format!("{REPOSITORY}/jepsen/salt/{program}"))
         .args(arguments)
         .output()
@@ -45,8 +45,8 @@ fn run(program: &str, arguments: &[String]) -> String {
 fn on_machine(subject: &str, os_family: &str, scenario: impl FnOnce(&Sandbox)) {
     // Inside the machine, run the scenario against the real root directory.
     if Path::new("/machine/run").exists() {
-        let mut machine = Sandbox::new(&format!("'{HERE}/prepare' {subject}"));
-        machine.host = handle(&machine, os_family, "/");
+        let mut machine = Sandbox::new(&format!("'{SYSTEM_TESTS_DIR}/prepare' {subject}"));
+        machine.host = host_handle(&machine, os_family, "/");
         scenario(&machine);
         return;
     }
@@ -61,22 +61,23 @@ fn on_machine(subject: &str, os_family: &str, scenario: impl FnOnce(&Sandbox)) {
         ["-x.", "/opt/test", "--nocapture", "--exact", thread.name().expect("the test")]
             .map(Into::into),
     );
-    let output = run("machine", &arguments);
+    let output = run_salt_tool("machine", &arguments);
     assert!(output.contains(" 1 passed"), "{output}");
 
     // On request, save the commands and their output, so that other tests can replay them.
-    if let Some(transcript) = output.split(CUT).nth(1)
+    if let Some(transcript) = output.split(TRANSCRIPT_MARKER).nth(1)
         && std::env::var_os("SALTERN_RECORD").is_some()
     {
-        std::fs::write(format!("{HERE}/recorded/{subject}.txt"), transcript).expect("written");
+        std::fs::write(format!("{SYSTEM_TESTS_DIR}/recorded/{subject}.txt"), transcript)
+            .expect("written");
     }
 }
 
 /// Runs the shared scenario for the provider `name` (such as "apt") on a throwaway machine and
 /// prints its transcript for recording. Then runs `extra_checks` on the same machine.
-fn provider(name: &str, os_family: &str, extra_checks: impl FnOnce(&Sandbox)) {
+fn test_provider(name: &str, os_family: &str, extra_checks: impl FnOnce(&Sandbox)) {
     on_machine(name, os_family, |machine| {
-        println!("{CUT}{}{CUT}", tell(name, None));
+        println!("{TRANSCRIPT_MARKER}{}{TRANSCRIPT_MARKER}", run_scenario(name, None));
         extra_checks(machine);
     });
 }
@@ -84,7 +85,11 @@ fn provider(name: &str, os_family: &str, extra_checks: impl FnOnce(&Sandbox)) {
 /// Runs `state` as if a watched state had changed, asserts that it succeeds, and returns its
 /// changes.
 #[track_caller]
-fn watched(machine: &Sandbox, state: &str, arguments: &serde_json::Value) -> serde_json::Value {
+fn trigger_watch(
+    machine: &Sandbox,
+    state: &str,
+    arguments: &serde_json::Value,
+) -> serde_json::Value {
     let arguments = arguments.as_object().expect("a mapping");
     let report = find_state(state)
         .expect("a state")
@@ -100,17 +105,17 @@ fn package_files_are_installed_and_verified(machine: &Sandbox, suffix: &str) {
     machine.sh(&format!("cp /srv/repo/alpha-1.0.{suffix} srv/package"));
     let file =
         json!({"name": "file", "sources": [{"alpha": "salt://package"}], "pkg_verify": true});
-    assert_eq!(machine.converges("pkg.installed", file.clone())["alpha"]["new"], "1.0-1");
+    assert_eq!(machine.assert_converges("pkg.installed", file.clone())["alpha"]["new"], "1.0-1");
 
     machine.sh("rm /opt/alpha");
-    machine.converges("pkg.installed", file);
+    machine.assert_converges("pkg.installed", file);
     machine.sh("grep 1.0 /opt/alpha");
-    machine.converges("pkg.purged", json!({"name": "alpha"}));
+    machine.assert_converges("pkg.purged", json!({"name": "alpha"}));
 }
 
 /// Checks that `pkg.version_cmp` agrees with `oracle` on 200 pairs of random versions. `oracle` is
 /// a shell command that prints -1, 0 or 1 for the versions `$a` and `$b`.
-fn versions_are_ordered_as_by(machine: &Sandbox, oracle: &str) {
+fn assert_version_order_matches(machine: &Sandbox, oracle: &str) {
     let version = |seed: u16| {
         let bytes = *blake3::hash(&seed.to_be_bytes()).as_bytes();
         let pieces = ["", "", "0", "1", ".1", ".02", "a", "B", "~1", "~a", "+1", ".a"];
@@ -130,38 +135,38 @@ fn versions_are_ordered_as_by(machine: &Sandbox, oracle: &str) {
 
 #[test]
 fn apt_installs_holds_and_purges() {
-    provider("apt", "Debian", |machine| {
-        machine.converges("pkg.purged", json!({"name": "beta"}));
+    test_provider("apt", "Debian", |machine| {
+        machine.assert_converges("pkg.purged", json!({"name": "beta"}));
         machine.sh("test ! -e /etc/beta.conf");
         package_files_are_installed_and_verified(machine, "deb");
 
         // A package file must contain the package that the state names.
         let misnamed = json!({"name": "file", "sources": [{"gamma": "salt://package"}]});
-        machine.fails(
+        machine.assert_fails(
             "pkg.installed",
             misnamed,
             "The following packages failed to install/update: gamma",
         );
 
         // A held package is upgraded only with `update_holds`.
-        machine.converges("pkg.installed", json!({"name": "alpha", "hold": true}));
-        machine.fails(
+        machine.assert_converges("pkg.installed", json!({"name": "alpha", "hold": true}));
+        machine.assert_fails(
             "pkg.installed",
             json!({"name": "alpha", "version": "latest"}),
             "Held packages",
         );
-        machine.converges(
+        machine.assert_converges(
             "pkg.installed",
             json!({"name": "alpha", "version": "latest", "update_holds": true}),
         );
         assert_eq!(machine.call("pkg.unhold alpha")["alpha"]["changes"]["old"], "hold");
 
         // `only_upgrade` skips missing packages. The state rejects the virtual package `letter`.
-        machine.holds(
+        machine.assert_in_sync(
             "pkg.installed",
             json!({"name": "beta,letter", "hold": true, "only_upgrade": true}),
         );
-        machine.fails(
+        machine.assert_fails(
             "pkg.installed",
             json!({"name": "letter"}),
             "letter (it is virtual: name its provider",
@@ -177,12 +182,12 @@ fn apt_installs_holds_and_purges() {
 
         let oracle =
             "is() { dpkg --compare-versions $a $1 $b && echo $2; }; is lt -1 || is gt 1 || echo 0";
-        versions_are_ordered_as_by(machine, oracle);
+        assert_version_order_matches(machine, oracle);
     });
 }
 
 #[test]
-fn the_next_run_goes_on_after_dpkg_was_locked_killed_or_out_of_space() {
+fn the_next_run_recovers_after_dpkg_was_locked_killed_or_out_of_space() {
     on_machine("apt", "Debian", |machine| {
         let beta = json!({"name": "beta"});
         let both = json!({"name": "alpha,beta"});
@@ -190,7 +195,7 @@ fn the_next_run_goes_on_after_dpkg_was_locked_killed_or_out_of_space() {
         // While another process holds dpkg's lock, the state times out.
         let lock = std::fs::File::create("/var/lib/dpkg/lock-frontend").expect("the lock");
         rustix::fs::fcntl_lock(&lock, rustix::fs::FlockOperation::LockExclusive).expect("locked");
-        machine.fails(
+        machine.assert_fails(
             "pkg.installed",
             with(&beta, json!({"lock_timeout": 1})),
             "The package manager is still locked",
@@ -209,11 +214,11 @@ fn the_next_run_goes_on_after_dpkg_was_locked_killed_or_out_of_space() {
         ] {
             for next in [&beta, &json!({"name": "alpha"})] {
                 machine.sh(fault);
-                machine.fails("pkg.installed", beta.clone(), expected_error);
+                machine.assert_fails("pkg.installed", beta.clone(), expected_error);
                 machine.sh(remedy);
-                machine.converges("pkg.installed", next.clone());
+                machine.assert_converges("pkg.installed", next.clone());
                 assert_eq!(machine.sh("dpkg --audit"), "", "{fault}");
-                machine.converges("pkg.purged", both.clone());
+                machine.assert_converges("pkg.purged", both.clone());
             }
         }
     });
@@ -223,7 +228,7 @@ fn the_next_run_goes_on_after_dpkg_was_locked_killed_or_out_of_space() {
 fn apt_trusts_a_repository_by_its_key() {
     on_machine("signed", "Debian", |machine| {
         let unsigned = json!({"name": "deb file:/srv/repo ./"});
-        machine.fails("pkgrepo.managed", unsigned.clone(), "NO_PUBKEY");
+        machine.assert_fails("pkgrepo.managed", unsigned.clone(), "NO_PUBKEY");
 
         for key_options in [
             json!({
@@ -232,9 +237,9 @@ fn apt_trusts_a_repository_by_its_key() {
             }),
             json!({}),
         ] {
-            machine.converges("pkgrepo.absent", unsigned.clone());
+            machine.assert_converges("pkgrepo.absent", unsigned.clone());
             machine.sh("rm -r /var/lib/apt/lists/*");
-            machine.converges(
+            machine.assert_converges(
                 "pkgrepo.managed",
                 with(&with(&unsigned, key_options), json!({"key_url": "/srv/repo/key.asc"})),
             );
@@ -245,37 +250,43 @@ fn apt_trusts_a_repository_by_its_key() {
 
 #[test]
 fn dnf_installs_from_a_managed_repository() {
-    provider("dnf", "RedHat", |machine| {
+    test_provider("dnf", "RedHat", |machine| {
         package_files_are_installed_and_verified(machine, "rpm");
-        machine.converges("pkgrepo.absent", json!({"name": "example"}));
-        machine.converges(
+        machine.assert_converges("pkgrepo.absent", json!({"name": "example"}));
+        machine.assert_converges(
             "pkgrepo.managed",
             json!({"name": "own", "baseurl": "file:///srv/repo", "gpgcheck": 0}),
         );
-        machine.converges("pkg.installed", json!({"name": "beta", "fromrepo": "own"}));
-        machine.call_fails("pkg.hold beta", "Only apt can hold packages");
-        versions_are_ordered_as_by(machine, r#"rpm --eval "%{lua:print(rpm.vercmp('$a', '$b'))}""#);
+        machine.assert_converges("pkg.installed", json!({"name": "beta", "fromrepo": "own"}));
+        machine.assert_call_fails("pkg.hold beta", "Only apt can hold packages");
+        assert_version_order_matches(
+            machine,
+            r#"rpm --eval "%{lua:print(rpm.vercmp('$a', '$b'))}""#,
+        );
     });
 }
 
 #[test]
 fn pacman_installs() {
-    provider("pacman", "Arch", |machine| {
+    test_provider("pacman", "Arch", |machine| {
         package_files_are_installed_and_verified(machine, "pkg.tar.gz")
     });
 }
 
 #[test]
 fn openrc_starts_and_reloads() {
-    provider("openrc", "Gentoo", |machine| {
+    test_provider("openrc", "Gentoo", |machine| {
         machine.sh("test -e /tmp/reloaded");
-        answers(machine, json!({"service.start demo": true, "service.get_running": ["demo"]}));
+        assert_calls_return(
+            machine,
+            json!({"service.start demo": true, "service.get_running": ["demo"]}),
+        );
     });
 }
 
 #[test]
 fn systemd_restarts_reloads_and_masks() {
-    provider("systemd", "Debian", |machine| {
+    test_provider("systemd", "Debian", |machine| {
         let pid = || machine.call("service.show demo")["MainPID"].take();
         let watch = |reload: bool, test| {
             let state = find_state("service.running").expect("a state");
@@ -310,20 +321,20 @@ fn systemd_restarts_reloads_and_masks() {
         assert_eq!(machine.call("service.status dem*"), json!({"demo": true}));
 
         // A masked service starts only with `unmask`.
-        machine.converges("service.masked", json!({"name": "cron"}));
-        machine.converges("service.dead", json!({"name": "cron"}));
+        machine.assert_converges("service.masked", json!({"name": "cron"}));
+        machine.assert_converges("service.dead", json!({"name": "cron"}));
         let running = machine.call("service.get_running").to_string();
         assert!(running.contains("demo") && !running.contains("cron"), "{running}");
 
-        machine.fails("service.running", json!({"name": "cron"}), "is masked");
-        machine.converges("service.running", json!({"name": "cron", "unmask": true}));
+        machine.assert_fails("service.running", json!({"name": "cron"}), "is masked");
+        machine.assert_converges("service.running", json!({"name": "cron", "unmask": true}));
         machine.call("service.mask cron runtime=True");
-        machine.converges("service.unmasked", json!({"name": "cron", "runtime": true}));
-        machine.holds("service.running", json!({"name": "dbus", "enable": true}));
+        machine.assert_converges("service.unmasked", json!({"name": "cron", "runtime": true}));
+        machine.assert_in_sync("service.running", json!({"name": "dbus", "enable": true}));
 
         // A service that exits right after it starts counts as a failure.
         machine.sh("sed -i s/false/true/ /etc/systemd/system/broken.service");
-        machine.fails(
+        machine.assert_fails(
             "service.running",
             json!({"name": "broken"}),
             "failed to start: its log says why",
@@ -331,46 +342,56 @@ fn systemd_restarts_reloads_and_masks() {
 
         // A new init script is available only after systemd has reloaded its units.
         machine.sh("echo '#!/bin/sh' > /etc/init.d/script; chmod +x /etc/init.d/script");
-        machine.fails(
+        machine.assert_fails(
             "service.running",
             json!({"name": "script"}),
             "systemd reads a new init script with",
         );
         machine.call("service.systemctl_reload");
-        machine.converges("service.running", json!({"name": "script"}));
+        machine.assert_converges("service.running", json!({"name": "script"}));
 
         // A service that is enabled only until the next boot does not count as enabled.
         machine.sh("systemctl enable --runtime demo");
-        machine.converges("service.enabled", json!({"name": "demo"}));
-        machine.converges("service.disabled", json!({"name": "getty@"}));
+        machine.assert_converges("service.enabled", json!({"name": "demo"}));
+        machine.assert_converges("service.disabled", json!({"name": "getty@"}));
         assert!(machine.call("ps.pgrep systemd-journald").is_array());
 
         // The remaining checks cover other functions that need a machine with systemd.
         machine.call("system.reboot 30");
         machine.sh("grep MODE=reboot /run/systemd/shutdown/scheduled; shutdown -c");
-        answers(
+        assert_calls_return(
             machine,
             json!({"system.set_computer_name web2": true, "system.get_computer_name": "web2"}),
         );
         assert_eq!(machine.call("ps.pkill cron root")["killed"].as_array().map(Vec::len), Some(1));
 
         machine.sh("truncate -s 1M disk; mkswap -q -L 'a b' disk");
-        assert_eq!(machine.call("disk.blkid @/disk")[machine.real("/disk")]["LABEL"], "a b");
-        machine.converges("locale.present", json!({"name": "de_DE ISO-8859-1"}));
-        machine.fails("locale.present", json!({"name": "tlh"}), "There is no locale tlh");
+        assert_eq!(machine.call("disk.blkid @/disk")[machine.real_path("/disk")]["LABEL"], "a b");
+        machine.assert_converges("locale.present", json!({"name": "de_DE ISO-8859-1"}));
+        machine.assert_fails("locale.present", json!({"name": "tlh"}), "There is no locale tlh");
     });
 }
 
 #[test]
 fn cron_keeps_the_users_own_lines() {
-    provider("cron", "Debian", |machine| {
+    test_provider("cron", "Debian", |machine| {
         machine.sh(r"printf '1  2 * * *\town\n' | crontab -u daemon -; printf '# \344\n' | crontab -u games -");
-        machine.converges("cron.present", json!({"name": "a", "user": "daemon"}));
+        machine.assert_converges("cron.present", json!({"name": "a", "user": "daemon"}));
         assert!(machine.sh("crontab -u daemon -l").starts_with("1  2 * * *\town\n# Lines below"));
-        machine.holds("cron.absent", json!({"name": "a", "user": "daemon", "special": "@reboot"}));
-        machine.holds("cron.absent", json!({"name": "a", "user": "daemon", "identifier": null}));
-        machine.fails("cron.present", json!({"name": "a", "user": "games"}), "it is no UTF-8");
-        machine.fails("cron.present", json!({"name": "a", "user": "nonesuch"}), "unknown");
+        machine.assert_in_sync(
+            "cron.absent",
+            json!({"name": "a", "user": "daemon", "special": "@reboot"}),
+        );
+        machine.assert_in_sync(
+            "cron.absent",
+            json!({"name": "a", "user": "daemon", "identifier": null}),
+        );
+        machine.assert_fails(
+            "cron.present",
+            json!({"name": "a", "user": "games"}),
+            "it is no UTF-8",
+        );
+        machine.assert_fails("cron.present", json!({"name": "a", "user": "nonesuch"}), "unknown");
     });
 }
 
@@ -380,33 +401,36 @@ fn accounts_are_added_changed_and_removed() {
         let ada = |options| with(&json!({"name": "ada"}), options);
 
         // Passwords are hashed, and a hash that another tool made is recognised.
-        machine.converges("group.present", json!({"name": "crew", "members": ["games"]}));
-        machine.converges(
+        machine.assert_converges("group.present", json!({"name": "crew", "members": ["games"]}));
+        machine.assert_converges(
             "user.present",
             ada(json!({"groups": ["crew"], "password": "one", "hash_password": true, "date": 9})),
         );
-        machine.converges(
+        machine.assert_converges(
             "user.present",
             ada(json!({"password": "two", "hash_password": true, "date": 9})),
         );
         machine.sh(r#"perl -e '$hash = (getpwnam "ada")[1]; exit(crypt("two", $hash) ne $hash)'"#);
         machine.sh("echo ada:three | chpasswd --crypt-method SHA256");
-        machine.holds("user.present", ada(json!({"password": "three", "hash_password": true})));
+        machine.assert_in_sync(
+            "user.present",
+            ada(json!({"password": "three", "hash_password": true})),
+        );
 
         for options in [
             json!({"password_lock": true}),
             json!({"password_lock": false}),
             json!({"empty_password": true}),
         ] {
-            machine.converges("user.present", ada(options));
+            machine.assert_converges("user.present", ada(options));
         }
 
         // The account has no password, so it cannot be unlocked once it is locked.
-        machine.converges(
+        machine.assert_converges(
             "user.present",
             ada(json!({"home": "/srv/a/ada", "password_lock": true, "inactdays": 3})),
         );
-        machine.fails(
+        machine.assert_fails(
             "user.present",
             ada(json!({"password_lock": false})),
             "These values could not be changed",
@@ -416,12 +440,12 @@ fn accounts_are_added_changed_and_removed() {
         let known = json!({"name": "localhost", "user": "ada"});
         let fingerprint =
             machine.sh("ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub | cut -d' ' -f2");
-        machine.fails(
+        machine.assert_fails(
             "ssh_known_hosts.present",
             with(&known, json!({"fingerprint": "00:11"})),
             "shows no such key",
         );
-        machine.converges(
+        machine.assert_converges(
             "ssh_known_hosts.present",
             with(&known, json!({"fingerprint": fingerprint.trim()})),
         );
@@ -432,11 +456,11 @@ fn accounts_are_added_changed_and_removed() {
 
         // The file is accessed as its user, so a link cannot expose root's files.
         machine.sh("ln -sf /etc/shadow ~ada/.ssh/known_hosts");
-        machine.fails("ssh_known_hosts.present", known, "Permission denied");
+        machine.assert_fails("ssh_known_hosts.present", known, "Permission denied");
 
-        machine.converges("group.present", json!({"name": "crew", "members": []}));
-        machine.converges("user.absent", ada(json!({"purge": true})));
-        machine.converges("group.absent", json!({"name": "crew"}));
+        machine.assert_converges("group.present", json!({"name": "crew", "members": []}));
+        machine.assert_converges("user.absent", ada(json!({"purge": true})));
+        machine.assert_converges("group.absent", json!({"name": "crew"}));
 
         // Call the execution functions for users and groups, then check their combined effect.
         let calls = "group.add band 3000; group.chgid band 3001; \
@@ -454,12 +478,12 @@ fn accounts_are_added_changed_and_removed() {
             machine.call("user.getent").as_array().and_then(|all| all.last()),
             Some(&machine.call("user.info rob"))
         );
-        answers(machine, json!({"user.delete rob": true, "user.info rob": {}}));
+        assert_calls_return(machine, json!({"user.delete rob": true, "user.info rob": {}}));
     });
 }
 
 #[test]
-fn pip_fills_the_environment_of_a_user() {
+fn pip_installs_into_a_users_virtualenv_as_that_user() {
     on_machine("pip", "Debian", |machine| {
         machine.sh("mkdir srv/app; echo '-r ../base.txt' > srv/app/all.txt; \
                  echo 'alpha<2' > srv/base.txt");
@@ -472,20 +496,22 @@ fn pip_fills_the_environment_of_a_user() {
         let environment =
             with(&common, json!({"name": "/tmp/env", "requirements": "salt://app/all.txt"}));
         assert_eq!(
-            machine.converges("virtualenv.managed", environment)["packages"]["new"],
+            machine.assert_converges("virtualenv.managed", environment)["packages"]["new"],
             json!(["alpha==1.0"])
         );
 
-        let changes = machine
-            .converges("pip.installed", with(&common, json!({"name": "Alpha >=1.5, <3,beta"})));
+        let changes = machine.assert_converges(
+            "pip.installed",
+            with(&common, json!({"name": "Alpha >=1.5, <3,beta"})),
+        );
         assert_eq!(changes, json!({"alpha==2.0": "Installed", "beta==1.0": "Installed"}));
 
-        machine.fails(
+        machine.assert_fails(
             "pip.installed",
             with(&common, json!({"name": "gamma"})),
             "No matching distribution",
         );
-        machine.converges(
+        machine.assert_converges(
             "pip.removed",
             json!({"name": "beta", "bin_env": "/tmp/env", "user": "games"}),
         );
@@ -497,10 +523,15 @@ fn pip_fills_the_environment_of_a_user() {
 
         // A virtualenv that several users can change is rejected, and so is a relative path.
         machine.sh("chown daemon /tmp/env/bin");
-        machine.call_fails("pip.list bin_env=/tmp/env", "More than one user can put code into");
-        machine.call_fails("pip.list bin_env=../tmp/pip", "bin_env has to be an absolute path");
+        machine
+            .assert_call_fails("pip.list bin_env=/tmp/env", "More than one user can put code into");
+        machine
+            .assert_call_fails("pip.list bin_env=../tmp/pip", "bin_env has to be an absolute path");
 
-        machine.converges("virtualenv.managed", json!({"name": "/srv/env", "venv_bin": "venv"}));
+        machine.assert_converges(
+            "virtualenv.managed",
+            json!({"name": "/srv/env", "venv_bin": "venv"}),
+        );
         machine
             .call("pip.install alpha bin_env=/srv/env/bin/pip no_index=True find_links=/srv/repo");
         assert_eq!(machine.call("pip.freeze /srv/env")[0], "alpha==2.0");
@@ -512,5 +543,5 @@ fn pip_fills_the_environment_of_a_user() {
 #[test]
 fn stock_salt_and_saltern_leave_equal_machines() {
     let minion = std::env::current_exe().expect("this program").with_file_name("../saltern-minion");
-    println!("{}", run("compare", &[format!("--minion={}", minion.display())]));
+    println!("{}", run_salt_tool("compare", &[format!("--minion={}", minion.display())]));
 }

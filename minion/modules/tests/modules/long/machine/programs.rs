@@ -1,9 +1,9 @@
 //! Tests of the states for iptables, mount, update-alternatives, debconf, gem, htpasswd and
 //! supervisord, on the throwaway machine.
 
-use super::{on_machine, watched};
+use super::{on_machine, trigger_watch};
 use crate::files::sandbox::{Sandbox, with};
-use crate::system::answers;
+use crate::system::assert_calls_return;
 use serde_json::json;
 
 #[test]
@@ -13,13 +13,13 @@ fn the_firewall_mounts_and_small_programs_converge() {
         mounts(machine);
         alternatives(machine);
         supervisord(machine);
-        gems_answers_and_passwords(machine);
+        gem_debconf_and_htpasswd(machine);
 
         // As in Salt, a backup file keeps its owner only if it is on the same file system as
         // `/tmp`.
         machine.sh("echo a | tee /etc/f /tmp/f; chown games /etc/f /tmp/f");
         for name in ["/etc/f", "/tmp/f"] {
-            machine.converges("file.comment", json!({"name": name, "regex": "^a"}));
+            machine.assert_converges("file.comment", json!({"name": name, "regex": "^a"}));
         }
         assert_eq!(machine.sh("stat -c %U /etc/f.bak /tmp/f.bak"), "root\ngames");
     });
@@ -34,28 +34,28 @@ fn firewall(machine: &Sandbox) {
         "dports": ["!80", 443],
         "save": true,
     });
-    machine.fails("iptables.append", jump.clone(), "does not exist");
-    machine.converges("iptables.chain_present", json!({"name": "web"}));
-    machine.converges("iptables.append", jump.clone());
+    machine.assert_fails("iptables.append", jump.clone(), "does not exist");
+    machine.assert_converges("iptables.chain_present", json!({"name": "web"}));
+    machine.assert_converges("iptables.append", jump.clone());
 
     // Simulate a run that was killed after it added the rule but before it saved the rules.
     machine.sh("rm /etc/iptables/rules.v4");
     assert_eq!(
-        machine.converges("iptables.append", jump.clone()),
+        machine.assert_converges("iptables.append", jump.clone()),
         json!({"a": ["save to /etc/iptables/rules.v4"]})
     );
 
     machine.sh("grep -F -e '-m multiport ! --dports 80,443 -j web' /etc/iptables/rules.v4");
     let rules = ["DROP", "RETURN"]
         .map(|jump| json!({"name": jump, "chain": "web", "position": 1, "jump": jump}));
-    machine.converges("iptables.insert", json!({"name": "both", "rules": rules}));
+    machine.assert_converges("iptables.insert", json!({"name": "both", "rules": rules}));
     assert_eq!(machine.sh("iptables -S web"), "-N web\n-A web -j RETURN\n-A web -j DROP");
 
-    machine.fails("iptables.delete", with(&jump, json!({"nonesuch": 1})), "unknown option");
-    machine.converges("iptables.delete", jump);
-    machine.converges("iptables.flush", json!({"name": "all"}));
-    machine.converges("iptables.chain_absent", json!({"name": "web"}));
-    machine.converges(
+    machine.assert_fails("iptables.delete", with(&jump, json!({"nonesuch": 1})), "unknown option");
+    machine.assert_converges("iptables.delete", jump);
+    machine.assert_converges("iptables.flush", json!({"name": "all"}));
+    machine.assert_converges("iptables.chain_absent", json!({"name": "web"}));
+    machine.assert_converges(
         "iptables.set_policy",
         json!({"name": "a", "family": "ipv6", "chain": "FORWARD", "policy": "DROP"}),
     );
@@ -66,22 +66,26 @@ fn firewall(machine: &Sandbox) {
 fn mounts(machine: &Sandbox) {
     let fstab = machine.sh("cat /etc/fstab");
     let tmpfs = json!({"name": "/mnt/a b", "device": "tmpfs", "fstype": "tmpfs", "mkmnt": true});
-    machine.fails("mount.mounted", with(&tmpfs, json!({"opts": "nonesuch"})), "mount failed");
+    machine.assert_fails(
+        "mount.mounted",
+        with(&tmpfs, json!({"opts": "nonesuch"})),
+        "mount failed",
+    );
     assert_eq!(machine.sh("cat /etc/fstab"), fstab);
     for opts in ["size=1%,mode=0750,uid=games,nofail", "size=1M,noexec", "size=1M"] {
-        machine.converges("mount.mounted", with(&tmpfs, json!({"opts": opts})));
+        machine.assert_converges("mount.mounted", with(&tmpfs, json!({"opts": opts})));
         assert_eq!(machine.sh("findmnt '/mnt/a b'").contains("noexec"), opts.contains("noexec"));
     }
 
-    watched(machine, "mount.mounted", &tmpfs);
-    machine.fails(
+    trigger_watch(machine, "mount.mounted", &tmpfs);
+    machine.assert_fails(
         "mount.mounted",
         with(&tmpfs, json!({"device": "LABEL=nonesuch"})),
         "keeps what it has",
     );
 
     for dir in ["/usr", "/etc"] {
-        machine.converges(
+        machine.assert_converges(
             "mount.mounted",
             with(&tmpfs, json!({"device": dir, "fstype": "none", "opts": "bind,ro"})),
         );
@@ -90,26 +94,26 @@ fn mounts(machine: &Sandbox) {
     // Unmounting fails while a file is open.
     let unmount = json!({"name": "/mnt/a b", "persist": true});
     let open_file = std::fs::File::open("/mnt/a b/passwd").expect("bound");
-    machine.fails("mount.unmounted", unmount.clone(), "busy");
+    machine.assert_fails("mount.unmounted", unmount.clone(), "busy");
     drop(open_file);
-    machine.converges("mount.unmounted", unmount);
+    machine.assert_converges("mount.unmounted", unmount);
     assert_eq!(machine.sh("cat /etc/fstab"), fstab);
 }
 
 fn alternatives(machine: &Sandbox) {
     let cat = json!({"name": "letter", "path": "/usr/bin/cat"});
-    machine.fails("alternatives.auto", json!({"name": "letter"}), "doesn't exist");
-    machine.converges(
+    machine.assert_fails("alternatives.auto", json!({"name": "letter"}), "doesn't exist");
+    machine.assert_converges(
         "alternatives.install",
         with(&cat, json!({"link": "/opt/letter", "priority": 1})),
     );
     machine.call("alternatives.install letter /opt/letter /usr/bin/tac 2");
-    machine.converges("alternatives.set", cat.clone());
-    machine.converges("alternatives.auto", json!({"name": "letter"}));
-    machine.converges("alternatives.remove", cat.clone());
-    machine.fails("alternatives.set", cat, "not registered");
+    machine.assert_converges("alternatives.set", cat.clone());
+    machine.assert_converges("alternatives.auto", json!({"name": "letter"}));
+    machine.assert_converges("alternatives.remove", cat.clone());
+    machine.assert_fails("alternatives.set", cat, "not registered");
 
-    answers(
+    assert_calls_return(
         machine,
         json!({
             "alternatives.show_current letter": "/usr/bin/tac",
@@ -122,38 +126,42 @@ fn alternatives(machine: &Sandbox) {
 
 fn supervisord(machine: &Sandbox) {
     let demo = json!({"name": "demo", "update": true});
-    machine.converges("supervisord.running", demo.clone());
+    machine.assert_converges("supervisord.running", demo.clone());
     let pid = machine.sh("supervisorctl pid demo");
-    watched(machine, "supervisord.running", &demo);
+    trigger_watch(machine, "supervisord.running", &demo);
     assert_ne!(machine.sh("supervisorctl pid demo"), pid);
 
     machine.sh("sed -i s/1000/2000/ /etc/supervisor/conf.d/example.conf");
-    assert_eq!(machine.converges("supervisord.running", demo), json!({"demo": "updated"}));
-    machine.converges("supervisord.running", json!({"name": "pool:*"}));
-    machine.converges("supervisord.dead", json!({"name": "pool:"}));
-    machine.fails("supervisord.running", json!({"name": "broken"}), "ERROR");
-    machine.fails("supervisord.running", json!({"name": "nonesuch"}), "no such");
+    assert_eq!(machine.assert_converges("supervisord.running", demo), json!({"demo": "updated"}));
+    machine.assert_converges("supervisord.running", json!({"name": "pool:*"}));
+    machine.assert_converges("supervisord.dead", json!({"name": "pool:"}));
+    machine.assert_fails("supervisord.running", json!({"name": "broken"}), "ERROR");
+    machine.assert_fails("supervisord.running", json!({"name": "nonesuch"}), "no such");
 }
 
-fn gems_answers_and_passwords(machine: &Sandbox) {
-    machine.converges("gem.installed", json!({"name": "alpha", "version": "< 2"}));
-    machine.converges("gem.installed", json!({"name": "alpha", "version": 2.0}));
-    machine.converges("gem.removed", json!({"name": "alpha"}));
+fn gem_debconf_and_htpasswd(machine: &Sandbox) {
+    machine.assert_converges("gem.installed", json!({"name": "alpha", "version": "< 2"}));
+    machine.assert_converges("gem.installed", json!({"name": "alpha", "version": 2.0}));
+    machine.assert_converges("gem.removed", json!({"name": "alpha"}));
     let data = json!({
         "a/word": {"type": "password", "value": "a #b"},
         "a/empty": {"type": "string", "value": ""},
     });
     assert_eq!(
-        machine.converges("debconf.set", json!({"name": "a", "data": data}))["a/word"],
+        machine.assert_converges("debconf.set", json!({"name": "a", "data": data}))["a/word"],
         "(password hidden)"
     );
 
     let user = json!({"name": "ada", "htpasswd_file": "/etc/htpasswd"});
-    machine
-        .converges("webutil.user_exists", with(&user, json!({"password": "one", "options": "B"})));
-    machine.holds("webutil.user_exists", with(&user, json!({"password": "two"})));
-    machine
-        .converges("webutil.user_exists", with(&user, json!({"password": "two", "update": true})));
+    machine.assert_converges(
+        "webutil.user_exists",
+        with(&user, json!({"password": "one", "options": "B"})),
+    );
+    machine.assert_in_sync("webutil.user_exists", with(&user, json!({"password": "two"})));
+    machine.assert_converges(
+        "webutil.user_exists",
+        with(&user, json!({"password": "two", "update": true})),
+    );
     machine.sh("htpasswd -vb /etc/htpasswd ada two");
-    machine.converges("webutil.user_absent", user);
+    machine.assert_converges("webutil.user_absent", user);
 }
