@@ -1,7 +1,7 @@
 //! Measures the longest time without an acknowledged write, for example during a leader failover.
 
 use crate::load;
-use crate::question::{Bench, map};
+use crate::request::{Bench, map};
 use parking_lot::Mutex;
 use saltern_consensus::handle::ProposeRequest;
 use serde_json::{Map, Value, json};

@@ -1,7 +1,7 @@
 //! Simulated writers and minions that put load on the Raft log from inside a master.
 
-use crate::question::{Bench, map};
-use crate::stock::{for_job, outcome, parts};
+use crate::job_pool::{for_job, outcome, parts};
+use crate::request::{Bench, map};
 use crate::tally::Tally;
 use anyhow::Context;
 use saltern_consensus::handle::{ProposeError, ProposeRequest};

@@ -13,13 +13,13 @@
 //! Requests are not authenticated, because the socket's directory belongs to the benchmark.
 
 mod gap;
+mod job_pool;
 mod load;
-mod question;
-mod stock;
+mod request;
 mod tally;
 
 use clap::Parser;
-use question::{Bench, answer_all};
+use request::{Bench, answer_all};
 use saltern_cluster::program::{Arguments, main_beside};
 use std::process::ExitCode;
 

@@ -195,7 +195,7 @@ fn fuzz_api_body() {
         },
         region: "eu".into(),
         zone: "a".into(),
-        level: saltern_wire::level::LEVEL,
+        level: saltern_wire::feature_level::LEVEL,
     };
 
     let join =

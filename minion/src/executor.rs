@@ -8,9 +8,9 @@
 //! the outbox before it reports that the job has ended. Once [`Executor::is_running`] has returned
 //! `false`, the job is not running and never will, so the agent may report it as interrupted.
 
+use crate::disk_reserve::DataDirProblem;
 use crate::modules::{self, Context, Invocation};
 use crate::outbox;
-use crate::reserve::DataDirProblem;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

@@ -4,11 +4,11 @@
 use crate::delivery::{Delivery, DeliveryResult, LoadedOutcome, OutcomeLocation};
 use crate::dir::{IncarnationRecord, MinionDataDir, ReportedFacts, StoredMasterList};
 use crate::executor::JobSpec;
+use crate::job_rules::{Action, JobCapacity, Rules, interrupted_outcome};
 use crate::journal::{Journal, JournalHealth};
 use crate::ledger::{Entry, Ledger};
 use crate::mine::MineFile;
 use crate::outbox::{self, Outbox};
-use crate::rules::{Action, JobCapacity, Rules, interrupted_outcome};
 use crate::testing::{self, MemoryDisk};
 use crate::trust::Trust;
 use saltern_wire::codec::{Encoded, decode, encode};

@@ -163,7 +163,7 @@ impl Journal {
             && let Err(error) = self.rewrite(ledger)
         {
             tracing::warn!(%error, "the journal could not be compacted");
-            self.needs_rewrite = !crate::reserve::is_full(&error.source);
+            self.needs_rewrite = !crate::disk_reserve::is_full(&error.source);
         }
 
         Ok(())

@@ -28,15 +28,15 @@ pub mod cli;
 pub mod config;
 pub mod credit;
 pub mod delivery;
+pub mod disk_reserve;
 pub mod executor;
 pub mod freshness;
+pub mod job_rules;
 pub mod journal;
 pub mod ledger;
 pub mod mine;
 pub mod outbox;
 pub mod refusals;
-pub mod reserve;
-pub mod rules;
 pub mod supervisor;
 pub mod trust;
 

@@ -6,7 +6,7 @@
 //! attacker who sends a million forged jobs causes only six lines a minute. This module takes the
 //! time as an argument.
 
-use crate::rules::IgnoreReason;
+use crate::job_rules::IgnoreReason;
 use crate::trust::{JobRefusal, MasterListError};
 use saltern_pubsub::subscriber::RefusedFrames;
 use std::collections::BTreeMap;

@@ -13,14 +13,14 @@
 //! An unwritable disk loses no outcome. A supervisor that cannot write the start marker runs
 //! nothing and reports the reason. A supervisor that cannot write the outcome retries from memory
 //! until it succeeds or the data directory is gone. A killed supervisor leaves its command running.
-//! The agent kills that command (see [`crate::modules::remains`]) before it reports the job as
+//! The agent kills that command (see [`crate::modules::job_processes`]) before it reports the job as
 //! interrupted.
 
 use crate::dir::MinionDataDir;
+use crate::disk_reserve::{DataDirProblem, Reserve};
 use crate::executor::{Executor, JobSpec, killed_outcome};
-use crate::modules::remains::{self, JOB_VARIABLE};
+use crate::modules::job_processes::{self, JOB_VARIABLE};
 use crate::modules::{self, Context, FunctionError};
-use crate::reserve::{DataDirProblem, Reserve};
 use crate::{grains, outbox};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
@@ -151,7 +151,7 @@ impl Executor for SupervisedExecutor {
 
     fn kill_leftover_processes(&self, jid: JobId) -> io::Result<usize> {
         match self.started_job(jid) {
-            Some(work) if work.pid != 0 => remains::kill_job_processes(jid, work.pid),
+            Some(work) if work.pid != 0 => job_processes::kill_job_processes(jid, work.pid),
             // The supervisor never started the job, so there are no processes.
             Some(_) | None => Ok(0),
         }
@@ -271,7 +271,7 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
     let outcome = tokio::select! {
         biased;
         _ = sigterm.recv() => {
-            let outcome = killed_outcome(&work.function, &remains::kill_in_own_session(&jid.to_string()));
+            let outcome = killed_outcome(&work.function, &job_processes::kill_in_own_session(&jid.to_string()));
             KnownSecrets::load(dir.root()).masked(outcome)
         }
         outcome = saltern_states::run(context, settings, location, work.invocation()) => outcome,

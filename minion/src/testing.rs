@@ -1,8 +1,8 @@
 //! Helpers for this crate's unit tests: an in-memory disk, and the keys, master lists and jobs of a
 //! small test cluster.
 
+use crate::job_rules::Rules;
 use crate::ledger::Ledger;
-use crate::rules::Rules;
 use crate::trust::Trust;
 use parking_lot::Mutex;
 use roaring::RoaringBitmap;

@@ -5,7 +5,7 @@
 
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::codec::CodecError;
-use saltern_wire::level::NewerVersionError;
+use saltern_wire::feature_level::NewerVersionError;
 use std::io;
 use std::path::{Path, PathBuf};
 

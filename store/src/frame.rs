@@ -2,7 +2,7 @@
 //! a 4-byte CRC32C and the body. The checksum covers the version and the body.
 
 use crate::error::StoreError;
-use saltern_wire::level::NewerVersionError;
+use saltern_wire::feature_level::NewerVersionError;
 
 /// The format version that this build writes, which is also the newest that it can read.
 const VERSION: u8 = 1;

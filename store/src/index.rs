@@ -5,9 +5,9 @@
 //! the tables are opened.
 
 use crate::error::StoreError;
+use crate::fair_limit::FairLimit;
+use crate::feature_level;
 use crate::kv::Kv;
-use crate::level;
-use crate::shares::FairLimit;
 use crate::table::access::{self, ApiTokenRow};
 use crate::table::chain::Chain;
 use crate::table::environment::{self, Environments};
@@ -193,7 +193,7 @@ impl Index {
         let number = |name: &str| meta::number(kv, name);
         let number_or =
             |name: &str, default: u64| Ok::<_, StoreError>(number(name)?.unwrap_or(default));
-        let level = level::read(kv)?;
+        let level = feature_level::read(kv)?;
         let next_ordinal = u32::try_from(number_or(meta::NEXT_ORDINAL, 1)?)
             .map_err(|error| StoreError::corrupt("the counter next_ordinal", error))?;
 

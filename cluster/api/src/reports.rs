@@ -8,7 +8,7 @@
 //! record of a drill is its entry in the audit log.
 
 use saltern_wire::Value;
-use saltern_wire::api::drills::{REPORT_BYTES_MAX, ReportName, ReportSummary};
+use saltern_wire::api::drill_reports::{REPORT_BYTES_MAX, ReportName, ReportSummary};
 use saltern_wire::io::Disk;
 use std::io::{Error, ErrorKind};
 use std::path::{Path, PathBuf};

@@ -20,9 +20,10 @@
 
 pub mod admission;
 pub mod ca;
+pub mod feature_level;
 pub mod handle;
 pub mod integrity;
-pub mod level;
+pub mod logical_clock;
 pub mod mesh;
 pub mod period;
 pub mod pki;
@@ -30,7 +31,6 @@ pub mod quarantine;
 pub mod raft;
 pub mod replica;
 pub mod space;
-pub mod stamper;
 #[cfg(feature = "testing")]
 pub mod testing;
 pub mod upkeep;

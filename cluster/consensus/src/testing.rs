@@ -8,7 +8,7 @@
 
 use crate::handle::{Consensus, ProposeRequest};
 use crate::mesh::{Mesh, MeshListener, MeshTransport};
-use crate::pki::ring::{Keyring, make_secret_check};
+use crate::pki::keyring::{Keyring, make_secret_check};
 use crate::raft::machine::{DiskWork, Machine};
 use crate::raft::{Group, GroupConfig};
 use crate::replica::memory::{CLUSTER, ca, master_key, master_list};
@@ -20,9 +20,9 @@ use saltern_store::command::{Command, JobCommand, KeyCommand, MasterCommand};
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{FlushBy, Log, Snapshots, StoreHealth, Tables};
 use saltern_wire::crypto::{Identity, Signed};
+use saltern_wire::feature_level::LEVEL;
 use saltern_wire::io::{Address, Io, Link, TransportError};
 use saltern_wire::job::Job;
-use saltern_wire::level::LEVEL;
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, Map, MasterId, MinionId, Ordinal};
 use std::path::Path;

@@ -8,14 +8,14 @@
 
 use crate::bootstrap::DEFAULT_MASTER_WEIGHT;
 use saltern_config::Config;
-use saltern_consensus::pki::ring::Keyring;
+use saltern_consensus::pki::keyring::Keyring;
 use saltern_consensus::pki::secrets::recover;
 use saltern_consensus::pki::{Authority, Credentials, PkiError, certificate_from_pem};
 use saltern_store::command::{Command, MasterCommand, Proposal};
 use saltern_store::pillar::SealedSecret;
 use saltern_wire::crypto::Identity;
+use saltern_wire::feature_level::LEVEL;
 use saltern_wire::io::{Entropy, draw};
-use saltern_wire::level::LEVEL;
 use saltern_wire::master::{MasterList, MasterRecord, MasterState, Role};
 use saltern_wire::{ClusterId, LogicalTime, MasterId, RequestId};
 use std::sync::Arc;

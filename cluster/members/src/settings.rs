@@ -16,7 +16,7 @@
 //!
 //! ADR 57 explains why a master does not refuse to start instead.
 
-use crate::regions::duty;
+use crate::regions::tasks;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use saltern_consensus::handle::{Consensus, ProposeRequest};
@@ -97,10 +97,10 @@ pub fn plan_change(
             return Err(InvalidSetting::Unsuitable(reason.into()));
         }
         "profile" => match changed.profile.fixed() {
-            Some(profile) => duty::check_profile(consensus, &master_list, profile)
+            Some(profile) => tasks::check_profile(consensus, &master_list, profile)
                 .map_err(|unfit| InvalidSetting::Unsuitable(unfit.to_string()))?,
             None => commands.extend(
-                duty::measured_profile(consensus, &master_list)
+                tasks::measured_profile(consensus, &master_list)
                     .map(|measured| set("timing", json!(measured))),
             ),
         },

@@ -16,11 +16,11 @@
 //! This crate serves no HTTP: `saltern_api` does that on top of a running [`Node`].
 
 pub mod audit_export;
+pub mod background;
 pub mod backup_schedule;
-mod core_watch;
-pub mod duties;
 mod error;
 mod node;
+mod raft_watch;
 mod service;
 
 pub use error::{NodeError, StartError};

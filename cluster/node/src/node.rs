@@ -8,9 +8,9 @@
 //! Everything that differs between production, tests and the simulation is passed in as
 //! [`Dependencies`].
 
-use crate::core_watch::watch_core;
-use crate::duties;
+use crate::background;
 use crate::error::{NodeError, StartError};
+use crate::raft_watch::watch_core;
 use crate::service::MasterService;
 use saltern_config::pillar::PillarConfig;
 use saltern_consensus::handle::{Consensus, Expelled, ProposeError, ProposeRequest};
@@ -229,7 +229,7 @@ impl Node {
         tasks.spawn(following);
         tasks.spawn(watch_core(consensus.clone(), stop.clone()));
         tasks.spawn(consensus.clone().run_freshness_checks(stop.clone()));
-        duties::start(&consensus, &files, &credentials, &tasks, &stop);
+        background::start(&consensus, &files, &credentials, &tasks, &stop);
         if let Some(drill) = config.drill.clone() {
             tasks.spawn(drill.expire_faults(stop.clone()));
         }

@@ -8,7 +8,7 @@ use saltern_consensus::handle::{Consensus, Lane, RefusedJoiner};
 use saltern_consensus::mesh::message::{Granted, Proposed, Request, Response};
 use saltern_consensus::mesh::server::{MeshService, PeerRejection};
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::pki::ring::SecretBytes;
+use saltern_consensus::pki::keyring::SecretBytes;
 use saltern_consensus::raft::service::RaftService;
 use saltern_delivery::presence::Presence;
 use saltern_delivery::sessions::Sessions;

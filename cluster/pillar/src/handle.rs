@@ -8,13 +8,13 @@
 use crate::cache::EncodedPillar;
 use crate::error::RenderError;
 use crate::master::PillarMaster;
+use crate::permit::RenderPermit;
 use crate::programs::Programs;
 use crate::render::{RenderRequest, Rendering};
 use crate::snapshot::Revisions;
-use crate::turn::RenderPermit;
 use parking_lot::Mutex;
 use saltern_config::pillar::PillarConfig;
-use saltern_consensus::pki::ring::Keyring;
+use saltern_consensus::pki::keyring::Keyring;
 use saltern_fileserver::Files;
 use saltern_wire::MinionId;
 use saltern_wire::files::TreeKind;

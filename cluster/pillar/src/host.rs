@@ -6,9 +6,9 @@
 
 use crate::cache::{Reads, digest_of};
 use crate::master::PillarMaster;
+use crate::permit::RenderPermit;
 use crate::programs::{Programs, shell};
 use crate::snapshot::Snapshot;
-use crate::turn::RenderPermit;
 use crate::worker::{MasterAccess, MasterResponse, TaskInputs, WorkerRequest};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};

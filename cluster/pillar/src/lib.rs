@@ -28,11 +28,11 @@ mod inspect;
 mod large;
 mod master;
 mod matching;
+mod permit;
 mod programs;
 mod render;
 mod serve;
 mod snapshot;
-mod turn;
 mod worker;
 
 pub use handle::{Pillars, RENDER_THREAD};

@@ -10,7 +10,7 @@ use crate::worker::Workers;
 use lru::LruCache;
 use parking_lot::Mutex;
 use saltern_config::pillar::PillarConfig;
-use saltern_consensus::pki::ring::Keyring;
+use saltern_consensus::pki::keyring::Keyring;
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_fileserver::Files;
 use saltern_sls::BASE;

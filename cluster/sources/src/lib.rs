@@ -21,12 +21,12 @@ mod accounts;
 pub mod browse;
 mod check;
 mod follow;
+pub mod git_http;
 mod publish;
 mod remote;
 mod roots;
-pub mod smart;
+mod slots;
 mod spool;
-mod turns;
 mod unwatched;
 pub mod upload;
 

@@ -3,7 +3,7 @@
 
 use crate::accounts::Accounts;
 use crate::check::{Candidate, FINDINGS_MAX};
-use crate::turns::{WorkSlot, WorkSlots};
+use crate::slots::{WorkSlot, WorkSlots};
 use saltern_config::sources::SourcesConfig;
 use saltern_consensus::handle::Consensus;
 use saltern_fileserver::Files;

@@ -1,7 +1,7 @@
 //! Fuzzes the parser of `git push` requests. The tests with a real git client are in
 //! `jepsen/tests/real/files/sources/`.
 
-use saltern_sources::smart::protocol::PushCommands;
+use saltern_sources::git_http::protocol::PushCommands;
 use saltern_wire::{fuzz, keep};
 
 #[test]

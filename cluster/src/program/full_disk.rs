@@ -11,7 +11,7 @@
 use saltern_config::Config;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::space::{self, SpaceLevel, SpaceMonitorConfig};
-use saltern_members::drill::down;
+use saltern_members::drill::outage;
 use saltern_pubsub::signals::exec_unless_stopping;
 use std::time::Duration;
 
@@ -22,12 +22,12 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Replaces this process with a new run of the master, which waits for free disk space before it
 /// starts. Returns only if that fails.
 pub fn restart() -> std::io::Error {
-    exec_unless_stopping(down::same_program().env(down::DISK_FULL_VARIABLE, "1"))
+    exec_unless_stopping(outage::same_program().env(outage::DISK_FULL_VARIABLE, "1"))
 }
 
 /// Returns whether this process was restarted because a write hit a full disk.
 pub fn caused_restart() -> bool {
-    std::env::var_os(down::DISK_FULL_VARIABLE).is_some()
+    std::env::var_os(outage::DISK_FULL_VARIABLE).is_some()
 }
 
 /// Waits until the entire disk reserve is free again, because opening the stores writes to the

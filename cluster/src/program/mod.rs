@@ -16,7 +16,7 @@
 
 mod capacity;
 mod check;
-mod claim;
+mod dir_lock;
 mod drain;
 mod enrolled;
 mod full_disk;
@@ -28,8 +28,8 @@ mod root_key;
 mod run;
 mod watchdog;
 
-use claim::{DataDirLock, DataDirLockError};
 use clap::{Parser, Subcommand};
+use dir_lock::{DataDirLock, DataDirLockError};
 use owner::{CommandInputs, Owner};
 use saltern_config::{Config, ConfigError};
 use saltern_consensus::pki;
@@ -283,9 +283,11 @@ async fn run_as_owner(
 ) -> Result<u8, MasterCliError> {
     // `thaw` needs no configuration.
     if let MasterCommand::Thaw { parent, after_ms } = arguments.command {
-        let thawed =
-            saltern_members::drill::down::thaw(parent, std::time::Duration::from_millis(after_ms))
-                .await;
+        let thawed = saltern_members::drill::outage::thaw(
+            parent,
+            std::time::Duration::from_millis(after_ms),
+        )
+        .await;
         return thawed.map(|()| 0).map_err(|error| {
             MasterCliError::Core(format!("process {parent} cannot be thawed: {error}"))
         });
@@ -405,7 +407,7 @@ async fn run_subcommand(
             Ok(0)
         }
         MasterCommand::Run => {
-            saltern_members::drill::down::wait_out_simulated_crash().await;
+            saltern_members::drill::outage::wait_out_simulated_crash().await;
             let _lock = DataDirLock::acquire(&config.data_dir)?;
             enrolled::require_own_dir(&config)?;
             run::run(config, &arguments.flags.with_command("rejoin"), on_started).await.map(|()| 0)

@@ -6,15 +6,15 @@ use saltern_api::routes::{Api, ZmtpProxy};
 use saltern_config::Config;
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::tls::TlsMesh;
-use saltern_consensus::pki::{Credentials, page};
+use saltern_consensus::pki::{Credentials, browser};
 use saltern_consensus::quarantine::{QUARANTINE_FILE, Quarantine, notify_peers, sanitize_reason};
 use saltern_consensus::raft::GroupConfig;
 use saltern_consensus::raft::machine::DiskWork;
 use saltern_consensus::space::require_writable;
 use saltern_members::bootstrap;
-use saltern_members::drill::{Drill, DrillClock, DrillMesh, DrillTransport, down};
+use saltern_members::drill::{Drill, DrillClock, DrillMesh, DrillTransport, outage};
 use saltern_members::membership::{removed, wiped};
-use saltern_members::regions::duty;
+use saltern_members::regions::tasks;
 use saltern_node::backup_schedule::BackupSchedule;
 use saltern_node::{
     Dependencies, DiskWatch, Node, NodeConfig, NodeError, bind_address, removal_message,
@@ -159,7 +159,7 @@ pub async fn run(
 
     let api = Api::new(&node, token, Some(proxy), schedule, follow_sources(&config, &node));
     let web_certificate =
-        page::load_or_create_certificate(&SystemDisk, &config.data_dir, &web_ui_hosts(&config))?;
+        browser::load_or_create_certificate(&SystemDisk, &config.data_dir, &web_ui_hosts(&config))?;
     saltern_api::server::serve(
         &api,
         unix,
@@ -179,7 +179,7 @@ pub async fn run(
     let failure = tokio::select! {
         failure = node.failed() => Some(failure),
         () = stop_signals.next() => None,
-        profile = duty::wait_for_restart_turn(&node.consensus) => {
+        profile = tasks::wait_for_restart_turn(&node.consensus) => {
             tracing::info!(
                 %profile,
                 "the cluster has another profile: this process starts anew to run with it"
@@ -285,7 +285,7 @@ fn web_ui_hosts(config: &Config) -> Vec<String> {
 ///
 /// Returns only if the restart fails.
 fn restart_in_place() -> MasterCliError {
-    let error = down::exec_again(None);
+    let error = outage::exec_again(None);
     MasterCliError::Core(format!(
         "this master stopped in order to start anew, and does not start again by itself: {error}"
     ))
@@ -450,6 +450,6 @@ fn node_config(config: &Config, drill: &Drill) -> NodeConfig {
             reserve_bytes: config.disk_reserve_mib.map(|mib| mib.saturating_mul(1024 * 1024)),
         }),
         drill: Some(drill.clone()),
-        level: saltern_wire::level::LEVEL,
+        level: saltern_wire::feature_level::LEVEL,
     }
 }

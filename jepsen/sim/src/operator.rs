@@ -251,7 +251,7 @@ impl Operator {
 
         let (function, argument) = match (pure, self.load.applies_states) {
             (true, _) => ("test.echo", "here".into()),
-            (false, true) => ("state.apply", crate::runs::SLS.into()),
+            (false, true) => ("state.apply", crate::state_runs::SLS.into()),
             (false, false) => ("test.sleep", seconds.into()),
         };
 

@@ -9,7 +9,7 @@
 //! An abort counts as a violation. A process that was killed from outside does not, because the
 //! simulation did not cause that.
 
-use crate::many::SimOutcome;
+use crate::parallel::SimOutcome;
 use crate::world::Options;
 use serde::{Deserialize, Serialize};
 use std::io::{Error, Result};

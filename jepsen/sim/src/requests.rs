@@ -199,9 +199,10 @@ async fn handle_request(
         OperatorRequest::Append { number } => {
             Ok(OperatorResponse::Written(crate::list::append(&node.files, number).await?, None))
         }
-        OperatorRequest::Publish { number } => {
-            Ok(OperatorResponse::Written(crate::runs::publish(&node.files, number).await?, None))
-        }
+        OperatorRequest::Publish { number } => Ok(OperatorResponse::Written(
+            crate::state_runs::publish(&node.files, number).await?,
+            None,
+        )),
         OperatorRequest::HandOver => {
             node.hand_over().await?;
             Ok(OperatorResponse::Done)

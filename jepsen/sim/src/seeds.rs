@@ -4,7 +4,7 @@
 //! **Invariant.** Each run is stored once, on its own line, even if several processes append at the
 //! same time.
 
-use crate::many::SimOutcome;
+use crate::parallel::SimOutcome;
 use crate::world::Options;
 use std::fs::OpenOptions;
 use std::io::{Result, Write};

@@ -9,7 +9,7 @@
 
 use crate::check::Violation;
 use crate::machine::Master;
-use saltern_consensus::pki::ring::Keyring;
+use saltern_consensus::pki::keyring::Keyring;
 use saltern_wire::MasterId;
 use saltern_wire::crypto::threshold::{Custody, Share};
 use std::collections::BTreeMap;

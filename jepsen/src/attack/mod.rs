@@ -21,8 +21,8 @@
 pub mod cost;
 pub mod fleet;
 pub mod operators;
+pub mod permissions;
 pub mod report;
-pub mod rights;
 pub mod rogues;
 pub mod strangers;
 pub mod testbed;
@@ -98,9 +98,14 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     let tls_client = Arc::new(RawTlsClient::new(&testbed)?);
 
     // Try to bypass the permissions first, while the cluster is still quiet.
-    let permission_checks =
-        rights::attack(&world, &testbed, &tls_client, &rogues, AttackRng::new(options.seed, 1))
-            .await;
+    let permission_checks = permissions::attack(
+        &world,
+        &testbed,
+        &tls_client,
+        &rogues,
+        AttackRng::new(options.seed, 1),
+    )
+    .await;
     let permission_checks = permission_checks.with_context(|| {
         world.cluster.fleet.first_dead().unwrap_or_else(|| "trying rights".into())
     })?;

@@ -1,7 +1,7 @@
 //! The report of an attack run, and the rules that decide whether the cluster withstood the attack.
 
 use super::fleet::{JobStats, MemoryUse, MinionSessions};
-use super::rights::PermissionResults;
+use super::permissions::PermissionResults;
 use super::testbed::StrikeCounts;
 use std::collections::BTreeMap;
 use std::fmt;

@@ -8,9 +8,9 @@ use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::MinionId;
 use saltern_wire::crypto::Identity;
+use saltern_wire::feature_level::LEVEL;
 use saltern_wire::handshake::{Initiator, MasterRequirements};
 use saltern_wire::io::{Address, Link, Transport};
-use saltern_wire::level::LEVEL;
 use saltern_wire::session::{
     Attach, Call, CallError, CallResponse, FanoutGrant, KeyStatus, SessionRole, ToMaster, ToMinion,
 };

@@ -6,7 +6,7 @@
 //! histories are then mutated in one place. Both checkers must agree on whether the result is still
 //! linearizable.
 
-use super::linear::{Action, Call, judge};
+use super::linearizability::{Action, Call, judge};
 use super::sets::{self, SetAddition, SetRead};
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};

@@ -4,7 +4,7 @@
 //! began later, and on every master at the end. A refused job must not exist or have run anywhere.
 //! All masters must hold the same jobs.
 
-use super::reach::Reachability;
+use super::reachability::Reachability;
 use super::starts::{StartCounts, starts_of};
 use super::{IndexedHistory, Violation};
 use saltern_history::{ExpectedJob, ObservedJob, Op, Operation};

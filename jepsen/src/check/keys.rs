@@ -5,7 +5,7 @@
 //! may enrol again at any time. A decision that changed nothing is ignored, because its master
 //! answered it from local state.
 
-use super::linear::{Action, Call, judge};
+use super::linearizability::{Action, Call, judge};
 use super::{IndexedHistory, Violation};
 use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};

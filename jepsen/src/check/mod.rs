@@ -44,14 +44,14 @@ mod differential;
 mod events;
 mod jobs;
 mod keys;
-pub mod linear;
+pub mod linearizability;
 #[cfg(test)]
 mod lists_tests;
 mod mine;
 #[cfg(test)]
 mod mix_tests;
 mod pushes;
-mod reach;
+mod reachability;
 mod reads;
 mod registers;
 mod returns;
@@ -67,7 +67,7 @@ pub use reads::FRESH_WITHIN;
 pub use run::{has_enough_successes, phases};
 
 use jobs::JobIndex;
-use linear::{Action, Call};
+use linearizability::{Action, Call};
 use revisions::KnownRevisions;
 use saltern_history::overlap::Overlap;
 use saltern_history::{Op, Operation};
@@ -443,7 +443,7 @@ pub fn check(operations: &[Operation]) -> Vec<Violation> {
     let jobs = JobIndex::of(&history);
     jobs::check(&jobs, &mut violations);
     returns::check(&jobs, &mut violations);
-    reach::check(&jobs.reach, &mut violations);
+    reachability::check(&jobs.reach, &mut violations);
     starts::check(&history, &mut violations);
     batches::check(&history, &mut violations);
     append::check(&history, &mut violations);

@@ -4,7 +4,7 @@
 //!
 //! Relaxed reads are checked in [`super::reads`].
 
-use super::linear::{Action, Call, judge};
+use super::linearizability::{Action, Call, judge};
 use super::{IndexedHistory, Violation};
 use saltern_history::{Op, Operation, ReadMode};
 use std::collections::{BTreeMap, BTreeSet};

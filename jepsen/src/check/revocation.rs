@@ -9,7 +9,7 @@
 //! admit a minion whose key no client ever tried to accept.
 
 use super::keys::{KeyValue, decisions_of};
-use super::linear::{Action, Call, judge};
+use super::linearizability::{Action, Call, judge};
 use super::{IndexedHistory, Violation};
 use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};

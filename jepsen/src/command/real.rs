@@ -7,8 +7,8 @@
 
 use crate::check::Verdict;
 use crate::real::disks::Disks;
-use crate::real::inside::{self, MissingPrerequisite};
 use crate::real::mix;
+use crate::real::namespaces::{self, MissingPrerequisite};
 use crate::real::run::{self, Options};
 use crate::real::testbed::Member;
 use crate::real::workload::reads;
@@ -78,7 +78,7 @@ impl RealArgs {
 
         // Re-execute this program inside its own namespaces. The outer process only passes on the
         // exit code of the inner one.
-        match inside::enter() {
+        match namespaces::enter() {
             Ok(None) => {}
             Ok(Some(inner_status)) => {
                 let code = inner_status.code().and_then(|code| u8::try_from(code).ok());

@@ -6,21 +6,21 @@
 //! [`faults`]).
 
 pub mod browser;
+pub mod client_context;
 pub mod disks;
 pub mod execution_log;
 pub mod faults;
-mod figures;
+mod metrics;
 pub mod mix;
 pub mod nemesis;
 pub mod report;
 pub mod run;
 mod settle;
-pub mod site;
 pub mod swarm;
 pub mod testbed;
 pub mod workload;
 
-pub use saltern_lab::{inside, net};
+pub use saltern_lab::{namespaces, net};
 
 use anyhow::Context;
 use faults::FaultControl;

@@ -11,16 +11,16 @@
 //! The seed only fixes the plan. Processes, disks and networks have their own timing, so two runs
 //! with the same seed can have different histories.
 
-use super::inside::MissingPrerequisite;
 use super::mix::Mix;
+use super::namespaces::MissingPrerequisite;
 use super::nemesis::{InjectedFault, Nemesis};
 use super::report::{FaultCounts, Report};
 use super::settle;
 use super::testbed::{Layout, MasterDown, Testbed};
-use super::workload::{WorkloadContext, failover, reads, shown};
+use super::workload::{WorkloadContext, evidence, failover, reads};
 use crate::check::{self, Verdict, Violation};
+use crate::real::client_context::OpOutcome;
 use crate::real::disks::PowerError;
-use crate::real::site::OpOutcome;
 use rand::RngExt;
 use saltern_history::{Op, Operation};
 use std::collections::BTreeMap;
@@ -405,7 +405,7 @@ pub fn judge(
             .push(Violation::Empty(format!("a fault of this mix cannot be made here: {cause}")));
     }
 
-    for workload in shown::without_evidence(mix.workloads, history) {
+    for workload in evidence::without_evidence(mix.workloads, history) {
         violations
             .push(Violation::Empty(format!("nothing came of the workload {:?}", workload.name())));
     }

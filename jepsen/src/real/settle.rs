@@ -2,8 +2,8 @@
 //! every master and every minion's disk holds. These are the final reads.
 
 use super::workload::{WorkloadContext, append, keys, mine, registers, starts};
+use crate::real::client_context::ClientContext;
 use crate::real::execution_log;
-use crate::real::site::ClientContext;
 use crate::real::workload::jobs;
 use crate::real::workload::mine::FUNCTION;
 use anyhow::{Context, ensure};

@@ -15,10 +15,10 @@
 //! - Masters that may lose their majority are marked in [`IsolatedMasters`] before they are cut
 //!   off. They stay marked until every master serves again.
 
-use super::inside::MissingPrerequisite;
+use super::namespaces::MissingPrerequisite;
 use super::net::{self, LinkKind, Net};
+use crate::real::client_context::{ClientContext, OpOutcome};
 use crate::real::disks::Disks;
-use crate::real::site::{ClientContext, OpOutcome};
 use anyhow::{Context, ensure};
 use futures::future::join_all;
 use rand::RngExt;

@@ -21,12 +21,12 @@
 //! process. Data that modules store in `__context__` is lost when the Python process is replaced.
 //! Numeric map keys reach Python as numbers, but come back as strings.
 
-mod answer;
+mod messages;
 mod process;
 mod protocol;
 mod tree;
 
-pub use answer::{PythonMessage, parse_state_result};
+pub use messages::{PythonMessage, parse_state_result};
 pub use protocol::{Request, to_lossless_json};
 pub use tree::{CustomModules, Peer};
 

@@ -19,13 +19,13 @@ mod call;
 pub mod dir;
 mod function;
 pub mod host;
+pub mod job_processes;
 pub mod paths;
 pub mod process;
 pub mod python;
-pub mod remains;
 pub mod source;
 pub mod state;
-pub mod words;
+pub mod validate;
 
 pub use args::{Args, ArgumentError};
 pub use call::{Context, FunctionError, FunctionOutput, FunctionResult, UsageError};

@@ -3,7 +3,7 @@
 //! **Invariant.** If `newaliases` did not succeed after a change, the next run calls it again.
 
 use crate::host::CACHE_DIR;
-use crate::words::{checked_line, join_lines};
+use crate::validate::{checked_line, join_lines};
 use crate::{
     Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, StateFunction, StateResult,
     parameters,

@@ -1,7 +1,7 @@
 //! The `debconf.set` state, which stores answers to the configuration questions of Debian packages.
 //! Passwords never appear in a result or on a command line.
 
-use crate::words::{checked_line, checked_word};
+use crate::validate::{checked_line, checked_word};
 use crate::{
     Args, ArgumentError, CheckOutcome, CheckResult, Host, StateFunction, parameters, python,
 };

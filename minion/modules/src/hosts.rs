@@ -1,7 +1,7 @@
 //! The `host.*` states, which manage names in hosts(5). A changed file is written in Salt's layout,
 //! with one line per address.
 
-use crate::words::{checked_word, join_lines};
+use crate::validate::{checked_word, join_lines};
 use crate::{
     Args, ArgumentError, CheckOutcome, CheckResult, Host, StateFunction, StateResult, parameters,
 };

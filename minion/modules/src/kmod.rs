@@ -2,7 +2,7 @@
 //!
 //! **Invariant.** A module is only listed for the next boot after the kernel has loaded it.
 
-use crate::words::{checked_word, join_lines};
+use crate::validate::{checked_word, join_lines};
 use crate::{Args, CheckOutcome, CheckResult, FunctionError, Host, StateFunction, parameters};
 use std::path::Path;
 

@@ -42,6 +42,7 @@ mod network;
 mod pip;
 mod pkg;
 mod postgres;
+pub mod preflight;
 mod ps;
 mod service;
 mod ssh_auth;
@@ -53,7 +54,6 @@ mod sysctl;
 mod system;
 mod test;
 mod timezone;
-pub mod trial;
 mod webutil;
 
 pub use module::module_run_calls;

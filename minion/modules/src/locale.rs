@@ -1,7 +1,7 @@
 //! The `locale.*` states, which compile locales and set the system locale.
 
 use crate::host::cannot;
-use crate::words::join_lines;
+use crate::validate::join_lines;
 use crate::{
     Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program, StateFunction,
     StateResult, parameters,

@@ -3,7 +3,7 @@
 //! **Invariant.** Lines that a state does not manage are preserved byte for byte.
 
 use crate::host::{Permissions, cannot};
-use crate::words::{checked_line, checked_word};
+use crate::validate::{checked_line, checked_word};
 use crate::{
     Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, StateFunction,
     parameters,

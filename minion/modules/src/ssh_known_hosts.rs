@@ -6,7 +6,7 @@
 //! link.
 
 use crate::host::{Permissions, cannot};
-use crate::words::join_lines;
+use crate::validate::join_lines;
 use crate::{
     Access, Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
     StateFunction, StateResult, parameters,

@@ -6,7 +6,7 @@
 //! **Caveat.** As in Salt, the file is written first. It therefore retains a value that the running
 //! kernel rejects, as happens while an image is being built.
 
-use crate::words::{checked_line, join_lines};
+use crate::validate::{checked_line, join_lines};
 use crate::{
     Args, ArgumentError, CheckOutcome, CheckResult, Function, FunctionError, FunctionResult, Host,
     HostMut, StateFunction, StateResult, parameters,

@@ -2,7 +2,7 @@
 //! and report its time. Setting the clock is left to NTP.
 
 use crate::timezone::{format_time, now};
-use crate::words::join_lines;
+use crate::validate::join_lines;
 use crate::{Args, ArgumentError, Function, FunctionResult, Host, HostMut};
 use jiff::fmt::strtime;
 use serde_json::json;

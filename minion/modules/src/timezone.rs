@@ -5,7 +5,7 @@
 //! the kernel, which can move the clock.
 
 use crate::host::cannot;
-use crate::words::join_lines;
+use crate::validate::join_lines;
 use crate::{
     Args, ArgumentError, CheckOutcome, CheckResult, Function, FunctionError, FunctionResult, Host,
     HostMut, StateFunction, StateResult, parameters,

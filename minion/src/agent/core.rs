@@ -6,27 +6,27 @@
 //! duration of an fsync. That is acceptable, because a minion journals only a few jobs per second.
 
 use super::calls::Calls;
-use super::facts::GrainStore;
+use super::grain_store::GrainStore;
 use super::loop_handle::{LoopHandle, LoopRequest};
 use super::outcomes::PendingCleanup;
-use super::standstill::StallDetector;
-use super::{StartError, inside};
+use super::stall::StallDetector;
+use super::{StartError, agent_functions};
 use crate::attach::{
     Candidates, LivenessTimeouts, MinionLocation, NO_QUORUM_SPREAD, NO_QUORUM_TIMEOUT, jittered,
 };
 use crate::config::Config;
 use crate::delivery::{Delivery, OutcomeLocation};
 use crate::dir::MinionDataDir;
+use crate::disk_reserve::DataDirProblem;
 use crate::executor::{Executor, JobSpec, killed_outcome};
 use crate::freshness::Freshness;
+use crate::job_rules::{Action, JobCapacity, Rules};
 use crate::journal::{Journal, JournalHealth};
 use crate::ledger::LedgerStatus;
 use crate::mine::MineValues;
 use crate::modules::{self, Context};
 use crate::outbox::Outbox;
 use crate::refusals::{Refusals, RefusedFrameTotals, reason_of_job};
-use crate::reserve::DataDirProblem;
-use crate::rules::{Action, JobCapacity, Rules};
 use crate::trust::Trust;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -413,7 +413,7 @@ impl AgentCore {
     }
 
     /// Logs an ignored job. Unless ignoring it is routine, also counts it as a refusal.
-    fn log_ignored(&mut self, jid: Option<JobId>, ignored: &crate::rules::IgnoreReason) {
+    fn log_ignored(&mut self, jid: Option<JobId>, ignored: &crate::job_rules::IgnoreReason) {
         let jid = jid.map_or_else(|| "?".to_owned(), |jid| jid.to_string());
         match reason_of_job(ignored) {
             None => tracing::debug!(jid, reason = %ignored, "did not run a job"),
@@ -470,7 +470,8 @@ impl AgentCore {
         let jid = job.jid;
         let call = work.invocation();
         let function = call.function.clone();
-        let future = inside::run_agent_function(self.loop_handle.clone(), self.context(), call);
+        let future =
+            agent_functions::run_agent_function(self.loop_handle.clone(), self.context(), call);
         let running =
             RunningJob { spec: Some(work), token: Some(token.clone()), ..RunningJob::default() };
         self.running.insert(jid, running);
@@ -494,14 +495,15 @@ impl AgentCore {
         if self.delivery.memory_bytes() > MEMORY_BYTES_MAX {
             self.rules.handle_pure_done(jid);
             let text = "too many results wait in memory to be committed";
-            self.deliver_from_memory(jid, &crate::rules::refused_outcome(text));
+            self.deliver_from_memory(jid, &crate::job_rules::refused_outcome(text));
             return;
         }
 
         let call = job.invocation();
         let inside = catalog::runner_of(&call.function) == Some(Runner::Agent);
         let outcome = if inside {
-            inside::run_agent_function(self.loop_handle.clone(), self.context(), call).boxed()
+            agent_functions::run_agent_function(self.loop_handle.clone(), self.context(), call)
+                .boxed()
         } else {
             self.executor.call(self.context(), call)
         };
@@ -578,7 +580,8 @@ impl AgentCore {
         // Start the periodic mine update.
         if self.is_accepted() && self.mine_due.is_some_and(|due| now >= due) {
             self.mine_due = self.config.mine_interval.map(|interval| now + interval);
-            let update = inside::periodic_mine_update(self.loop_handle.clone(), self.context());
+            let update =
+                agent_functions::periodic_mine_update(self.loop_handle.clone(), self.context());
             self.futures.push(update.map(|()| FinishedWork::Nothing).boxed());
         }
     }

@@ -1,6 +1,6 @@
 //! The handle through which the agent's own functions send requests to its loop.
 
-use super::inside::AgentLoopError;
+use super::agent_functions::AgentLoopError;
 use crate::config::MineFunction;
 use crate::executor::{Executor, JobSpec};
 use crate::mine::Waiter;

@@ -19,19 +19,19 @@
 //! The agent never obeys a master that is not in the master list, and never discards an uncommitted
 //! outcome.
 
-mod asks;
+mod agent_functions;
 mod calls;
 mod connection;
 mod core;
-mod facts;
-mod hear;
-mod inside;
+mod grain_store;
+mod incoming;
 mod loop_handle;
+mod loop_requests;
 mod outcomes;
 mod relay;
 mod run;
+mod stall;
 mod standby;
-mod standstill;
 mod startup;
 mod subscription;
 
@@ -190,7 +190,7 @@ impl AgentHandle {
     /// Returns the channel through which running functions send requests to this agent and its
     /// masters.
     pub fn relay(&self) -> Relay {
-        inside::relay(self.loop_handle.clone())
+        agent_functions::relay(self.loop_handle.clone())
     }
 
     /// Returns a receiver that is notified whenever the agent's status changes.

@@ -8,9 +8,9 @@
 
 use super::core::{AgentCore, RunningJob};
 use crate::delivery::{DeliveryResult, OutcomeLocation};
+use crate::job_rules::interrupted_outcome;
 use crate::ledger::{Entry, LedgerStatus};
 use crate::outbox::OutboxError;
-use crate::rules::interrupted_outcome;
 use saltern_wire::job::{Outcome, ReturnVerdict};
 use saltern_wire::{JobId, fault_point};
 use std::time::Duration;

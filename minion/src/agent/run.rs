@@ -6,7 +6,7 @@
 
 use super::connection::{Connection, ConnectionEvent};
 use super::core::{AgentCore, LoopReceivers};
-use super::hear::ConnectionAction;
+use super::incoming::ConnectionAction;
 use super::loop_handle::LoopRequest;
 use super::standby::{Standby, StandbyEvent, next_standby};
 use super::{Attached, Status};

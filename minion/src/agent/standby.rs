@@ -25,7 +25,7 @@
 
 use super::connection::{Connection, ConnectionEvent};
 use super::core::AgentCore;
-use super::hear::{ConnectionAction, RequestedMove};
+use super::incoming::{ConnectionAction, RequestedMove};
 use super::run::{AgentLoop, DialError, PrimarySession, dial_master};
 use crate::attach::{LivenessAction, Search, StandbyTarget, jittered};
 use crate::trust::MasterListing;

@@ -41,7 +41,7 @@ fn keepalive(next_ms: u64, quorum: bool) -> Keepalive {
         quorum,
         reconnect_window_ms: 0,
         next_ms,
-        level: saltern_wire::level::LEVEL,
+        level: saltern_wire::feature_level::LEVEL,
     }
 }
 

@@ -25,5 +25,5 @@
 pub mod cli;
 pub mod compat;
 pub mod demo;
-pub mod ending;
 pub mod output;
+pub mod termination;

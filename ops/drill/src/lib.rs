@@ -20,17 +20,17 @@
 //! could not be measured never counts as passed. The drill also checks on the minions which jobs
 //! they ran, instead of trusting the masters' records.
 
-pub mod act;
+pub mod actions;
 pub mod clients;
-pub mod conduct;
 pub mod guard;
+mod health;
 pub mod judge;
 pub mod note;
 pub mod plan;
 pub mod probe;
 pub mod report;
 pub mod restore;
+pub mod runner;
 pub mod scenario;
 mod tally;
 pub mod undo;
-mod well;

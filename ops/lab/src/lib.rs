@@ -4,14 +4,14 @@
 //! regions between them. [`measure`] computes gaps and percentiles, [`probe`] observes a cluster
 //! during a fault, and [`timeline`] draws a run. [`markup`] has the parts that the HTML and XML
 //! reports share. [`net`] gives each process its own virtual host, within the Linux namespaces that
-//! [`inside`] creates.
+//! [`namespaces`] creates.
 //!
 //! This crate does not link the master or the minion. It runs their programs and uses the API.
 
 pub mod fleet;
-pub mod inside;
 pub mod markup;
 pub mod measure;
+pub mod namespaces;
 pub mod net;
 pub mod probe;
 pub mod relay;

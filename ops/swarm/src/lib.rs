@@ -32,14 +32,14 @@
 
 pub mod call_scheduler;
 pub mod cli;
-pub mod held;
-pub mod members;
+pub mod executor;
+pub mod faults;
+pub mod minions;
 pub mod orders;
 pub mod pool;
 pub mod states;
 pub mod status_table;
 pub mod supervisor;
-pub mod work;
 pub mod worker;
 
 use saltern_minion::config::Config;

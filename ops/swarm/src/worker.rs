@@ -5,7 +5,7 @@
 //! worker exits when standard input is closed, so no process is left behind if the supervisor dies.
 
 use crate::SwarmConfig;
-use crate::members::{SwarmMinions, WorkerResources};
+use crate::minions::{SwarmMinions, WorkerResources};
 use crate::orders::{HowMany, Order};
 use crate::pool::Pool;
 use crate::status_table::StatusTable;
@@ -16,7 +16,7 @@ use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::MinionId;
 use saltern_wire::id::IdError;
 use saltern_wire::io::{Clock, Io};
-use saltern_wire::testing::memo;
+use saltern_wire::testing::signature_cache;
 use saltern_wire::testing::swarm::{SwarmCommandResult, SwarmLine, SwarmStats};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -49,8 +49,8 @@ pub enum WorkerError {
 /// The counters from which a worker's statistics are collected.
 struct WorkerCounters {
     status_table: Arc<StatusTable>,
-    tally: Arc<crate::work::ExecutionCounters>,
-    dials: Arc<crate::held::Dials>,
+    tally: Arc<crate::executor::ExecutionCounters>,
+    dials: Arc<crate::faults::Dials>,
     pool: Arc<Pool>,
 }
 
@@ -90,7 +90,7 @@ fn processor_us() -> Option<u64> {
 /// Fails if the prefix yields invalid minion ids, if files or sockets cannot be used, or if a
 /// minion does not start.
 pub async fn run(plan: SwarmConfig, number: usize) -> Result<(), WorkerError> {
-    memo::enable(SIGNATURES_MAX);
+    signature_cache::enable(SIGNATURES_MAX);
     let ids =
         plan.minions_of(number).map(|minion| MinionId::new(format!("{}-{minion}", plan.prefix)));
     let ids = ids.collect::<Result<Vec<MinionId>, _>>()?;

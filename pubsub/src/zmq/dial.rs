@@ -1,12 +1,12 @@
 //! The minion's side of sessions (port 4506). Each session has its own TCP connection at the ZMTP
 //! proxy, and all sessions share one DEALER socket behind the proxy.
 
+use super::client_sockets::{ClientSockets, DealerSendQueue, SharedSocket};
 use super::frame::READY_BYTES_MAX;
 use super::limits::ConnectionLimits;
 use super::mux::MuxConnectionId;
 use super::proxy::{self, ReachedAddress};
 use super::relay::{LinkGuard, LinkState, RelayConnection, RelayStreams, ZmqLinkReceiver, relay};
-use super::shared::{ClientSockets, DealerSendQueue, SharedSocket};
 use super::stream::{FrameReader, zmtp_handshake};
 use super::violation::{DisconnectReason, ViolationLog};
 use bytes::Bytes;

@@ -28,21 +28,21 @@
 //! one file descriptor, because all connections of a master's port, or of a minion, share one unix
 //! stream behind the proxy.
 
+mod client_sockets;
 mod dial;
 mod frame;
 #[cfg(test)]
 mod fuzz;
-mod inner;
 mod limiter;
 mod limits;
+mod listen;
 mod mux;
-mod needs;
+mod private_socket;
 mod proxy;
 mod pub_reader;
 mod publish;
 mod relay;
-mod request;
-mod shared;
+mod resources;
 mod stream;
 mod subscribe;
 mod subscriber_task;
@@ -50,14 +50,14 @@ mod violation;
 
 pub use limiter::source_network;
 pub use limits::{ConnectionLimits, raise_descriptor_limit};
-pub use needs::{AvailableResources, RequiredResources, ResourceShortage};
+pub use resources::{AvailableResources, RequiredResources, ResourceShortage};
 pub use violation::{NewViolations, OFFENDERS_MAX, ProxyCounters, Violation, Violations};
 
-use inner::PrivateDirectory;
+use client_sockets::ClientSockets;
+use private_socket::PrivateDirectory;
 use saltern_wire::io::{
     Address, Capability, Fanout, Link, LinkReceiver, Listener, Transport, TransportError,
 };
-use shared::ClientSockets;
 use std::sync::Arc;
 use violation::ViolationLog;
 
@@ -102,7 +102,7 @@ impl Transport for ZmqTransport {
     }
 
     async fn listen(&self, bind: &Address) -> Result<Box<dyn Listener>, TransportError> {
-        request::listen(bind, self.limits.clone(), self.violation_log.clone(), self.dir.clone())
+        listen::listen(bind, self.limits.clone(), self.violation_log.clone(), self.dir.clone())
             .await
     }
 

@@ -14,8 +14,8 @@
 //! total size of all queues is limited too.
 
 use super::frame::encode_message;
-use super::inner;
 use super::limits::ConnectionLimits;
+use super::private_socket;
 use super::publish::{DATA, FanoutHub, PROBE, read_header};
 use super::stream::{FrameReader, StreamError, write_all};
 use super::subscribe::SUBSCRIBE;
@@ -271,7 +271,8 @@ pub(super) async fn run(hub: &FanoutHub) -> StreamError {
 async fn subscribe_to_pub(
     hub: &FanoutHub,
 ) -> Result<(tokio::net::UnixStream, bytes::BytesMut, u64), StreamError> {
-    let (stream, read_ahead) = inner::connect(&hub.pub_socket_path, "SUB", &[], "PUB").await?;
+    let (stream, read_ahead) =
+        private_socket::connect(&hub.pub_socket_path, "SUB", &[], "PUB").await?;
     for topic in [DATA, PROBE] {
         write_all(&stream, &mut encode_message(&[SUBSCRIBE, topic])).await?;
     }

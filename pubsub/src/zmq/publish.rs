@@ -18,9 +18,9 @@
 //! PUB's own queue therefore stays short. A peer that does not read fills only its own queue, and
 //! is disconnected when that queue reaches its limit.
 
-use super::inner::PrivateDirectory;
 use super::limiter::ConnectionLimiter;
 use super::limits::ConnectionLimits;
+use super::private_socket::PrivateDirectory;
 use super::pub_reader::{self, Subscribers};
 use super::violation::{DisconnectReason, ViolationLog, increment};
 use super::{proxy, subscriber_task};

@@ -5,12 +5,12 @@
 //! the master the minion's capability, a single-use secret, as the topic. The master's proxy
 //! confirms the subscription with an empty frame, the welcome.
 
+use super::client_sockets::{ClientSockets, SharedSocket};
 use super::frame::{FrameError, READY_BYTES_MAX, control_message, encode_message};
 use super::limits::ConnectionLimits;
 use super::mux::{MuxConnectionId, MuxSender};
 use super::proxy::{self, ReachedAddress};
 use super::relay::{CLOSED, LinkGuard, LinkState, ZmqLinkReceiver};
-use super::shared::{ClientSockets, SharedSocket};
 use super::stream::{FrameReader, StreamError, write_all, zmtp_handshake};
 use super::violation::{DisconnectReason, ViolationLog};
 use bytes::BytesMut;

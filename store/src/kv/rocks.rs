@@ -21,7 +21,7 @@ use rocksdb::{
     DBCompressionType, DBRecoveryMode, FlushOptions, LogLevel, Options, ReadOptions, WriteBatch,
     WriteOptions,
 };
-use saltern_wire::level::NewerVersionError;
+use saltern_wire::feature_level::NewerVersionError;
 use saltern_wire::testing::planted::{self, Planted};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

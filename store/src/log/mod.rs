@@ -46,7 +46,7 @@ use crate::mark::{self, Mark, MarkRow};
 use crate::table::{log_index, log_key};
 use crate::{frame, table};
 use saltern_wire::cast;
-use saltern_wire::level::NewerVersionError;
+use saltern_wire::feature_level::NewerVersionError;
 use saltern_wire::testing::planted::{self, Planted};
 use size::SizeTracker;
 use std::collections::VecDeque;

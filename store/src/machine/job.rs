@@ -18,8 +18,8 @@
 use super::{ApplyError, Transaction, batch, deployment};
 use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
+use crate::fair_limit::FairLimitError;
 use crate::index::{BatchProgress, OpenJob};
-use crate::shares::FairLimitError;
 use crate::table::job::{self, JobEndRow, JobRow, ProgressRow};
 use crate::table::timeline::{self, TimerKind};
 use crate::table::{master, meta};

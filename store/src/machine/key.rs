@@ -18,8 +18,8 @@
 use super::{ApplyError, Transaction, job};
 use crate::command::{CommandError, Effect, KeyCommand, Reply};
 use crate::error::StoreError;
+use crate::fair_limit::FairLimitError;
 use crate::index::Index;
-use crate::shares::FairLimitError;
 use crate::table::minion::MinionRow;
 use crate::table::timeline::{self, TimerKind};
 use crate::table::{facts, key, meta, mine, minion};

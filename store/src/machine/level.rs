@@ -6,7 +6,7 @@
 use super::{ApplyError, Transaction};
 use crate::command::Reply;
 use crate::error::StoreError;
-use crate::level::require_known;
+use crate::feature_level::require_known;
 use crate::table::meta;
 
 /// Applies a command that raises the cluster's feature level to `level`.

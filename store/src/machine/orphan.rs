@@ -5,7 +5,7 @@
 //! return once it learns that the return is an orphan.
 //!
 //! One minion may not use more space than it leaves free for the others (the rule of
-//! [`crate::shares`]). Its further orphans are dropped.
+//! [`crate::fair_limit`]). Its further orphans are dropped.
 
 use super::Transaction;
 use crate::error::StoreError;

@@ -9,8 +9,8 @@ use saltern_store::command::{
     AccessCommand, Applied, Command, CommandError, JobCommand, MasterCommand, Reply,
 };
 use saltern_wire::access::{Actor, ApiToken, Grant, Role, TokenId};
+use saltern_wire::feature_level::LEVEL;
 use saltern_wire::job::Progress;
-use saltern_wire::level::LEVEL;
 use saltern_wire::{JobId, LogicalTime, Map, Ordinal, Value};
 use serde_json::json;
 use std::time::Duration;

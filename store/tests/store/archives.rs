@@ -138,7 +138,7 @@ fn force_new_cluster(
         ca_certificate_pem: "fresh".into(),
         secret_check: vec![9],
         ca: None,
-        level: saltern_wire::level::LEVEL,
+        level: saltern_wire::feature_level::LEVEL,
         master_list,
     })
 }

@@ -10,11 +10,11 @@ use proptest::test_runner::{Config, TestRunner};
 use saltern_store::AppliedEntry;
 use saltern_store::command::{Command, CommandError, Effect, JobCommand};
 use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy, BatchSize, EndReason, SlotVerdict};
+use saltern_wire::feature_level::LEVEL;
 use saltern_wire::job::Progress::{
     self, Accepted, Expired, Failed, Held, Killed, Returned, Skipped, Unreachable, Waiting,
 };
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
-use saltern_wire::level::LEVEL;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 
 const NAMES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];

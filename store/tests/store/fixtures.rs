@@ -12,7 +12,7 @@ use crate::world::{
 };
 use saltern_store::command::{Command, JobCommand, KeyCommand, MasterCommand, Proposal};
 use saltern_store::{Snapshots, StoreHealth};
-use saltern_wire::level::LEVEL;
+use saltern_wire::feature_level::LEVEL;
 use saltern_wire::{JobId, LogicalTime, MasterId, RequestId};
 use serde_json::json;
 

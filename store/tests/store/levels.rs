@@ -8,8 +8,8 @@ use crate::world::{
 };
 use saltern_store::command::{Command, Reply};
 use saltern_store::{CheckVerdict, FlushBy, Log, LogEntry, StoreError, StoreHealth, Tables};
+use saltern_wire::feature_level::{LEVEL, LEVEL_NOT_BOOTSTRAPPED};
 use saltern_wire::job::{Progress, ReturnVerdict};
-use saltern_wire::level::{LEVEL, LEVEL_NOT_BOOTSTRAPPED};
 use std::sync::mpsc;
 
 #[test]

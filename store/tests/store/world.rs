@@ -11,9 +11,9 @@ use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::{AppliedEntry, CommittedEntry, Payload, StoreHealth, Tables};
 use saltern_wire::access::Actor;
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
+use saltern_wire::feature_level::LEVEL;
 use saltern_wire::io::Address;
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
-use saltern_wire::level::LEVEL;
 use saltern_wire::master::{Certificate, Endpoints, MasterList, MasterRecord, MasterState};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{

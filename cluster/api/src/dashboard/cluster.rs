@@ -6,7 +6,7 @@ use super::session::Viewer;
 use super::text::{NO_VALUE, plural};
 use crate::http::{HttpError, Query};
 use crate::routes::extract::Fresh;
-use crate::routes::{Api, cluster, region};
+use crate::routes::{Api, cluster, forecast};
 use axum::extract::State;
 use axum::response::Response;
 use maud::{Markup, html};
@@ -57,8 +57,9 @@ async fn forecast_region_losses(api: &Arc<Api>, status: &ClusterStatus) -> Vec<(
 
     let mut forecasts = Vec::new();
     for name in names.into_iter().take(FORECASTS_MAX) {
-        let query = Query(region::ForecastQuery { lose: format!("region:{name}") });
-        let answer = region::predict(State(Arc::clone(api)), Fresh::already_checked(), query).await;
+        let query = Query(forecast::ForecastQuery { lose: format!("region:{name}") });
+        let answer =
+            forecast::predict(State(Arc::clone(api)), Fresh::already_checked(), query).await;
 
         // A failed forecast is left out, because the rest of the page is useful without it.
         if let Ok(answer) = answer {

@@ -11,11 +11,11 @@ use super::session::Viewer;
 use super::text::NO_VALUE;
 use crate::http::{HttpError, PathPart};
 use crate::routes::extract::Fresh;
-use crate::routes::{Api, drills};
+use crate::routes::{Api, drill_reports};
 use axum::extract::State;
 use axum::response::Response;
 use maud::{Markup, html};
-use saltern_wire::api::drills::ReportSummary;
+use saltern_wire::api::drill_reports::ReportSummary;
 use saltern_wire::{Map, Value};
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub async fn list(
     viewer: Viewer,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let answer = drills::list(State(Arc::clone(&api)), fresh).await?;
+    let answer = drill_reports::list(State(Arc::clone(&api)), fresh).await?;
     let (_, reports) = Freshness::split(answer);
 
     let body = list_body(&reports);
@@ -92,7 +92,7 @@ pub async fn show(
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
     let title = format!("Drill {name}");
-    let answer = drills::show(State(Arc::clone(&api)), PathPart(name), fresh).await?;
+    let answer = drill_reports::show(State(Arc::clone(&api)), PathPart(name), fresh).await?;
     let (_, report) = Freshness::split(answer);
 
     let body = show_body(&report);

@@ -11,7 +11,7 @@ use super::text::{plural, truncate};
 use super::{json, states};
 use crate::http::{HttpError, Operator, PathPart, Query};
 use crate::routes::extract::{ClientRequestId, Fresh};
-use crate::routes::{Api, changes, history, hold, job};
+use crate::routes::{Api, changes, history, job, job_control};
 use axum::Extension;
 use axum::extract::{self, State};
 use axum::response::Response;
@@ -636,9 +636,9 @@ pub async fn change(
     let job = PathPart(jid.clone());
 
     let freshness = match form.field("operation") {
-        "kill" => Freshness::split(hold::kill(state, operator, job, request).await?).0,
-        "pause" => Freshness::split(hold::pause(state, operator, job, request).await?).0,
-        "resume" => Freshness::split(hold::resume(state, operator, job, request).await?).0,
+        "kill" => Freshness::split(job_control::kill(state, operator, job, request).await?).0,
+        "pause" => Freshness::split(job_control::pause(state, operator, job, request).await?).0,
+        "resume" => Freshness::split(job_control::resume(state, operator, job, request).await?).0,
         other => {
             let message = format!("{other:?} cannot be done to a job: kill, pause or resume");
             return Err(HttpError::new(ApiErrorCode::Invalid, message));

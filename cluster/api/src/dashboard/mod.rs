@@ -37,8 +37,8 @@ mod states;
 mod text;
 
 use crate::http::DeadlineState;
-use crate::http::asking::enforce_deadline;
 use crate::http::authorise::{authorise, require_role};
+use crate::http::request_context::enforce_deadline;
 use crate::routes::{Api, event, job};
 use axum::Router;
 use axum::body::to_bytes;

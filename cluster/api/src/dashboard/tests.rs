@@ -12,7 +12,7 @@ use crate::http::HttpError;
 use crate::routes::key::Decision;
 use proptest::prelude::*;
 use saltern_wire::access::Role;
-use saltern_wire::api::drills::ReportSummary;
+use saltern_wire::api::drill_reports::ReportSummary;
 use saltern_wire::api::{
     ClusterStatus, Coverage, HistoryStep, HistoryStepKind, JobHistory, JobPage, JobState,
     JobSummary, JobView, KeySelection, KeyView, MemberStatus, MinionList, MinionView,

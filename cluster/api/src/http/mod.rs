@@ -21,22 +21,22 @@
 //! support HTTP/2. Each connection carries one request at a time, so the limit on connections also
 //! limits requests.
 
-pub mod asking;
 pub mod authorise;
 pub mod cluster;
 pub mod error;
 pub mod extract;
 pub mod listen;
 pub mod rate;
+pub mod request_context;
+pub mod scope;
 pub mod serve;
-pub mod sight;
 pub mod stall;
 
-pub use asking::{DeadlineState, current_request};
 pub use authorise::{Authenticator, Caller, Operator};
 pub use error::HttpError;
 pub use extract::{JsonBody, PathPart, Query};
 pub use listen::{ListenError, bind_tcp, bind_unix};
+pub use request_context::{DeadlineState, current_request};
 pub use serve::{ConnectionContext, serve_tls, serve_unix};
 
 #[cfg(test)]

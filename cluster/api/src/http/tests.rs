@@ -1,7 +1,7 @@
 //! Tests of the HTTP layer: authentication, limits, listeners, and the common format of errors.
 
-use super::asking::enforce_deadline;
 use super::authorise::authorise;
+use super::request_context::enforce_deadline;
 use super::serve::{no_such_method, no_such_path};
 use super::*;
 use crate::routes::health::{self, readiness_checks};

@@ -10,7 +10,7 @@ use saltern_consensus::handle::{RaftMember, RaftStatus, RefusedJoiner};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_fileserver::Survey;
 use saltern_members::bootstrap::grant;
-use saltern_node::duties::PROBE_TIMEOUT;
+use saltern_node::background::PROBE_TIMEOUT;
 use saltern_wire::MasterId;
 use saltern_wire::api::{
     ApiErrorCode, ClusterStatus, JoinGrant, JoinRequest, JoinTokenRequest, JoinTokenView,
@@ -71,7 +71,7 @@ pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<ClusterS
             minions_connected: api.presence.all().len() as u64,
             coverage: Some(api.presence.coverage().into()),
             jobs_open: counts.open_jobs,
-            timing: Some(saltern_members::regions::duty::status(&api.consensus, &master_list)),
+            timing: Some(saltern_members::regions::tasks::status(&api.consensus, &master_list)),
             master_list: (master_list.generation, master_list.version),
             level: tables.level(),
             warnings: super::warnings::collect(api, &master_list, &configured, &responsive),

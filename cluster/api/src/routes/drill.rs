@@ -11,7 +11,7 @@ use axum::Extension;
 use axum::extract::State;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_members::drill::active_faults::InjectedFault;
-use saltern_members::drill::{Drill, down, shared_request_id};
+use saltern_members::drill::{Drill, outage, shared_request_id};
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::drill::{DrillRequest, DrillView, Fault, FaultView, LeaseView};
@@ -208,17 +208,20 @@ fn apply_process_fault(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
         tokio::time::sleep(PROCESS_FAULT_DELAY).await;
         match fault {
             Fault::Crash { down_ms } => {
-                let error = down::exec_again(Some(Duration::from_millis(down_ms)));
+                let error = outage::exec_again(Some(Duration::from_millis(down_ms)));
                 tracing::error!(%error, "a drill failed to crash this master");
             }
-            Fault::Freeze { duration_ms } => match down::freeze(Duration::from_millis(duration_ms))
-                .await
-            {
-                Ok(()) => {
-                    tracing::warn!(duration_ms, "this master was frozen by a drill, and goes on")
+            Fault::Freeze { duration_ms } => {
+                match outage::freeze(Duration::from_millis(duration_ms)).await {
+                    Ok(()) => {
+                        tracing::warn!(
+                            duration_ms,
+                            "this master was frozen by a drill, and goes on"
+                        )
+                    }
+                    Err(error) => tracing::error!(%error, "a drill failed to freeze this master"),
                 }
-                Err(error) => tracing::error!(%error, "a drill failed to freeze this master"),
-            },
+            }
             Fault::Restart {} => {
                 drill.request_restart();
                 api.leave.cancel();

@@ -1,8 +1,8 @@
 //! Axum extractors that need the master's state: the request id of a write, and the freshness that
 //! a read requires.
 
-use crate::http::asking::current_request;
 use crate::http::error::HttpError;
+use crate::http::request_context::current_request;
 use crate::http::{Operator, Query};
 use crate::routes::Api;
 use axum::extract::FromRequestParts;

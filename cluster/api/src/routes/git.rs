@@ -17,7 +17,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use saltern_sources::smart::{self, Service};
+use saltern_sources::git_http::{self, Service};
 use saltern_wire::api::{ApiErrorBody, ApiErrorCode};
 use saltern_wire::files::TreeKind;
 use saltern_wire::limits::API_BODY_BYTES_MAX;
@@ -46,8 +46,9 @@ async fn refs(
     Path(tree): Path<String>,
     Query(RefsQuery { service }): Query<RefsQuery>,
 ) -> Result<Response, HttpError> {
-    let refs = smart::advertise(api.sources(), &api.pusher(&operator), parse_tree(&tree)?, service)
-        .await?;
+    let refs =
+        git_http::advertise(api.sources(), &api.pusher(&operator), parse_tree(&tree)?, service)
+            .await?;
     Ok(git_response(media_type(service, "advertisement"), refs.into()))
 }
 
@@ -73,9 +74,11 @@ async fn serve(
     let tree = parse_tree(&tree)?;
     let body = reader_of(body);
     let result = match service {
-        Service::UploadPack => body_of(smart::upload_pack(&sources, &pusher, tree, body).await?),
+        Service::UploadPack => body_of(git_http::upload_pack(&sources, &pusher, tree, body).await?),
         Service::ReceivePack => api
-            .run_detached(async move { smart::receive_pack(&sources, &pusher, tree, body).await })
+            .run_detached(
+                async move { git_http::receive_pack(&sources, &pusher, tree, body).await },
+            )
             .await??
             .into(),
     };

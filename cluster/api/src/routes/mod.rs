@@ -28,17 +28,18 @@ pub mod changes;
 pub mod cluster;
 pub mod config;
 pub mod drill;
-pub mod drills;
+pub mod drill_reports;
 pub mod enrolment;
 pub mod event;
 pub mod extract;
 pub mod files;
 pub(crate) mod filter;
+pub mod forecast;
 mod git;
 pub mod health;
 pub mod history;
-pub mod hold;
 pub mod job;
+pub mod job_control;
 pub mod key;
 pub mod member;
 pub mod metrics;
@@ -47,13 +48,14 @@ pub mod minion;
 pub mod moves;
 mod openapi;
 pub mod pillar;
-pub mod region;
 pub mod snapshot;
 mod table;
 pub mod token;
 mod warnings;
 
-use crate::http::asking::{self, DeadlineState, RequestContext, current_request, enforce_deadline};
+use crate::http::request_context::{
+    self, DeadlineState, RequestContext, current_request, enforce_deadline,
+};
 use crate::http::serve::{REQUEST_TIMEOUT, no_such_method, no_such_path};
 use crate::http::{Authenticator, HttpError, Operator, authorise};
 use crate::reports::DrillReports;
@@ -351,7 +353,7 @@ impl Api {
             }
             Err(_) => {
                 self.rejections().count_expired(Queue::Api);
-                Err(asking::timeout_error(timeout, true))
+                Err(request_context::timeout_error(timeout, true))
             }
         }
     }

@@ -2,8 +2,8 @@
 
 use super::openapi::Route;
 use super::{
-    audit, changes, cluster, config, drill, drills, enrolment, event, files, history, hold, job,
-    key, member, mine, minion, moves, pillar, region, snapshot, token,
+    audit, changes, cluster, config, drill, drill_reports, enrolment, event, files, forecast,
+    history, job, job_control, key, member, mine, minion, moves, pillar, snapshot, token,
 };
 use axum::Json;
 use saltern_wire::Value;
@@ -53,9 +53,11 @@ pub(super) fn routes() -> Vec<Route> {
             "One minion's part of a job, step by step",
         )
         .role(Viewer),
-        Route::post("/v1/jobs/{jid}/pause", hold::pause, "Pause a batched job").role(Operator),
-        Route::post("/v1/jobs/{jid}/resume", hold::resume, "Resume a batched job").role(Operator),
-        Route::post("/v1/jobs/{jid}/kill", hold::kill, "End a job").role(Operator),
+        Route::post("/v1/jobs/{jid}/pause", job_control::pause, "Pause a batched job")
+            .role(Operator),
+        Route::post("/v1/jobs/{jid}/resume", job_control::resume, "Resume a batched job")
+            .role(Operator),
+        Route::post("/v1/jobs/{jid}/kill", job_control::kill, "End a job").role(Operator),
         Route::get(
             "/v1/jobs/{jid}/changes",
             changes::show,
@@ -119,7 +121,7 @@ pub(super) fn routes() -> Vec<Route> {
             .role(Viewer),
         Route::get(
             "/v1/cluster/forecast",
-            region::predict,
+            forecast::predict,
             "What the loss of some masters would mean",
         )
         .role(Viewer),
@@ -152,10 +154,10 @@ pub(super) fn routes() -> Vec<Route> {
         Route::put("/v1/config/{name}", config::set, "Change a setting on every master"),
         Route::get("/v1/drill", drill::show, "What this master says of drills").role(Viewer),
         Route::post("/v1/drill", drill::perform_step, "Take part in a drill"),
-        Route::get("/v1/drills", drills::list, "Reports of drills that this master holds")
+        Route::get("/v1/drills", drill_reports::list, "Reports of drills that this master holds")
             .role(Viewer),
-        Route::get("/v1/drills/{name}", drills::show, "One report of a drill").role(Viewer),
-        Route::post("/v1/drills/{name}", drills::store, "Leave the report of a drill here"),
+        Route::get("/v1/drills/{name}", drill_reports::show, "One report of a drill").role(Viewer),
+        Route::post("/v1/drills/{name}", drill_reports::store, "Leave the report of a drill here"),
         Route::get("/v1/tokens", token::list, "Tokens, without their secrets"),
         Route::post("/v1/tokens", token::create, "Make a token"),
         Route::delete("/v1/tokens/{id}", token::revoke, "End a token at once, by its id or name"),

@@ -27,7 +27,7 @@
 use super::signing::{custody, describe_bad_response};
 use crate::handle::{Consensus, ProposeRequest};
 use crate::mesh::message::{Channel, DealerFault, Request, Response};
-use crate::pki::ring::{Keyring, SecretBytes};
+use crate::pki::keyring::{Keyring, SecretBytes};
 use crate::pki::signer::{CaError, current_master_list};
 use saltern_store::command::{Command, SecretCommand};
 use saltern_wire::MasterId;

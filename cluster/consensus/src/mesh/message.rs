@@ -3,7 +3,7 @@
 
 use crate::mesh::latency::Latency;
 use crate::mesh::presence::DispatchOutcome;
-use crate::pki::ring::SecretBytes;
+use crate::pki::keyring::SecretBytes;
 use crate::pki::signer::{BeginSignatureReply, FinishSignatureRequest};
 use crate::space::DiskSpace;
 use bytes::Bytes;

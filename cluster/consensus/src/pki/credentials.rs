@@ -16,7 +16,7 @@
 //! required files must exist and be consistent, or [`Credentials::load`] names the one that is not.
 //! [`Disk`] gives the files mode 0600 and the directory mode 0700.
 
-use super::ring::{Keyring, SHARES_FILE};
+use super::keyring::{Keyring, SHARES_FILE};
 use super::{PkiError, certificate_from_pem, certified_key, peer_master_id};
 use rustls::pki_types::CertificateDer;
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};

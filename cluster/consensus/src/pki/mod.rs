@@ -19,9 +19,9 @@
 //! Every TLS configuration names *ring* as its crypto provider. The process-wide default provider
 //! of rustls is never used.
 
+pub mod browser;
 pub mod credentials;
-pub mod page;
-pub mod ring;
+pub mod keyring;
 pub mod secrets;
 pub mod signer;
 pub mod tls;

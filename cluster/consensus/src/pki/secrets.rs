@@ -15,7 +15,7 @@
 //! ADR 44 for the reasons). A former state secret cannot decrypt any value that was set after its
 //! rotation.
 
-use super::ring::{Keyring, check_payload, make_check_with_payload};
+use super::keyring::{Keyring, check_payload, make_check_with_payload};
 use saltern_store::pillar::{SealedSecret, SealedValue};
 use saltern_store::{StoreError, Tables};
 use saltern_wire::crypto::PublicKey;

@@ -2,7 +2,7 @@
 //! nonces of signatures in progress, and the statements that it is willing to sign.
 
 use super::CertificateSubject;
-use super::ring::Keyring;
+use super::keyring::Keyring;
 use parking_lot::{Mutex, MutexGuard};
 use saltern_store::{StoreError, Tables};
 use saltern_wire::MasterId;

@@ -75,8 +75,8 @@ fn credentials(authority: &Authority, master: u64) -> Credentials {
         tls_certificate: certificate_from_pem("tls", &tls_certificate_pem).expect("PEM"),
         tls_certificate_pem,
         state_secret: Zeroizing::new([9; 32]),
-        ring: ring::Keyring::new(&Zeroizing::new([9; 32])),
-        shares: ring::Keyring::of_shares(Some((1, authority.key()))),
+        ring: keyring::Keyring::new(&Zeroizing::new([9; 32])),
+        shares: keyring::Keyring::of_shares(Some((1, authority.key()))),
         master_list: authority.sign_master_list(&master_list),
     }
 }

@@ -14,7 +14,7 @@
 //! a resumed session skips the certificate check. Certificates are validated at a fixed instant, so
 //! that no guarantee depends on a wall clock.
 
-use super::page::CertificateResolver;
+use super::browser::CertificateResolver;
 use super::{Credentials, PkiError, certified_key, dns_names};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};

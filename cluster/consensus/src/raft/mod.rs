@@ -32,7 +32,7 @@ mod piggyback;
 mod restart;
 pub mod runtime;
 pub mod service;
-mod shipping;
+mod snapshot_transfer;
 pub mod subscribers;
 mod timers;
 pub mod types;

@@ -8,7 +8,7 @@ use crate::mesh::{DIAL_TIMEOUT, Mesh, MeshError};
 use crate::raft::machine::Machine;
 use crate::raft::meters::Meters;
 use crate::raft::piggyback::piggyback;
-use crate::raft::shipping::{SnapshotSendError, SnapshotTransfer};
+use crate::raft::snapshot_transfer::{SnapshotSendError, SnapshotTransfer};
 use crate::raft::types::{Types, Vote, pack, unpack};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};

@@ -175,7 +175,7 @@ impl MemoryReplica {
             ca_certificate_pem: "-".into(),
             master_list: master_list(1, 1),
             settings: Box::new(settings),
-            level: saltern_wire::level::LEVEL,
+            level: saltern_wire::feature_level::LEVEL,
         };
 
         let apply_at_first = |command| {

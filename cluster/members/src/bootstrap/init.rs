@@ -3,7 +3,7 @@
 use super::BootstrapError;
 use saltern_config::Config;
 use saltern_consensus::ca::root_key::RootKey;
-use saltern_consensus::pki::ring::{Keyring, make_secret_check};
+use saltern_consensus::pki::keyring::{Keyring, make_secret_check};
 use saltern_consensus::pki::{Authority, Credentials, certificate_from_pem};
 use saltern_store::command::{Command, MasterCommand, Proposal};
 use saltern_wire::crypto::{Fingerprint, Identity};
@@ -119,7 +119,7 @@ pub fn init(
         ca_certificate_pem: ca_certificate_pem.clone(),
         master_list: master_list.clone(),
         settings: Box::new(config.seeds.clone()),
-        level: saltern_wire::level::LEVEL,
+        level: saltern_wire::feature_level::LEVEL,
     };
 
     let proposal = Proposal {

@@ -10,8 +10,8 @@ use saltern_wire::api::{
     Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, Joiner,
 };
 use saltern_wire::crypto::{Fingerprint, Identity};
+use saltern_wire::feature_level::{LEVEL, NewerVersionError};
 use saltern_wire::io::{Address, Disk, Entropy, draw};
-use saltern_wire::level::{LEVEL, NewerVersionError};
 use saltern_wire::{ClusterId, MasterId, RequestId};
 use std::fmt;
 use std::path::PathBuf;
@@ -218,8 +218,8 @@ pub fn credentials_from_grant(
         ca_certificate_pem: grant.ca_certificate_pem,
         tls_certificate: pem("the master certificate", &grant.tls_certificate_pem)?,
         tls_certificate_pem: grant.tls_certificate_pem,
-        ring: saltern_consensus::pki::ring::Keyring::new(&state_secret),
-        shares: saltern_consensus::pki::ring::Keyring::of_shares(None),
+        ring: saltern_consensus::pki::keyring::Keyring::new(&state_secret),
+        shares: saltern_consensus::pki::keyring::Keyring::of_shares(None),
         state_secret,
         master_list: grant.master_list,
     };

@@ -29,7 +29,7 @@ pub use rejoin::{RejoinError, Rejoined, rejoin};
 use crate::settings;
 use saltern_config::Config;
 use saltern_consensus::pki::credentials::{self, CredentialsError, MASTER_FILE};
-use saltern_consensus::pki::ring::{RING_FILE, SHARES_FILE};
+use saltern_consensus::pki::keyring::{RING_FILE, SHARES_FILE};
 use saltern_consensus::pki::{Credentials, PkiError};
 use saltern_store::StoreError;
 use saltern_store::command::Proposal;

@@ -25,13 +25,13 @@
 //! network that drops packets. This module also never touches a file.
 
 pub mod active_faults;
-pub mod down;
-mod edges;
 mod link_faults;
+pub mod outage;
 pub mod undo;
+mod wrappers;
 
-pub use edges::{DrillClock, DrillTransport};
 pub use link_faults::DrillMesh;
+pub use wrappers::{DrillClock, DrillTransport};
 
 use active_faults::{ActiveFaults, FaultEffects};
 use parking_lot::Mutex;

@@ -27,7 +27,7 @@ use saltern_consensus::ca::sharing::{check_own_share, erase_old_shares};
 use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::pki::ring::{SecretBytes, make_secret_check, secret_matches_check};
+use saltern_consensus::pki::keyring::{SecretBytes, make_secret_check, secret_matches_check};
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_store::command::{Command, SecretCommand};
 use saltern_store::secret::DrawnSecret;

@@ -8,7 +8,7 @@ use super::reconcile::{self, MembershipView, ReconcileStep};
 use super::{LAG_MAX, secrets};
 use crate::master_list;
 use crate::membership::is_active_leader;
-use crate::regions::duty::is_near_enough_to_vote;
+use crate::regions::tasks::is_near_enough_to_vote;
 use saltern_consensus::ca::{sharing, signing};
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::message::{Channel, Request};

@@ -17,11 +17,11 @@
 //! if it is only in the log and not yet in the tables.
 
 use super::plan::open;
-use super::{RecoverError, trial};
+use super::{RecoverError, replay};
 use crate::new_cluster::NewCluster;
 use saltern_config::Config;
 use saltern_consensus::pki::credentials::CredentialsError;
-use saltern_consensus::pki::ring::RING_FILE;
+use saltern_consensus::pki::keyring::RING_FILE;
 use saltern_consensus::pki::{Authority, Credentials};
 use saltern_consensus::raft::{StoredEntry, force_new_cluster};
 use saltern_fileserver::salvage::{ExpectedRevisions, Losses};
@@ -217,7 +217,7 @@ fn replay_log(
     engine: &Arc<dyn Engine>,
     stores: &Stores<StoredEntry>,
 ) -> Result<ReplayedState, RecoverError> {
-    trial::with_replayed_tables(&config.data_dir, engine, stores, read_replayed_state)?
+    replay::with_replayed_tables(&config.data_dir, engine, stores, read_replayed_state)?
 }
 
 /// Reads the parts that a recovery needs from the replayed tables. Fails with `Empty` if the tables

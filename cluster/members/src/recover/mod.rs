@@ -22,8 +22,8 @@
 
 pub mod apply;
 pub mod plan;
+mod replay;
 pub mod revisions;
-mod trial;
 
 pub use apply::{Recovered, apply};
 pub use plan::{RecoveryPlan, SurvivorReport, report};

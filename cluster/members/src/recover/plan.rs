@@ -2,7 +2,7 @@
 //! one master's disk. [`RecoveryPlan`] is a pure function of such reports.
 
 use super::revisions::SurvivorRevisions;
-use super::{RecoverError, trial};
+use super::{RecoverError, replay};
 use saltern_config::Config;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::quarantine::Quarantine;
@@ -85,7 +85,7 @@ pub fn report(
     let LogExtent { last, last_term, last_stamp, committed, applied, voters, learners, .. } =
         extent;
     let required_files =
-        trial::with_replayed_tables(&config.data_dir, engine, &stores, ExpectedRevisions::of)?;
+        replay::with_replayed_tables(&config.data_dir, engine, &stores, ExpectedRevisions::of)?;
     Ok(SurvivorReport {
         cluster: credentials.cluster,
         master: credentials.master,

@@ -20,8 +20,8 @@
 //! master that has not caught up, cannot reach a majority, is low on disk space, or has been
 //! healthy for less than the configured time.
 
-pub mod duty;
 pub mod forecast;
 pub mod preferred;
+pub mod restart_order;
+pub mod tasks;
 pub mod timing;
-pub mod turn;

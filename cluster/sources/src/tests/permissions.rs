@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::browse::Browser;
-use crate::smart::{self, Service};
+use crate::git_http::{self, Service};
 use crate::upload;
 use saltern_wire::api::files::PushOffer;
 use saltern_wire::files::ObjectId;
@@ -25,7 +25,8 @@ async fn delete_branch(fixture: &Fixture, pusher: &Pusher, branch: &str, old: Ob
     let command = format!("{old} {} refs/heads/{branch}", ObjectId([0; 20]));
     let body = format!("{:04x}{command}0000", command.len() + 4);
 
-    let report = smart::receive_pack(&fixture.sources, pusher, fixture.tree, body.as_bytes()).await;
+    let report =
+        git_http::receive_pack(&fixture.sources, pusher, fixture.tree, body.as_bytes()).await;
     String::from_utf8(report.unwrap()).unwrap()
 }
 
@@ -78,7 +79,7 @@ async fn branches_are_advertised_only_to_those_who_may_push_to_the_tree() {
     let fixture = with_branch().await;
     let advertise = async |pattern: &str| {
         let pusher = operator(pattern);
-        smart::advertise(&fixture.sources, &pusher, fixture.tree, Service::ReceivePack).await
+        git_http::advertise(&fixture.sources, &pusher, fixture.tree, Service::ReceivePack).await
     };
 
     let allowed = String::from_utf8(advertise("files/dev").await.unwrap()).unwrap();

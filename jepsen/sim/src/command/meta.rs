@@ -1,7 +1,7 @@
 //! `saltern-sim meta` checks determinism. It runs each seed twice, and the two histories must be
 //! identical.
 
-use crate::many::check_determinism;
+use crate::parallel::check_determinism;
 use crate::{Nemesis, Options};
 use clap::Args;
 use std::process::ExitCode;

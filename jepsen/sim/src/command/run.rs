@@ -5,7 +5,7 @@
 //! interrupted. A seed that finds a violation is appended to `jepsen/seeds.txt` if that file
 //! exists, and the tests replay it from then on.
 
-use crate::many::{SimOutcome, run_on_new_thread, summarize_run};
+use crate::parallel::{SimOutcome, run_on_new_thread, summarize_run};
 use crate::plan::FAULTS_DEFAULT;
 use crate::plan::shape::ClusterShape;
 use crate::{Nemesis, Options, history, process, seeds};

@@ -6,16 +6,16 @@
 //! [`Master::crash`] is called after the machine's runtime is gone, and discards unsynced writes.
 
 mod executions;
-pub(crate) mod joining;
+pub(crate) mod membership_client;
 
-use crate::edges::{SimClock, SimDisk, SimEntropy, WallClock};
 use crate::history::History;
 use crate::machine::executions::Executions;
-use crate::machine::joining::GrantedIdentity;
+use crate::machine::membership_client::GrantedIdentity;
 use crate::net::SimTransport;
 use crate::plan::Host;
 use crate::plan::shape::ClusterShape;
 use crate::requests::{OperatorRequest, RequestQueue, serve};
+use crate::sim_io::{SimClock, SimDisk, SimEntropy, WallClock};
 use crate::socket::Connections;
 use futures::future::BoxFuture;
 use saltern_config::{Config, MasterKeys};

@@ -3,7 +3,7 @@
 use super::wide::WIDE_FAULT_KINDS;
 use super::{FaultTarget, Host, NemesisAction, PlanBuilder};
 use rand::RngExt;
-use saltern_wire::level::LEVEL;
+use saltern_wire::feature_level::LEVEL;
 use std::time::Duration;
 
 /// The time that a master gets to leave and join again. No other master goes down meanwhile.

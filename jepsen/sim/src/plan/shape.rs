@@ -9,7 +9,7 @@ use crate::plan::{Host, Nemesis};
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use saltern_wire::level::LEVEL;
+use saltern_wire::feature_level::LEVEL;
 use saltern_wire::profile::Profile;
 use std::fmt;
 use std::time::Duration;

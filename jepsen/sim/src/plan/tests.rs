@@ -156,7 +156,7 @@ fn exactly_the_clusters_with_old_versions_upgrade_all_their_masters() {
             })
             .collect();
 
-        if shape.level == saltern_wire::level::LEVEL {
+        if shape.level == saltern_wire::feature_level::LEVEL {
             new += 1;
             assert!(upgraded.is_empty(), "seed {seed}");
         } else {

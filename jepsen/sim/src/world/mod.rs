@@ -10,19 +10,19 @@
 //! cluster that does not finish its jobs in time is read as it is, and the checker reports what is
 //! missing.
 
-pub(crate) mod acts;
 mod error;
+pub(crate) mod faults;
 mod files;
-mod runs;
-pub(crate) mod trigger;
+mod state_runs;
+pub(crate) mod vote_trap;
 
 pub use error::RunError;
 
 use crate::check::{Violation, check};
 use crate::history::{History, Op, Operation};
-use crate::machine::joining::MembershipClient;
+use crate::machine::membership_client::MembershipClient;
 use crate::machine::{Master, Minion, SimContext};
-use crate::miner::Miner;
+use crate::mine_writer::Miner;
 use crate::operator::{Operator, OperatorWorkload};
 use crate::plan::shape::ClusterShape;
 use crate::plan::{FAULTS_DEFAULT, FaultPlan, Host, Nemesis, NemesisAction};
@@ -30,7 +30,7 @@ use crate::pusher::Pusher;
 use crate::reads::record_final_state;
 use crate::requests::{OperatorRequest, OperatorResponse};
 use crate::watch::InvariantChecker;
-use crate::world::trigger::VoteTrap;
+use crate::world::vote_trap::VoteTrap;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use saltern_consensus::raft::runtime::seed_elections;

@@ -1,7 +1,7 @@
 //! Simulates pushes of files while masters are killed, frozen, partitioned and replaced, and while
 //! they lose power or their git repositories.
 
-use saltern_sim::many::{check_determinism, run_all};
+use saltern_sim::parallel::{check_determinism, run_all};
 use saltern_sim::pusher::PushResults;
 use saltern_sim::{Nemesis, Options};
 

@@ -2,8 +2,8 @@
 //! partitioned and replaced.
 
 use saltern_repository::MemoryRepository;
-use saltern_sim::many::{check_determinism, run_all};
-use saltern_sim::{Nemesis, Options, runs};
+use saltern_sim::parallel::{check_determinism, run_all};
+use saltern_sim::{Nemesis, Options, state_runs};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, TreeKind};
 
@@ -30,7 +30,8 @@ fn a_run_that_mixes_revisions_is_noticed() {
     let first_revision = |tree| {
         [(
             Environment::base(),
-            runs::write_numbered_tree(&MemoryRepository::default(), tree, "1").expect("written"),
+            state_runs::write_numbered_tree(&MemoryRepository::default(), tree, "1")
+                .expect("written"),
         )]
     };
 
@@ -41,7 +42,7 @@ fn a_run_that_mixes_revisions_is_noticed() {
     };
     let judge = |last: &str| {
         let diff = format!("- files=1 pillar=1\n+ files=1 {last}");
-        runs::check_state_run(
+        state_runs::check_state_run(
             &job_revisions,
             &serde_json::json!({"file_|-second_|-/out_|-managed": {"changes": {"diff": diff}}}),
         )

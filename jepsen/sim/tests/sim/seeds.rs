@@ -4,7 +4,7 @@
 //! `SALTERN_SIM_SEEDS=N` runs N random seeds instead of twenty. A random seed that fails is added
 //! to `jepsen/seeds.txt` and runs every time from then on. Commit that file with the fix.
 
-use saltern_sim::many::{SimOutcome, check_determinism, run_all};
+use saltern_sim::parallel::{SimOutcome, check_determinism, run_all};
 use saltern_sim::plan::shape::ClusterShape;
 use saltern_sim::{Nemesis, Options, seeds};
 use std::collections::hash_map::RandomState;

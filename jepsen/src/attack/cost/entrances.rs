@@ -80,7 +80,7 @@ pub fn entrance_of_call(call: &Call) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::attack::rights::{routes, routes_in};
+    use crate::attack::permissions::{routes, routes_in};
     use std::collections::BTreeSet;
 
     /// The routes that take no target, import no commit and render no pillar.

@@ -16,7 +16,7 @@ mod pillar;
 mod targets;
 
 use super::operators::RawTlsClient;
-use super::rights::Login;
+use super::permissions::Login;
 use super::rogues::Rogues;
 use super::testbed::{AttackRng, Testbed};
 use super::{MASTER_DATA_BYTES_MAX, enrol_rogues, fleet};

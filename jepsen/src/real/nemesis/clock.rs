@@ -4,7 +4,7 @@
 //! The evidence for the fault is the timestamp at the start of the master's own log lines.
 
 use super::{InjectedFault, Nemesis};
-use crate::real::inside::MissingPrerequisite;
+use crate::real::namespaces::MissingPrerequisite;
 use crate::real::testbed::Testbed;
 use anyhow::Context;
 use async_trait::async_trait;

@@ -8,8 +8,8 @@
 //! corrupt data, the other checkers would catch it.
 
 use super::{InjectedFault, Nemesis};
+use crate::real::client_context::OpOutcome;
 use crate::real::describe_output;
-use crate::real::site::OpOutcome;
 use crate::real::testbed::{Testbed, UP_TIMEOUT};
 use anyhow::{Context, ensure};
 use async_trait::async_trait;

@@ -5,7 +5,7 @@
 //! `blkio`). If the master restarts during the fault, the new process enters the same group.
 
 use super::{InjectedFault, Nemesis};
-use crate::real::inside::MissingPrerequisite;
+use crate::real::namespaces::MissingPrerequisite;
 use crate::real::net::CGROUP_VARIABLE_NAME;
 use crate::real::testbed::Testbed;
 use anyhow::Context;

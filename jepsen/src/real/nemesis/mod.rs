@@ -46,7 +46,7 @@ pub mod snapshot;
 pub mod storm;
 pub mod usurp;
 
-use super::inside::MissingPrerequisite;
+use super::namespaces::MissingPrerequisite;
 use super::testbed::Testbed;
 use async_trait::async_trait;
 use std::collections::BTreeSet;

@@ -3,7 +3,7 @@
 
 use super::kill::VictimGroup;
 use super::{InjectedFault, Nemesis};
-use crate::real::inside::MissingPrerequisite;
+use crate::real::namespaces::MissingPrerequisite;
 use crate::real::testbed::{Member, Testbed};
 use anyhow::{Context, ensure};
 use async_trait::async_trait;

@@ -2,7 +2,7 @@
 //! that every master gets a flood of new sessions.
 
 use super::{InjectedFault, Nemesis};
-use crate::real::inside::MissingPrerequisite;
+use crate::real::namespaces::MissingPrerequisite;
 use crate::real::testbed::Testbed;
 use anyhow::Context;
 use async_trait::async_trait;

@@ -11,7 +11,7 @@
 //! that does not reach back to the start of its round is incomplete and is recorded as refused.
 
 use super::{WorkloadContext, jobs, stream};
-use crate::real::site::{ClientContext, OpOutcome, WriteOutcome};
+use crate::real::client_context::{ClientContext, OpOutcome, WriteOutcome};
 use parking_lot::Mutex;
 use rand::RngExt;
 use rand::seq::IndexedRandom;

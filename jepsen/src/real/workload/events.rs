@@ -2,7 +2,7 @@
 //! announced, from the moment it was opened until it ended.
 
 use super::WorkloadContext;
-use crate::real::site::OpOutcome;
+use crate::real::client_context::OpOutcome;
 use saltern_history::Op;
 use saltern_wire::event::Event;
 use std::time::Duration;

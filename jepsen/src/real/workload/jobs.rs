@@ -2,7 +2,7 @@
 //! again.
 
 use super::{WorkloadContext, stream};
-use crate::real::site::{OpOutcome, WriteOutcome};
+use crate::real::client_context::{OpOutcome, WriteOutcome};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;

@@ -2,7 +2,7 @@
 //! from a file at the moment the job runs, so the number never decreases, even if a job runs late.
 
 use super::{WorkloadContext, jobs, stream};
-use crate::real::site::{ClientContext, OpOutcome, WriteOutcome};
+use crate::real::client_context::{ClientContext, OpOutcome, WriteOutcome};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use saltern_client::Client;

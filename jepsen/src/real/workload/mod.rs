@@ -24,6 +24,7 @@
 
 pub mod append;
 pub mod events;
+pub mod evidence;
 pub mod failover;
 pub mod jobs;
 pub mod keys;
@@ -34,12 +35,11 @@ pub mod reads;
 pub mod registers;
 pub mod revoke;
 pub mod set;
-pub mod shown;
 pub mod starts;
 pub mod storms;
 
 use super::testbed::{IsolatedMasters, Testbed};
-use crate::real::site::ClientContext;
+use crate::real::client_context::ClientContext;
 use parking_lot::Mutex;
 use phantom::Phantoms;
 use saltern_wire::JobId;

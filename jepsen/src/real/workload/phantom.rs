@@ -10,9 +10,9 @@ use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::MinionId;
 use saltern_wire::crypto::{Fingerprint, Identity};
+use saltern_wire::feature_level::LEVEL;
 use saltern_wire::handshake::MasterRequirements;
 use saltern_wire::io::{Address, Transport};
-use saltern_wire::level::LEVEL;
 use saltern_wire::session::{Attach, KeyStatus, SessionRole, ToMaster, ToMinion};
 use std::time::Duration;
 

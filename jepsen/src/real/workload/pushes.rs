@@ -6,7 +6,7 @@
 //! every master at the end.
 
 use super::{WorkloadContext, stream};
-use crate::real::site::{ClientContext, OpOutcome};
+use crate::real::client_context::{ClientContext, OpOutcome};
 use rand::RngExt;
 use saltern_history::Op;
 use saltern_lab::fleet::binaries::Binaries;

@@ -5,7 +5,7 @@
 //! master, passing the revision of the acknowledgement.
 
 use super::{WorkloadContext, stream};
-use crate::real::site::{OpOutcome, WriteOutcome};
+use crate::real::client_context::{OpOutcome, WriteOutcome};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use saltern_history::{Op, ReadMode};

@@ -3,7 +3,7 @@
 
 use super::phantom::Phantom;
 use super::{WorkloadContext, keys, stream};
-use crate::real::site::OpOutcome;
+use crate::real::client_context::OpOutcome;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use saltern_history::Op;

@@ -3,7 +3,7 @@
 //! again, so that the outcome is known.
 
 use super::{WorkloadContext, keys, stream};
-use crate::real::site::OpOutcome;
+use crate::real::client_context::OpOutcome;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use saltern_history::Op;

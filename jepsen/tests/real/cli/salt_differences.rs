@@ -3,7 +3,7 @@
 
 use crate::support::shell::Shell;
 use anyhow::Context;
-use saltern_jepsen::attack::rights::between;
+use saltern_jepsen::attack::permissions::between;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 
 const DIFFERENCES: &str = include_str!("../../../../ops/docs/reference/differences-from-salt.md");

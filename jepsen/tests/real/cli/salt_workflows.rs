@@ -6,7 +6,7 @@ use crate::support::shell::{Shell, check_command_output};
 use anyhow::{Context, ensure};
 use proptest::strategy::{Strategy, ValueTree};
 use saltern_client::query;
-use saltern_jepsen::attack::rights::between;
+use saltern_jepsen::attack::permissions::between;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SETTLE_TIMEOUT};
 use saltern_lab::fleet::jobs;
 use saltern_wire::api::SubmitJobRequest;

@@ -9,7 +9,7 @@
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::browser::{Browser, program};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
-use saltern_wire::api::drills::ReportSummary;
+use saltern_wire::api::drill_reports::ReportSummary;
 use saltern_wire::api::{ClusterStatus, KeyView};
 use saltern_wire::key::KeyState;
 use serde_json::json;

@@ -11,7 +11,7 @@ use saltern_lab::fleet::binaries::Binaries;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::kv::{Batch, Engine, Table};
 use saltern_wire::Value;
-use saltern_wire::level::LEVEL;
+use saltern_wire::feature_level::LEVEL;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;

@@ -7,7 +7,7 @@ use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::mesh::tls::TlsMesh;
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::pki::ring::{Keyring, SHARES_FILE};
+use saltern_consensus::pki::keyring::{Keyring, SHARES_FILE};
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_store::command::{

@@ -5,7 +5,7 @@ use crate::cli::api::{saltern, text};
 use crate::support::shell::{Shell, check_command_output};
 use anyhow::{Context, ensure};
 use saltern_jepsen::attack::operators::RawTlsClient;
-use saltern_jepsen::attack::rights::between;
+use saltern_jepsen::attack::permissions::between;
 use saltern_jepsen::attack::testbed::{AttackRng, Testbed};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_lab::fleet::jobs;

@@ -15,12 +15,12 @@
 //! follow a link, so renaming something after the check cannot redirect them. ADR 52 gives the
 //! reasons and the limits.
 
-mod place;
+mod resolved;
 mod temporary;
 mod walk;
 
-pub use place::ResolvedPath;
-pub(crate) use place::pinned_path;
+pub use resolved::ResolvedPath;
+pub(crate) use resolved::pinned_path;
 pub use temporary::TemporaryFile;
 pub(crate) use temporary::TemporaryName;
 

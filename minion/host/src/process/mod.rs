@@ -13,7 +13,7 @@ pub use login::PATH;
 pub use paths::{Access, PathUse};
 pub use program::{Program, ProgramOutput};
 
-use crate::remains::{self, JOB_VARIABLE};
+use crate::job_processes::{self, JOB_VARIABLE};
 use crate::{Context, FunctionError};
 use login::Login;
 use output::OutputBuffer;
@@ -177,7 +177,7 @@ async fn execute(
         format!(
             "Timed out after {} seconds. {}",
             limit.as_secs_f64(),
-            remains::kill_in_own_session(mark)
+            job_processes::kill_in_own_session(mark)
         )
     });
 

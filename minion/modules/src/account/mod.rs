@@ -12,7 +12,7 @@ pub(crate) mod user;
 
 pub(crate) use functions::FUNCTIONS;
 
-use crate::words::{checked_word, join_lines};
+use crate::validate::{checked_word, join_lines};
 use crate::{Args, ArgumentError, FunctionError, Host, HostMut, Program};
 use saltern_wire::{Map, Value};
 use serde_json::json;

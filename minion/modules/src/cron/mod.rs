@@ -10,7 +10,7 @@ mod table;
 
 use crate::account::ACCOUNT_NAME_CHARS;
 use crate::host::cannot;
-use crate::words::{checked_line, checked_word};
+use crate::validate::{checked_line, checked_word};
 use crate::{
     Args, ArgumentError, CheckOutcome, CheckResult, Function, FunctionError, FunctionResult, Host,
     HostMut, Program, StateFunction, StateResult, parameters,

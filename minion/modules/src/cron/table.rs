@@ -8,7 +8,7 @@
 //!
 //! Parsing and printing a crontab loses no lines, except for empty lines below the marker.
 
-use crate::words::join_lines;
+use crate::validate::join_lines;
 use std::fmt;
 
 /// The line that separates the user's own lines from the managed ones.

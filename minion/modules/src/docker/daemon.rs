@@ -4,7 +4,7 @@
 //! therefore passed on stdin and never appear on a command line.
 
 use saltern_host::host::cannot;
-use saltern_host::words::checked_word;
+use saltern_host::validate::checked_word;
 use saltern_host::{Args, ArgumentError, FunctionError, Host, HostMut, Program, python};
 use serde_json::Value;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! The parsers accept both Salt's notation and that of Docker's Python library. Salt's
 //! `skip_translate` argument therefore has no effect.
 
-use saltern_host::{python, words};
+use saltern_host::{python, validate};
 use serde_json::{Map, Value, json};
 
 /// The notation of a Docker setting: a function that parses a value, and an example of a valid
@@ -18,7 +18,7 @@ pub(super) const TEXTS: Notation =
     Notation(|value| parse_items(value, |item| Some(item.into())), "[one, two]");
 pub(super) const NUMBER: Notation = Notation(|value| number(&text(value)?), "512");
 pub(super) const BYTES: Notation =
-    Notation(|value| words::parse_size(&text(value)?).map(Into::into), "64m");
+    Notation(|value| validate::parse_size(&text(value)?).map(Into::into), "64m");
 pub(super) const COMMAND: Notation = Notation(command, "sh -c 'echo hello'");
 pub(super) const PAIRS: Notation =
     Notation(|value| pairs(value, '=', None).map(Into::into), "[name=value]");
@@ -285,7 +285,7 @@ fn device(item: &str) -> Option<Value> {
 /// `mb`.
 fn per_device(item: &str, key: &str) -> Option<Value> {
     let (path, amount) = item.rsplit_once(':')?;
-    Some(json!({"Path": path, key: words::parse_size(amount)?}))
+    Some(json!({"Path": path, key: validate::parse_size(amount)?}))
 }
 
 /// Parses a health check. A test that is given as a string is run by a shell.

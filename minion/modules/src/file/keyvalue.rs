@@ -2,7 +2,7 @@
 //! value.
 
 use super::{TextFile, absolute_path_arg, text};
-use crate::{Args, ArgumentError, CheckOutcome, CheckResult, Host, python, words};
+use crate::{Args, ArgumentError, CheckOutcome, CheckResult, Host, python, validate};
 
 /// A key that the state manages, with its desired value.
 struct Setting {
@@ -72,8 +72,8 @@ fn settings(args: &Args) -> Result<Vec<Setting>, ArgumentError> {
     let lines_left = args.integer("count")?.unwrap_or(1);
     let setting = |(key, value): (&String, _)| {
         Ok(Setting {
-            key: words::checked_line("key", key)?,
-            value: words::checked_line("value", &python::text(value))?,
+            key: validate::checked_line("key", key)?,
+            value: validate::checked_line("value", &python::text(value))?,
             lines_left,
         })
     };

@@ -7,7 +7,7 @@
 mod rule;
 
 use crate::python::{self, Regex};
-use crate::words::join_lines;
+use crate::validate::join_lines;
 use crate::{
     Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
     StateFunction, parameters,

@@ -196,7 +196,9 @@ fn canonical_option(host: &Host, option: &str) -> String {
         Some(("uid", user)) => host.uid(user).map(|uid| format!("uid={uid}")),
         Some(("gid", group)) => host.gid(group).map(|gid| format!("gid={gid}")),
         Some(("mode", mode)) => Some(format!("mode={}", mode.trim_start_matches('0'))),
-        Some(("size", size)) => crate::words::parse_size(size).map(|bytes| format!("size={bytes}")),
+        Some(("size", size)) => {
+            crate::validate::parse_size(size).map(|bytes| format!("size={bytes}"))
+        }
         _ => None,
     };
     respelled.unwrap_or_else(|| option.into())

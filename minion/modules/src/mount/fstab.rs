@@ -1,6 +1,6 @@
 //! Parses and edits the entries of fstab(5). Lines that a state does not manage are left unchanged.
 
-use crate::words::join_lines;
+use crate::validate::join_lines;
 use crate::{Args, ArgumentError};
 
 /// The names that the `match_on` argument uses for the fields of an entry, in file order.

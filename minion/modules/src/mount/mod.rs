@@ -8,7 +8,7 @@ mod active;
 mod fstab;
 
 use crate::file::{Ownership, absolute_path_arg};
-use crate::words::{checked_line, join_lines};
+use crate::validate::{checked_line, join_lines};
 use crate::{
     Access, Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program, StateFunction,
     parameters,

@@ -6,7 +6,7 @@
 //! host's option files, unless the state names one.
 
 use saltern_host::host::cannot;
-use saltern_host::words::checked_line;
+use saltern_host::validate::checked_line;
 use saltern_host::{
     Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, ProgramOutput, process,
     python,

@@ -1,7 +1,7 @@
 //! The `mysql_database.*` states.
 
 use super::client::{MysqlClient, identifier, literal};
-use saltern_host::words::checked_line;
+use saltern_host::validate::checked_line;
 use saltern_host::{Args, CheckOutcome, CheckResult, FunctionError, Host, python};
 use serde_json::{Value, json};
 

@@ -5,7 +5,7 @@
 
 use super::client::{MysqlClient, identifier, literal};
 use super::user::Account;
-use saltern_host::words::{checked_line, checked_word};
+use saltern_host::validate::{checked_line, checked_word};
 use saltern_host::{Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, python};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

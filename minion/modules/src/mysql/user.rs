@@ -1,7 +1,7 @@
 //! The `mysql_user.*` states.
 
 use super::client::{MysqlClient, identifier, literal};
-use saltern_host::words::checked_line;
+use saltern_host::validate::checked_line;
 use saltern_host::{Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host};
 use serde_json::{Value, json};
 use sha1::{Digest, Sha1};

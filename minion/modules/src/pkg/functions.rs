@@ -1,7 +1,7 @@
 //! The `pkg.*` execution functions.
 
 use super::install::{InstallPlan, package_names};
-use super::wanted::{RequestedPackage, VersionRequest, package_name};
+use super::requested::{RequestedPackage, VersionRequest, package_name};
 use super::{
     available_versions, hold_change, inventory, is_newer_than_all, packages_to_remove, provider,
     refresh, refresh_if, refresh_once, track_changes, version_of,

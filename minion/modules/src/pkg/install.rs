@@ -1,7 +1,7 @@
 //! Determines which of the requested packages the host lacks, and installs them.
 
 use super::provider::{AvailableVersions, InstallItem};
-use super::wanted::{RequestedPackage, VersionRequest};
+use super::requested::{RequestedPackage, VersionRequest};
 use super::{available_versions, inventory, is_newer_than_all, provider, refresh_once};
 use crate::host::cannot;
 use crate::{Args, Fetched, FunctionError, Host, HostMut};

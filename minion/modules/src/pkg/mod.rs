@@ -18,22 +18,22 @@ mod install;
 mod pacman;
 mod provider;
 pub(crate) mod repo;
+mod requested;
 mod states;
 mod version;
-mod wanted;
 
 pub(crate) use functions::FUNCTIONS;
 pub(crate) use states::STATES;
 
 use crate::{Args, FunctionError, Host};
 use provider::{AvailableVersions, Inventory, PackageProvider, Versions};
+use requested::{RequestedPackage, VersionRequest};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use version::VersionScheme;
-use wanted::{RequestedPackage, VersionRequest};
 
 /// Whether the current state run has refreshed the repository indexes.
 #[derive(Default)]

@@ -2,7 +2,7 @@
 
 use super::install::{InstallPlan, package_names, refresh_if_latest_requested};
 use super::provider::InstallItem;
-use super::wanted::{RequestedPackage, VersionRequest};
+use super::requested::{RequestedPackage, VersionRequest};
 use super::{
     hold_change, inventory, packages_to_remove, provider, refresh_if, refresh_once, track_changes,
     version_of,

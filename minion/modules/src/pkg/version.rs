@@ -1,7 +1,7 @@
 //! Compares package versions, and evaluates the version constraints in states.
 
 use crate::ArgumentError;
-use crate::words::checked_word;
+use crate::validate::checked_word;
 use saltern_wire::target::Glob;
 use std::cmp::Ordering;
 

@@ -6,7 +6,7 @@
 //! server only warns when it does not carry out a grant.
 
 use super::psql::{Psql, identifier, literal, required};
-use saltern_host::words::checked_word;
+use saltern_host::validate::checked_word;
 use saltern_host::{Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, python};
 use serde_json::json;
 

@@ -219,7 +219,7 @@ pub(super) fn require_unchanged(
 
 /// Returns the value of a required state argument. Fails if it is missing or is not a single line.
 pub(super) fn required(args: &Args, argument: &str) -> Result<String, ArgumentError> {
-    saltern_host::words::checked_line(argument, &args.required_text(argument)?)
+    saltern_host::validate::checked_line(argument, &args.required_text(argument)?)
 }
 
 /// Quotes `name` as an SQL identifier.

@@ -1,7 +1,7 @@
 //! The states `postgres_tablespace.present` and `postgres_tablespace.absent`.
 
 use super::psql::{PgObject, alterations, clauses, identifier, literal, require_unchanged};
-use saltern_host::words::checked_word;
+use saltern_host::validate::checked_word;
 use saltern_host::{Args, CheckResult, Host};
 use serde_json::json;
 

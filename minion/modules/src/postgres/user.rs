@@ -5,7 +5,7 @@
 
 use super::password::Password;
 use super::psql::{PgObject, identifier, literal};
-use saltern_host::words::checked_line;
+use saltern_host::validate::checked_line;
 use saltern_host::{Args, CheckResult, FunctionError, Host};
 use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! Manages OpenRC services through `rc-service` and `rc-update`.
 
 use super::{Action, Provider, Selection, Status};
-use crate::words::checked_word;
+use crate::validate::checked_word;
 use crate::{Args, FunctionError, Host, HostMut};
 use std::collections::{BTreeMap, BTreeSet};
 

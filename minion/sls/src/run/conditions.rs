@@ -1,7 +1,7 @@
 //! Evaluates `onlyif`, `unless` and `creates`, the conditions that can skip a state even though its
 //! requisites are met.
 
-use super::visit::{Halt, StepReplay};
+use super::replay::{Halt, StepReplay};
 use super::{Call, slot};
 use crate::compile::State;
 use crate::data::{Value, from_json, get, items, lookup_path, pairs, python_str, to_json};

@@ -15,19 +15,19 @@
 //! **Caveats.** States run one after another, even if they set `parallel`.
 
 mod conditions;
+mod replay;
 mod requisites;
 mod slot;
-mod visit;
 
 pub use conditions::called_functions;
 
 use crate::compile::{Low, State, Step};
+use replay::StepReplay;
 use saltern_wire::function::Invocation;
 use saltern_wire::{Map, StateResult, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use visit::StepReplay;
 
 /// An operation that a [`Run`] needs its caller to perform. The caller reports the result as an
 /// [`Outcome`].

@@ -2,7 +2,7 @@
 //! replaced by the function's return value when the state runs.
 
 use super::Call;
-use super::visit::{Halt, StepReplay};
+use super::replay::{Halt, StepReplay};
 use crate::data::{from_json, lookup_path, to_json};
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;

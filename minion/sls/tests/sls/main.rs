@@ -5,10 +5,10 @@
 //! tests.
 
 mod encodings;
+mod errors;
 mod fuzz;
 mod hostile;
-mod mistakes;
-mod printed;
+mod printed_grains;
 mod secrets;
 mod templates;
 

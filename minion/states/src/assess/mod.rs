@@ -14,13 +14,13 @@
 //! Read-only functions that templates call run on this machine, not on the assessed minion. A
 //! function name that a template builds dynamically is found only if a rendering reaches it.
 
-mod against;
+mod compare;
 mod findings;
 mod offline;
-mod read;
 mod render;
 mod scan;
 mod template;
+mod text_pass;
 
 pub use offline::OfflineHost;
 pub use template::FileTemplate;
@@ -70,10 +70,10 @@ pub fn assess(
 ) -> io::Result<Assessment> {
     let mut findings = Findings::default();
     let rendered = render::render_trees(subject, &mut findings)?;
-    read::scan_trees(subject, &mut findings)?;
+    text_pass::scan_trees(subject, &mut findings)?;
 
     let same_as_salt = new_bridge
-        .map(|bridge| against::compare_with_salt(subject, &rendered, bridge, &mut findings))
+        .map(|bridge| compare::compare_with_salt(subject, &rendered, bridge, &mut findings))
         .transpose()?;
     let sls = render::sls_names(&subject.files)?.len();
     Ok(Assessment {

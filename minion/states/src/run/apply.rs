@@ -2,12 +2,12 @@
 //! and builds the return in Salt's format.
 
 use super::aggregate::Aggregate;
-use super::check::arguments_for;
 use super::condition;
 use super::engine::{Engine, TemplateCommands};
 use super::functions::{MASK, mask};
 use super::lock::RunLock;
 use super::plan::Observer;
+use super::validate::arguments_for;
 use jiff::Zoned;
 use saltern_modules::{self as modules, FunctionError, FunctionOutput, find_state};
 use saltern_sls::Host;

@@ -9,12 +9,14 @@
 //! Anything that a template needs after that point is fetched when its state runs, from the same
 //! revision. The same holds for a large file that its state may never read.
 
-use super::check::arguments_for;
 use super::engine::Engine;
-use super::needs::{RequiredFiles, TreeFile, json_chunk};
+use super::required_files::{RequiredFiles, TreeFile, json_chunk};
+use super::validate::arguments_for;
 use crate::assess::FileTemplate;
 use crate::files::RemoteFiles;
-use saltern_modules::{self as modules, Args, FunctionError, Host, Invocation, find_state, trial};
+use saltern_modules::{
+    self as modules, Args, FunctionError, Host, Invocation, find_state, preflight,
+};
 use saltern_sls::compile::{Low, State};
 use saltern_sls::data::python_str;
 use saltern_sls::{BASE, Error, Renderer, SourceLocation};
@@ -128,7 +130,7 @@ impl Engine {
         needs: &RequiredFiles<'_>,
     ) -> Option<FunctionError> {
         let make = |function: &str, args: &Args| {
-            self.run_as_trial(|| trial::check_content(&self.host, function, args))?.err()
+            self.run_as_trial(|| preflight::check_content(&self.host, function, args))?.err()
         };
         self.run_context.begin_state(needs.state);
 
@@ -143,7 +145,7 @@ impl Engine {
         } else if needs.is_recurse() && needs.has_template() {
             // Try every file even after a failure, because the run may still go ahead.
             let mut first_error = None;
-            for args in trial::managed_files(&self.host, &needs.args).ok()? {
+            for args in preflight::managed_files(&self.host, &needs.args).ok()? {
                 let error = make("file.managed", &args);
                 first_error = first_error.or(error);
             }

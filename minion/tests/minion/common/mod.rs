@@ -3,7 +3,7 @@
 
 #![allow(dead_code, reason = "each test file uses a part of it")]
 
-mod truth;
+mod state;
 
 use parking_lot::{Mutex, MutexGuard};
 use roaring::RoaringBitmap;
@@ -30,12 +30,12 @@ use saltern_wire::session::{
 };
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Value, decode};
+pub use state::{FakeClusterState, MasterFault};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{broadcast, watch};
 use tokio_util::sync::CancellationToken;
-pub use truth::{FakeClusterState, MasterFault};
 
 pub const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);
 pub const ORDINAL: Ordinal = Ordinal(5);

@@ -8,9 +8,9 @@
 //! Events that are not in the log, such as presence events, may be repeated or missed.
 
 use super::{CliError, EXIT_UNREACHABLE, Session};
-use crate::ending::termination_signal;
 use crate::output::style::{self, KEY};
 use crate::output::{Format, document, json as json_format, ndjson, yaml};
+use crate::termination::termination_signal;
 use saltern_client::ClientError;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::event::Event;

@@ -14,7 +14,7 @@
 use super::progress::{self, RunProgress};
 use super::tally::{Tally, TallyUpdate};
 use super::{CliError, Session};
-use crate::ending::{TerminationSignal, termination_signal};
+use crate::termination::{TerminationSignal, termination_signal};
 use saltern_client::sse::Events;
 use saltern_wire::JobId;
 use saltern_wire::api::{ApiErrorCode, JobEvent};

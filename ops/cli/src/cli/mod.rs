@@ -48,7 +48,7 @@ pub(crate) mod tally;
 pub(crate) mod target;
 mod token;
 mod top;
-mod watching;
+mod watch;
 
 pub use global::GlobalOptions;
 pub use session::Session;
@@ -308,7 +308,7 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
                 let result = match cli.global.watch {
                     None => command.run(&mut session).await,
                     Some(interval) => {
-                        watching::run(command, interval, reparse_api_command, &mut session).await
+                        watch::run(command, interval, reparse_api_command, &mut session).await
                     }
                 };
                 screen = session.into_screen();
@@ -330,7 +330,7 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
         match cli.global.watch {
             None => cli.command.run(&cli.global, &entropy, &mut screen).await,
             Some(interval) => {
-                watching::run_standalone(cli.command, interval, &cli.global, &entropy, &mut screen)
+                watch::run_standalone(cli.command, interval, &cli.global, &entropy, &mut screen)
                     .await
             }
         }
@@ -361,7 +361,7 @@ impl Command {
             ApiCommand::Files(files::FilesCommand::Push(_) | files::FilesCommand::Update)
         );
 
-        let is_read = watching::is_watchable(command)
+        let is_read = watch::is_watchable(command)
             || matches!(
                 command,
                 ApiCommand::Top(_)

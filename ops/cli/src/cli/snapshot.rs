@@ -8,9 +8,9 @@
 //! An archive gets its final file name only after it is complete, verified and synced to disk.
 
 use super::{CliError, GlobalOptions};
-use crate::ending::termination_signal;
 use crate::output::table::Table;
 use crate::output::{Format, Printable, Screen, document, nested};
+use crate::termination::termination_signal;
 use saltern_client::connect::Reply;
 use saltern_client::{AttemptError, ClientError};
 use saltern_wire::api::{ApiError, ApiErrorCode};

@@ -15,15 +15,15 @@
 //! Every figure that the demo prints was reported by a master or counted on disk. The exit code is
 //! 0 only if every targeted minion returned exactly once per job.
 
-pub mod page;
+pub mod failover;
 pub mod regions;
 pub mod report;
 pub mod states;
-pub mod storm;
 pub mod tour;
+pub mod web_ui;
 
-use crate::ending::termination_signal;
 use crate::output::Format;
+use crate::termination::termination_signal;
 use report::FailoverReport;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::{DIR_PLACEHOLDER, FleetPlan};
@@ -131,7 +131,7 @@ pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8>
     };
 
     // Check that signing in to the web UI works, then print the report with the UI's address.
-    let login = page::sign_in(&cluster).await?;
+    let login = web_ui::sign_in(&cluster).await?;
     if format.is_human_readable() {
         outcome.print(&mut narrator);
         narrator.print_line("");
@@ -249,7 +249,7 @@ async fn start_and_demonstrate(
     tour::run_tour(&mut cluster, narrator).await?;
     let mut states = states::StatesDemo::plan(&cluster, narrator).await?;
     let report =
-        storm::kill_leader_during_burst(&mut cluster, &mut states, clock, narrator).await?;
+        failover::kill_leader_during_burst(&mut cluster, &mut states, clock, narrator).await?;
     states.finish(narrator).await?;
     Ok((DemoOutcome::Storm(report), cluster))
 }

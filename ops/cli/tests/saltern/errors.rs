@@ -1,7 +1,7 @@
 //! Tests the error messages that no other test file triggers. Each error must explain what to do
 //! and exit with the right code.
 
-use crate::master::{FakeMaster, Reply, StreamEnding, error_reply, ok_reply};
+use crate::fake_master::{FakeMaster, Reply, StreamEnding, error_reply, ok_reply};
 use crate::shell::{saltern, saltern_with_env};
 use crate::waiting::{job_handler, return_event};
 use serde_json::json;
@@ -140,7 +140,7 @@ async fn doctor_reports_and_counts_problems() {
         "master_list": [1, 4],
     });
     let minions = json!({"minions": [], "masters_heard": 1, "masters_all": 1});
-    let script = move |request: &crate::master::RecordedRequest| {
+    let script = move |request: &crate::fake_master::RecordedRequest| {
         ok_reply(if request.line.contains("/v1/minions") { &minions } else { &status }.clone())
     };
     let master = FakeMaster::start(dir.path(), "m1", script);

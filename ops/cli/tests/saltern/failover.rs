@@ -2,7 +2,7 @@
 //! response, `saltern` continues with the next master. It must not apply a write twice or print a
 //! result twice.
 
-use crate::master::{FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply};
+use crate::fake_master::{FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply};
 use crate::shell::saltern;
 use crate::waiting::{JID, done_event, job_handler, return_event};
 use serde_json::json;

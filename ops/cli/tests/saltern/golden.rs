@@ -7,7 +7,7 @@
 //!
 //! A command's transcript consists of its stdout, its stderr and its exit code, in that order.
 
-use crate::master::{FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply};
+use crate::fake_master::{FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply};
 use crate::waiting::{done_event, return_event};
 use saltern_wire::batch::{BatchPolicy, BatchSize, BatchView, JobStatus};
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! Tests the `saltern key` commands, and the behaviour that all commands share: output formats,
 //! exit codes for API errors, and warnings about stale data.
 
-use crate::master::{FakeMaster, error_reply, ok_reply};
+use crate::fake_master::{FakeMaster, error_reply, ok_reply};
 use crate::shell::{saltern, saltern_with_env};
 use serde_json::{Value, json};
 
@@ -178,8 +178,9 @@ async fn api_errors_map_to_exit_codes_and_stale_responses_warn() {
         .assert_stderr_contains("uid 1000 may not ask\nOn the unix socket, ");
 
     // A server that is not a master is recognized by its response.
-    let not_a_master =
-        FakeMaster::start(dir.path(), "odd", |_| crate::master::Reply::Json(200, json!("hello")));
+    let not_a_master = FakeMaster::start(dir.path(), "odd", |_| {
+        crate::fake_master::Reply::Json(200, json!("hello"))
+    });
     saltern(&[&not_a_master.server_option(), "key", "list"])
         .await
         .assert_code_and_stdout(70, "")
@@ -189,7 +190,7 @@ async fn api_errors_map_to_exit_codes_and_stale_responses_warn() {
     let stale = FakeMaster::start(dir.path(), "stale", |_| {
         let body =
             json!({"revision": 7, "as_of": 5, "stale_ms": 42_500, "master": "m3", "value": []});
-        crate::master::Reply::Json(200, body)
+        crate::fake_master::Reply::Json(200, body)
     });
     let expect = "Accepted Keys:\nDenied Keys:\nUnaccepted Keys:\nRejected Keys:\n";
     saltern(&[&stale.server_option(), "key", "list"])

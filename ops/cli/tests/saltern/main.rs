@@ -6,17 +6,17 @@
 //! deployment files that are shipped with the programs.
 
 mod dashboards;
-mod ending;
 mod errors;
 mod failover;
+mod fake_master;
 mod golden;
 mod highstate;
 mod keys;
 mod long;
-mod master;
 mod migration;
 mod operator;
 mod shell;
+mod shipped;
+mod signals;
 mod tls;
-mod units;
 mod waiting;

@@ -1,7 +1,7 @@
 //! Tests the client over HTTPS. It trusts only the cluster's CA, given as a fingerprint or a file,
 //! and never sends the token itself to a server.
 
-use crate::master::{FakeApiService, ok_reply};
+use crate::fake_master::{FakeApiService, ok_reply};
 use crate::shell::{saltern, saltern_with_env};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, PKCS_ED25519};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};

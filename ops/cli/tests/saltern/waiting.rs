@@ -1,7 +1,7 @@
 //! Tests the output of `saltern run` as returns arrive, and its report on minions that do not
 //! return.
 
-use crate::master::{FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply};
+use crate::fake_master::{FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply};
 use crate::shell::{CliOutput, saltern};
 use serde_json::{Value, json};
 

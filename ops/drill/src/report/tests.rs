@@ -157,7 +157,7 @@ fn a_written_report_is_read_back_as_the_previous_run() {
 fn the_summary_for_masters_has_a_valid_name_and_the_figures_of_the_report() {
     let report = report(None);
     assert_eq!(report.name(), "20261123-180000-leader-crash-012345");
-    assert!(report.name().parse::<saltern_wire::api::drills::ReportName>().is_ok());
+    assert!(report.name().parse::<saltern_wire::api::drill_reports::ReportName>().is_ok());
 
     let brief = report.summary_json();
     assert_eq!(brief["verdict"], "pass");

@@ -12,7 +12,7 @@
 
 use super::grudge::{Grudge, LOSS_PERCENT, Pair};
 use super::{Host, NetError};
-use crate::inside::tool;
+use crate::namespaces::tool;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;

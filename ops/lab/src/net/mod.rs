@@ -27,7 +27,7 @@ pub mod impairments;
 mod switch;
 mod tun;
 
-use super::inside::{MissingPrerequisite, tool};
+use super::namespaces::{MissingPrerequisite, tool};
 use crate::fleet::process::MEMBER_VARIABLE;
 use access::AccessLink;
 use grudge::Grudge;
@@ -103,7 +103,7 @@ impl Net {
     /// Creates and links the network namespaces of `masters` masters, `minions` minions and a
     /// swarm. `seed` determines the random impairments of a switch.
     ///
-    /// This process must already run in its own namespaces (see [`crate::inside`]).
+    /// This process must already run in its own namespaces (see [`crate::namespaces`]).
     ///
     /// Fails if a namespace or a network device cannot be created.
     pub fn create(

@@ -16,7 +16,7 @@ use super::access::{AccessLink, Direction};
 use super::grudge::{Grudge, Pair};
 use super::impairments::{Impairments, LinkConditions, PacketCounts};
 use super::{Host, NetError, tun};
-use crate::inside::tool;
+use crate::namespaces::tool;
 use parking_lot::Mutex;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;

@@ -1,7 +1,7 @@
 //! Relays one connection. In each direction, a reader stamps every chunk with its arrival time, and
 //! a writer waits for that time before passing the chunk on.
 
-use super::line::DelayLine;
+use super::delay_line::DelayLine;
 use super::{Counters, Distances, IN_FLIGHT_BYTES_MAX};
 use bytes::{Bytes, BytesMut};
 use saltern_pubsub::clock::SystemClock;

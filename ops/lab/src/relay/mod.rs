@@ -22,14 +22,14 @@
 //! does not limit bandwidth or lose data. A connection to a master that is not listening is
 //! accepted and then closed, because the kernel accepts it before the relay can find out.
 
+mod delay_line;
 mod distances;
-mod line;
 mod link;
 
+pub use delay_line::Jitter;
 pub use distances::{Distances, DistancesError};
-pub use line::Jitter;
 
-use line::DelayLine;
+use delay_line::DelayLine;
 use link::Link;
 use saltern_pubsub::clock::SystemClock;
 use std::collections::BTreeMap;

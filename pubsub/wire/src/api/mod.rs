@@ -14,29 +14,29 @@
 //! wait.
 
 mod audit;
+mod backup;
 pub mod changes;
 pub mod drill;
-pub mod drills;
+pub mod drill_reports;
 mod error;
 pub mod files;
 mod history;
-mod hold;
 mod join;
+mod kill;
 pub mod member;
 pub mod moves;
 mod region;
-mod snapshot;
 mod token;
 
 pub use audit::AuditPage;
+pub use backup::BackupStatus;
 pub use error::{ApiError, ApiErrorBody, ApiErrorCode};
 pub use history::{HistoryStep, HistoryStepKind, JobHistory};
-pub use hold::KillResult;
 pub use join::{
     JoinGrant, JoinRequest, JoinSecret, JoinToken, JoinTokenRequest, JoinTokenView, Joiner,
 };
+pub use kill::KillResult;
 pub use region::{Forecast, LeaderCandidate, Outlook, RoundTrip, TimingStatus};
-pub use snapshot::BackupStatus;
 pub use token::{ClientToken, NewToken, TokenRequest, WhoAmI};
 
 use crate::batch::{Batch, BatchView};

@@ -5,7 +5,7 @@
 
 use crate::cast;
 use crate::codec::{CodecError, Encoded, decode, encode};
-use crate::testing::memo;
+use crate::testing::signature_cache;
 use ed25519_dalek::{Signer, SigningKey, VerifyingKey};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -88,8 +88,8 @@ impl PublicKey {
         let framed = prefix_with_context(context, message);
 
         // A simulated swarm caches successful checks. Without that cache, `digest` is `None`.
-        let digest = memo::digest_of(&self.0, &framed, &signature.0);
-        if digest.is_some_and(|digest| memo::is_known(&digest)) {
+        let digest = signature_cache::digest_of(&self.0, &framed, &signature.0);
+        if digest.is_some_and(|digest| signature_cache::is_known(&digest)) {
             return Ok(());
         }
 
@@ -98,7 +98,7 @@ impl PublicKey {
         key.verify_strict(&framed, &signature).map_err(|_| SignatureError::Forged)?;
 
         if let Some(digest) = digest {
-            memo::record_valid(digest);
+            signature_cache::record_valid(digest);
         }
         Ok(())
     }

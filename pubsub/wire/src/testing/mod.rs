@@ -13,6 +13,6 @@
 pub mod fault;
 #[cfg(feature = "fuzzing")]
 pub mod fuzz;
-pub mod memo;
 pub mod planted;
+pub mod signature_cache;
 pub mod swarm;

@@ -4,11 +4,11 @@
 //! them in further structure. Their depth is limited where they enter the system, so that every
 //! component can parse a value that was accepted.
 
+mod parse;
 mod python;
-mod read;
 
+pub use parse::{TooComplex, from_word, from_yaml};
 pub use python::{quoted, repr};
-pub use read::{TooComplex, from_word, from_yaml};
 
 use crate::Value;
 use crate::limits::{RETURN_DEPTH_MAX, VALUE_DEPTH_MAX};

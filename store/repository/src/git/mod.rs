@@ -11,12 +11,12 @@
 //! Garbage collection deletes a pack only after its replacement is synced. A full disk or a killed
 //! git process is never reported as corruption.
 
-mod foreign;
 mod pack;
 mod program;
 mod reader;
+mod untrusted_pack;
 
-pub use foreign::UntrustedPack;
+pub use untrusted_pack::UntrustedPack;
 
 use crate::engine::{ObjectInfo, Repository, RepositoryError};
 use crate::stream::check_readable;

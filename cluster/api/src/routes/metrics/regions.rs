@@ -5,7 +5,7 @@ use crate::routes::Api;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
-use saltern_members::regions::duty;
+use saltern_members::regions::tasks;
 use saltern_wire::master::master_name;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     let help = "99th percentile of recent round-trip times to this peer";
     registry.register_with_unit("peer_round_trip_p99", help, Unit::Seconds, p99);
 
-    let timing = duty::status(&api.consensus, &master_list);
+    let timing = tasks::status(&api.consensus, &master_list);
     let heartbeat = seconds_gauge(Duration::from_millis(api.consensus.timing().heartbeat_ms));
     registry.register_with_unit(
         "raft_heartbeat_interval",

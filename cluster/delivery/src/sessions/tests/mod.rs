@@ -345,7 +345,7 @@ impl Minion {
             facts_digest: [0; 32],
             credit: true,
             role,
-            level: saltern_wire::level::LEVEL,
+            level: saltern_wire::feature_level::LEVEL,
             agent: Default::default(),
         };
 

@@ -351,7 +351,7 @@ async fn a_join_retries_after_a_concurrent_change_of_the_master_list() {
 /// of `identity`.
 fn joiner_of(dir: &Path, name: &str, identity: &Identity) -> Joiner {
     let config = Config { id: name.into(), advertise: "127.0.0.2".into(), ..config(dir) };
-    bootstrap::joiner(&config, identity, saltern_wire::level::LEVEL)
+    bootstrap::joiner(&config, identity, saltern_wire::feature_level::LEVEL)
 }
 
 #[tokio::test]

@@ -235,7 +235,7 @@ async fn the_old_key_of_a_replaced_master_cannot_impersonate_its_successor() {
         endpoints: old.endpoints,
         region: old.region,
         zone: old.zone,
-        level: saltern_wire::level::LEVEL,
+        level: saltern_wire::feature_level::LEVEL,
     };
 
     let request = RejoinRequest::new(old.master, joiner, &old.identity);

@@ -3,8 +3,8 @@
 //! A revision must reach a majority of the masters before it becomes current. It then survives the
 //! loss of disks, of masters and of the whole cluster.
 
+mod concurrent_pushes;
 mod lost;
-mod rivals;
 pub mod steps;
 
 use anyhow::{Context, ensure};
@@ -20,7 +20,7 @@ async fn a_revision_reaches_frozen_lagging_and_corrupt_masters() -> anyhow::Resu
     ensure!(!repositories_dir(&world, 0).exists(), "a cluster without files has a repository");
     wait_until_replicated(&world, &push(&world, 0, "first")?).await?;
 
-    rivals::two_pushes_leave_one_winner(&world).await.context("two at once")?;
+    concurrent_pushes::two_pushes_leave_one_winner(&world).await.context("two at once")?;
     a_frozen_master_catches_up(&world).await.context("frozen")?;
     a_lagging_master_is_reported_and_not_counted(&world).await.context("lagging")?;
     a_corrupt_repository_is_fetched_again(&mut world).await.context("corrupt")

@@ -7,7 +7,7 @@ use super::RepoChange;
 use super::keys::SigningKey;
 use super::sources::{SourceEntry, SourceFile};
 use crate::host::without_password;
-use crate::words::{checked_line, checked_word};
+use crate::validate::{checked_line, checked_word};
 use crate::{Args, ArgumentError, FunctionError, Host};
 use saltern_wire::Value;
 use serde_json::json;

@@ -3,7 +3,7 @@
 
 use super::RepoChange;
 use crate::host::without_password;
-use crate::words::{checked_line, checked_word, join_lines};
+use crate::validate::{checked_line, checked_word, join_lines};
 use crate::{Args, ArgumentError, FunctionError, Host};
 use saltern_wire::{Map, Value};
 use std::ops::Range;

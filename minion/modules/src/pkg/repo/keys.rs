@@ -4,7 +4,7 @@
 //! trusted for any other repository.
 
 use crate::host::cannot;
-use crate::words::checked_word;
+use crate::validate::checked_word;
 use crate::{Args, ArgumentError, FunctionError, Host, HostMut};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use std::path::PathBuf;

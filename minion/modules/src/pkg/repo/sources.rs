@@ -3,7 +3,7 @@
 //!
 //! Lines and stanzas that are not edited are written back byte for byte.
 
-use crate::words::join_lines;
+use crate::validate::join_lines;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 

@@ -3,7 +3,7 @@
 
 mod accounts;
 mod alternatives;
-mod facts;
+mod ps_and_disk;
 mod refusals;
 mod repositories;
 pub mod scenarios;

@@ -2,11 +2,11 @@
 //! implements a group of related subcommands.
 
 mod forecast;
-mod lead;
 pub(super) mod member;
 mod secret;
 pub(super) mod status;
 mod token;
+mod transfer_leader;
 
 use super::duration::parse as parse_duration;
 use super::{CliError, Session};
@@ -125,7 +125,7 @@ pub async fn run(command: ClusterCommand, session: &mut Session) -> Result<u8, C
         ClusterCommand::Undrain(arguments) => {
             member::run(MemberChange::Undrain, &arguments, session).await
         }
-        ClusterCommand::TransferLeader { to, yes } => lead::run(to, yes, session).await,
+        ClusterCommand::TransferLeader { to, yes } => transfer_leader::run(to, yes, session).await,
         ClusterCommand::RotateSecrets { show, yes } => secret::run(show, yes, session).await,
     }
 }

@@ -9,11 +9,11 @@
 //! command changes nothing, apart from a temporary file in the data directory that it removes
 //! again.
 
+mod ca_shares;
 mod congestion;
-mod dealers;
 mod judge;
-mod look;
 mod pillar;
+mod probe;
 
 use super::{CliError, GlobalOptions};
 use crate::output::style::{self, BAD, HEAD, TEXT, WARN};
@@ -176,7 +176,7 @@ pub(super) async fn examine(
     if let Ok(secrets) =
         client.get::<saltern_wire::api::member::SecretsView>("/v1/cluster/secrets", "").await
     {
-        findings.extend(secrets.value.wrong_dealers.iter().map(dealers::judge_dealer));
+        findings.extend(secrets.value.wrong_dealers.iter().map(ca_shares::judge_dealer));
     }
 
     // An error is ignored here. Only admins may read this report, and a master that cannot render
@@ -186,7 +186,7 @@ pub(super) async fn examine(
     }
 
     screen.progress("reaching every port of every master …")?;
-    let probes = look::probe_masters(&status).await;
+    let probes = probe::probe_masters(&status).await;
     match judge::judge_outside(&probes, &client.server()) {
         Some(finding) => findings.push(finding),
         None => findings.extend(judge_probes(&probes)),
@@ -194,7 +194,7 @@ pub(super) async fn examine(
 
     if !arguments.no_local {
         screen.progress("measuring this machine …")?;
-        let local = look::measure_this_machine(&arguments.data_dir).await;
+        let local = probe::measure_this_machine(&arguments.data_dir).await;
         findings.extend(judge_local(&local, &status));
     }
 

@@ -5,10 +5,10 @@
 //! `run` exits with 0 if every objective was met, and with 1 if one was missed or could not be
 //! determined. It exits with 2 if a guardrail aborted the drill or prevented its start.
 
+mod narrator;
+pub(super) mod pages;
 mod run;
 mod schedule;
-pub(super) mod shown;
-mod voice;
 
 use super::{CliError, GlobalOptions};
 use crate::output::Screen;
@@ -69,7 +69,7 @@ pub async fn run(
 ) -> Result<u8, CliError> {
     match command {
         DrillCommand::List => {
-            screen.show(&shown::ScenarioList(builtin_scenarios()?))?;
+            screen.show(&pages::ScenarioList(builtin_scenarios()?))?;
             Ok(0)
         }
         DrillCommand::Plan(arguments) => run::run(arguments, true, global, entropy, screen).await,
@@ -152,7 +152,7 @@ fn show_reports(
         if runs.is_empty() {
             screen.note(&format!("no run is kept in {}", dir.display()))?;
         }
-        screen.show(&shown::DrillRunList(runs))?;
+        screen.show(&pages::DrillRunList(runs))?;
         return Ok(0);
     };
 
@@ -171,7 +171,7 @@ fn show_reports(
 
     let (path, report): (PathBuf, Report) = runs.swap_remove(index);
     let code = report.findings.verdict.exit_code();
-    screen.show(&shown::DrillReportOutput(report))?;
+    screen.show(&pages::DrillReportOutput(report))?;
     screen.note(&format!("The page: {}", path.join("report.html").display()))?;
     Ok(code)
 }

@@ -4,21 +4,21 @@
 //! confirm the cluster's id, runs the drill, and stores a report on the masters and on this
 //! machine.
 
-use super::voice::{Narrator, print_stderr};
-use super::{EXIT_GUARDRAIL, load_scenario, reports_dir, shown};
+use super::narrator::{Narrator, print_stderr};
+use super::{EXIT_GUARDRAIL, load_scenario, pages, reports_dir};
 use crate::cli::{CliError, GlobalOptions};
-use crate::ending::{TerminationSignal, termination_signal};
 use crate::output::Screen;
+use crate::termination::{TerminationSignal, termination_signal};
 use saltern_client::query;
 use saltern_drill::clients::{Discovery, MasterClients, REQUEST_TIMEOUT, with_request_timeout};
-use saltern_drill::conduct::{DrillOutcome, DrillRunner};
 use saltern_drill::judge::judge;
 use saltern_drill::note::Note;
 use saltern_drill::plan::{ClusterFacts, Plan, VoterFloor, plan};
 use saltern_drill::report::{self, Report, SCHEMA};
+use saltern_drill::runner::{DrillOutcome, DrillRunner};
 use saltern_drill::scenario::Scenario;
 use saltern_pubsub::clock::SystemClock;
-use saltern_wire::api::drills::ReportSummary;
+use saltern_wire::api::drill_reports::ReportSummary;
 use saltern_wire::api::{ClusterStatus, Forecast, MinionList, Presence};
 use saltern_wire::cast;
 use saltern_wire::io::{Clock, Entropy, draw};
@@ -93,7 +93,7 @@ pub(super) async fn run(
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
 
     let prepared = prepare(scenario, &arguments, global, Arc::clone(&entropy)).await?;
-    let page = shown::Planned {
+    let page = pages::Planned {
         scenario: prepared.scenario.clone(),
         plan: prepared.plan.clone(),
         forecast: prepared.forecast.clone(),
@@ -401,7 +401,7 @@ fn save_and_show_report(
         ))
     })?;
 
-    screen.show(&shown::DrillReportOutput(report.clone()))?;
+    screen.show(&pages::DrillReportOutput(report.clone()))?;
 
     // If stderr is closed, the exit code still gives the verdict.
     let _ = screen.note(&format!("The report: {}", dir.join("report.html").display()));

@@ -12,7 +12,7 @@ mod frame;
 mod terminal;
 
 use super::{CliError, Session};
-use crate::ending::termination_signal;
+use crate::termination::termination_signal;
 use frame::{JobRate, TopView};
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::{ClusterStatus, JobPage};

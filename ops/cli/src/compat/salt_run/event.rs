@@ -6,8 +6,8 @@
 use super::RunnerArguments;
 use crate::cli::{CliError, Session};
 use crate::compat::form::{SaltFormat, json};
-use crate::ending::termination_signal;
 use crate::output::style;
+use crate::termination::termination_signal;
 use saltern_client::ClientError;
 use saltern_wire::event::Event;
 use saltern_wire::target::glob::Glob;

@@ -1,7 +1,7 @@
 //! Tests the features that use stock Salt: the bridge (which runs a tree's Python code in Salt),
 //! `assess --against-salt`, and shadow mode (which compares dry runs of Saltern and Salt).
 
-use crate::migration::site::{MinionSandbox, PYTHON_TREE};
+use crate::migration::sandbox::{MinionSandbox, PYTHON_TREE};
 use saltern_lab::fleet::FleetPlan;
 use saltern_lab::fleet::bring_up::Cluster;
 use serde_json::{Value, json};

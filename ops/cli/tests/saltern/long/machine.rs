@@ -1,6 +1,6 @@
 //! Tests that need root privileges and their own mount namespace.
 
-use crate::migration::site::{MinionSandbox, PYTHON_TREE};
+use crate::migration::sandbox::{MinionSandbox, PYTHON_TREE};
 
 #[test]
 fn state_test_in_a_throwaway_root_leaves_the_host_unchanged() {

@@ -2,9 +2,9 @@
 //! trees that need the bridge to Salt's Python, `saltern assess`, `saltern state test`, and the
 //! restrictions of shadow mode.
 
-pub mod site;
+pub mod sandbox;
 
-use site::{MinionSandbox, PYTHON_TREE};
+use sandbox::{MinionSandbox, PYTHON_TREE};
 use std::io::{BufRead, BufReader, Write};
 
 #[test]

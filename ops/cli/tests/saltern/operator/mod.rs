@@ -12,8 +12,8 @@
 //!
 //! The `readme` module separately runs the quickstart guide.
 
+mod api_errors;
 mod readme;
-mod refusals;
 mod runbooks;
 mod schema;
 
@@ -80,7 +80,7 @@ fn describe_output(output: &Output) -> String {
 async fn operator_commands_work_on_a_real_cluster() -> anyhow::Result<()> {
     let mut env = OperatorCluster::start(3, 2).await?;
     let jid = check_output_schemas(&env)?;
-    refusals::check_error_messages(&env, &jid)?;
+    api_errors::check_error_messages(&env, &jid)?;
     check_salt_compatible_programs(&env)?;
     check_bundle_has_no_secrets(&env)?;
     runbooks::check_runbook_commands(&env, &jid)?;
@@ -129,7 +129,7 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     std::fs::write(pillar.path().join("web.sls"), "port: 80")?;
     run_expecting(env, 0, &["files", "push", "--pillar", &pillar.path().display().to_string()])?;
     let reports = run_short_drill_twice(env, &dir)?;
-    let sandbox = crate::migration::site::MinionSandbox::new(
+    let sandbox = crate::migration::sandbox::MinionSandbox::new(
         "",
         "\n-- salt/a.sls\na: lvm.vg_present\n-- salt/b.sls\n-- salt/b.test.yaml\nrender: {}",
     );

@@ -10,7 +10,7 @@
 //! and a later one, and runs neither twice.
 
 use super::testbed::{FLEET_TIMEOUT, MASTERS, MinionMove, Testbed};
-use super::{Arguments, hole};
+use super::{Arguments, black_hole};
 use anyhow::{Context, ensure};
 use saltern_lab::fleet::jobs;
 use saltern_lab::measure::percentile;
@@ -216,7 +216,7 @@ async fn inject_fault(
         Fault::Stop => {
             testbed.cluster.fleet.masters[number].process.as_ref().context("it runs")?.freeze()
         }
-        Fault::Blackhole => hole::cut(testbed, number).await?,
+        Fault::Blackhole => black_hole::cut(testbed, number).await?,
         Fault::Drain => {
             let began = testbed.clock.monotonic();
             change_membership(testbed, MemberChange::Drain, number).await?;
@@ -264,7 +264,7 @@ async fn undo_fault(testbed: &mut Testbed, fault: Fault, number: usize) -> anyho
         Fault::Stop => {
             testbed.cluster.fleet.masters[number].process.as_ref().context("it was frozen")?.thaw()
         }
-        Fault::Blackhole => hole::heal(testbed, number).await?,
+        Fault::Blackhole => black_hole::heal(testbed, number).await?,
         Fault::Drain => change_membership(testbed, MemberChange::Undrain, number).await?,
     }
 

@@ -19,9 +19,9 @@
 //! own events, which use the same wall clock as the benchmark. All processes and directories are
 //! removed when the run ends.
 
-mod aim;
+mod black_hole;
 mod gaps;
-mod hole;
+mod goals;
 mod salt;
 mod small;
 mod testbed;
@@ -142,7 +142,7 @@ impl Arguments {
         unit: &'static str,
         minions: usize,
     ) {
-        aim::with_goal(Figure::new(name, value, unit).with_minions(minions)).print(self.output);
+        goals::with_goal(Figure::new(name, value, unit).with_minions(minions)).print(self.output);
     }
 }
 

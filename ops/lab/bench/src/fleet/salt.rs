@@ -1,7 +1,7 @@
 //! Runs the small workload on stock Salt, through the script `ops/lab/bench/peers/salt`.
 
 use super::small::{MINIONS, SalternResults, TARGETS};
-use super::{Arguments, aim};
+use super::{Arguments, goals};
 use crate::figure::Figure;
 use crate::peer;
 use anyhow::{Context, bail, ensure};
@@ -42,7 +42,7 @@ pub fn compare(arguments: &Arguments, dir: &Path, ours: &SalternResults) -> anyh
             our_value.map(
                 |our_value| if unit == "returns/s" { our_value / value } else { value / our_value },
             );
-        aim::with_goal(figure).print(arguments.output);
+        goals::with_goal(figure).print(arguments.output);
     }
 
     ensure!(output.status.success(), "ops/lab/bench/peers/salt ended with {}", output.status);

@@ -11,8 +11,8 @@ pub mod testbed;
 use super::Output;
 use super::figure::{Figure, Goal, LimitKind};
 use anyhow::ensure;
-use saltern_lab::inside;
 use saltern_lab::measure::percentile;
+use saltern_lab::namespaces;
 use saltern_lab::net::access::AccessLink;
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -61,7 +61,7 @@ enum Case {
 ///
 /// Fails if the namespaces cannot be created, which needs root, or if a download fails.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    if let Some(status) = inside::enter()? {
+    if let Some(status) = namespaces::enter()? {
         ensure!(status.success(), "the benchmark failed in its namespaces: {status}");
         return Ok(());
     }

@@ -9,7 +9,7 @@ use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::process::Process;
 use saltern_lab::fleet::{FleetPlan, jobs};
-use saltern_lab::inside::tool;
+use saltern_lab::namespaces::tool;
 use saltern_lab::net::access::AccessLink;
 use saltern_lab::net::impairments::LinkConditions;
 use saltern_lab::net::{LinkKind, Net, write_launcher};

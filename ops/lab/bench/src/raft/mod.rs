@@ -19,10 +19,10 @@
 //! product's name in `peer`, and Saltern's value divided by the product's in `ratio`. All processes
 //! and directories are removed when the run ends.
 
+pub mod disk_limit;
 pub mod etcd;
 pub mod gaps;
 pub mod group;
-pub mod limit;
 pub mod member;
 pub mod nats;
 pub mod snapshot;
@@ -277,9 +277,13 @@ impl RaftBenchmark<'_> {
     async fn measure_writes(&self, group: &RaftGroup) -> anyhow::Result<()> {
         eprintln!("… what the disk allows");
         let dir = self.arguments.dir();
-        let syncs_per_s =
-            limit::fdatasync_per_s(&dir, MEMBERS, self.arguments.write_duration(), &self.clock)
-                .await?;
+        let syncs_per_s = disk_limit::fdatasync_per_s(
+            &dir,
+            MEMBERS,
+            self.arguments.write_duration(),
+            &self.clock,
+        )
+        .await?;
         self.print_figure("fdatasync_per_s", syncs_per_s, "syncs/s");
 
         for writers in self.arguments.writers() {

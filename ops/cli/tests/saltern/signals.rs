@@ -1,7 +1,7 @@
 //! Tests how `saltern` reacts to Ctrl-C, SIGTERM, a closed terminal (SIGHUP) and a closed stdout.
 //! In each case it must stop promptly, clean up, and exit with the matching code.
 
-use crate::master::{FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply};
+use crate::fake_master::{FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply};
 use crate::waiting::{JID, job_handler, return_event};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;

@@ -38,7 +38,7 @@ impl Simulation {
             return Vec::new();
         };
 
-        crate::runs::check_all_state_runs(consensus.tables())
+        crate::state_runs::check_all_state_runs(consensus.tables())
             .unwrap_or_else(|error| vec![Violation::Empty(error.to_string())])
     }
 }

@@ -2,10 +2,12 @@
 
 use crate::SwarmConfig;
 use crate::call_scheduler::CallScheduler;
-use crate::held::{CuttableTransport, DIAL_QUEUE_TIMEOUT, Dials, MinionFaults, poll_unless_frozen};
+use crate::executor::{ExecutionCounters, HarmlessExecutor};
+use crate::faults::{
+    CuttableTransport, DIAL_QUEUE_TIMEOUT, Dials, MinionFaults, poll_unless_frozen,
+};
 use crate::states::RootedStateRunner;
 use crate::status_table::{StatusTable, track_status};
-use crate::work::{ExecutionCounters, HarmlessExecutor};
 use futures::FutureExt;
 use saltern_minion::agent::{Agent, AgentHandle, StartError};
 use saltern_minion::config::Config;

@@ -7,7 +7,7 @@
 //! definite reply.
 
 use crate::history::Op;
-use crate::machine::joining::MembershipTask;
+use crate::machine::membership_client::MembershipTask;
 use crate::machine::{Master, MasterExit, Minion};
 use crate::plan::{Host, NemesisAction};
 use crate::requests::OperatorRequest;
@@ -15,7 +15,7 @@ use crate::world::{RunError, Simulation};
 use rand::RngExt;
 use saltern_wire::MasterId;
 use saltern_wire::api::member::{MemberChange, MemberRequest};
-use saltern_wire::level::LEVEL;
+use saltern_wire::feature_level::LEVEL;
 use saltern_wire::master::MasterState;
 use saltern_wire::testing::planted::{self, Planted};
 use std::collections::BTreeSet;
@@ -228,7 +228,7 @@ impl Simulation {
     }
 
     /// Calls `change` with the wall clock of `host` and the current time.
-    fn change_clock(&self, host: Host, change: impl Fn(&crate::edges::WallClock, Duration)) {
+    fn change_clock(&self, host: Host, change: impl Fn(&crate::sim_io::WallClock, Duration)) {
         let now = self.now();
         self.masters
             .iter()

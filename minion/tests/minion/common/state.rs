@@ -74,7 +74,7 @@ impl Default for FakeClusterState {
             overdrawn: 0,
             roles: Vec::new(),
             round_trips: Vec::new(),
-            level: saltern_wire::level::LEVEL,
+            level: saltern_wire::feature_level::LEVEL,
             faults: BTreeMap::new(),
             slots: Vec::new(),
             before_proof: Vec::new(),

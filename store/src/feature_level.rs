@@ -4,7 +4,7 @@
 use crate::error::StoreError;
 use crate::kv::Kv;
 use crate::table::meta;
-use saltern_wire::level::{LEVEL, LEVEL_NOT_BOOTSTRAPPED, NewerVersionError};
+use saltern_wire::feature_level::{LEVEL, LEVEL_NOT_BOOTSTRAPPED, NewerVersionError};
 use std::sync::Arc;
 
 /// Returns the feature level that is stored in `kv`.

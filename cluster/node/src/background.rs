@@ -74,11 +74,11 @@ pub fn start(
     ));
     tasks.spawn(run_until_stopped(
         stop.clone(),
-        saltern_consensus::level::run_level_upgrades(consensus.clone()),
+        saltern_consensus::feature_level::run_level_upgrades(consensus.clone()),
     ));
     tasks.spawn(run_until_stopped(
         stop.clone(),
-        saltern_members::regions::duty::run_leader_tasks(consensus.clone()),
+        saltern_members::regions::tasks::run_leader_tasks(consensus.clone()),
     ));
     tasks.spawn(run_until_stopped(
         stop.clone(),

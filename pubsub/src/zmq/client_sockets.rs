@@ -11,8 +11,8 @@
 //! it.
 
 use super::frame::{READY_BYTES_MAX, control_message};
-use super::inner::{self, PrivateDirectory};
 use super::mux::{Mux, MuxConnectionId, detach_from_buffer};
+use super::private_socket::{self, PrivateDirectory};
 use super::relay::{CLOSED, OPENED};
 use super::stream::{FrameReader, write_all};
 use bytes::Bytes;
@@ -244,7 +244,7 @@ async fn open_dealer(
     let mut socket = DealerSocket::new();
     socket.bind_listener(private_listener).await.map_err(Error::other)?;
     let (stream, read_ahead) =
-        inner::connect(&path, "ROUTER", &[], "DEALER").await.map_err(Error::other)?;
+        private_socket::connect(&path, "ROUTER", &[], "DEALER").await.map_err(Error::other)?;
 
     // Pass one message through, to be sure that the socket has accepted the connection before it
     // stops listening.
@@ -264,7 +264,7 @@ async fn open_subscriber(dir: Arc<PrivateDirectory>) -> std::io::Result<Arc<Shar
     socket.subscribe("").await.map_err(Error::other)?;
     socket.bind_listener(private_listener).await.map_err(Error::other)?;
     let (stream, read_ahead) =
-        inner::connect(&path, "PUB", &[], "SUB").await.map_err(Error::other)?;
+        private_socket::connect(&path, "PUB", &[], "SUB").await.map_err(Error::other)?;
 
     // The SUB's subscription message shows that it has accepted the connection. That message is not
     // forwarded.

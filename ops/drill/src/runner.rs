@@ -8,7 +8,7 @@
 //! the undo, and an undo that is not acknowledged is reported. If this process dies, the leases
 //! expire, and the masters revert the faults and undo the changes themselves.
 
-use crate::act::{DownedMasters, StepExecutor};
+use crate::actions::{DownedMasters, StepExecutor};
 use crate::clients::MasterClients;
 use crate::guard::{AbortReason, Guard, GuardLimits};
 use crate::note::{Note, Phase};
@@ -16,7 +16,7 @@ use crate::plan::{Plan, VoterFloor};
 use crate::probe::{self, ProbeContext};
 use crate::scenario::Scenario;
 use crate::undo::{self, LEASE_MS, PendingUndos};
-use crate::{tally, well};
+use crate::{health, tally};
 use parking_lot::Mutex;
 use saltern_client::ClientError;
 use saltern_wire::api::drill::DrillRequest;
@@ -248,7 +248,7 @@ impl DrillRunner {
         watcher.record(Note::Phase { at_ms: watcher.elapsed_ms(), phase: Phase::Steady }).await;
         let steady = async {
             tokio::time::sleep(Duration::from_secs(self.scenario.probes.steady_s)).await;
-            well::wait_until_healthy(&self.clients, STEADY_TIMEOUT, None).await
+            health::wait_until_healthy(&self.clients, STEADY_TIMEOUT, None).await
         };
         let health = tokio::select! {
             health = steady => health,
@@ -283,7 +283,7 @@ impl DrillRunner {
         watcher.record(Note::Phase { at_ms: watcher.elapsed_ms(), phase: Phase::Recovery }).await;
         let recovery_timeout = Duration::from_secs(self.scenario.recovery_s);
         if let Err(words) =
-            well::wait_until_healthy(&self.clients, recovery_timeout, Some(self.minions)).await
+            health::wait_until_healthy(&self.clients, recovery_timeout, Some(self.minions)).await
         {
             watcher.record(Note::Unwell { at_ms: watcher.elapsed_ms(), words }).await;
         }

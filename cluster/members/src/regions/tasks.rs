@@ -5,7 +5,7 @@
 //! with a new profile.
 
 use super::preferred::{LeaderCandidate, RegionPreference};
-use super::turn::{MemberTiming, RestartAction, next_restart_action};
+use super::restart_order::{MemberTiming, RestartAction, next_restart_action};
 use super::{forecast, timing};
 use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_consensus::space::SpaceLevel;

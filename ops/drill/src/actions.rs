@@ -290,7 +290,8 @@ impl StepExecutor {
 
             // Restart the next master only after this one has rejoined and caught up.
             if let Err(problem) =
-                crate::well::wait_until_healthy(&self.watcher.clients, COMEBACK_TIMEOUT, None).await
+                crate::health::wait_until_healthy(&self.watcher.clients, COMEBACK_TIMEOUT, None)
+                    .await
             {
                 return Err(step_error(format!(
                     "after the restart of {master_name} the cluster is not well: {problem}"

@@ -5,10 +5,10 @@
 //! Control messages from the proxy open and close that link.
 
 use super::frame::READY_BYTES_MAX;
-use super::inner::{self, PrivateDirectory};
 use super::limiter::{ConnectionLimiter, Permit};
 use super::limits::ConnectionLimits;
 use super::mux::{Mux, MuxConnectionId, detach_from_buffer};
+use super::private_socket::{self, PrivateDirectory};
 use super::proxy;
 use super::relay::{
     CLOSED, LinkGuard, LinkState, OPENED, RelayConnection, RelayStreams, ZmqLinkReceiver, relay,
@@ -167,7 +167,7 @@ pub(super) async fn listen(
 
     // Connect the proxy to the ROUTER. This stream closes with the ROUTER, which closes with its
     // last link.
-    let connected = inner::connect(&router_path, "DEALER", PROXY_IDENTITY, "ROUTER").await;
+    let connected = private_socket::connect(&router_path, "DEALER", PROXY_IDENTITY, "ROUTER").await;
     let (stream, read_ahead) =
         connected.map_err(|error| address_error(std::io::Error::other(error.to_string())))?;
     let mux = Mux::new(stream, read_ahead);

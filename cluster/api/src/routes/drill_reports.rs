@@ -9,7 +9,7 @@ use axum::extract::State;
 use saltern_members::drill::shared_request_id;
 use saltern_wire::Value;
 use saltern_wire::api::ApiErrorCode;
-use saltern_wire::api::drills::{ReportName, ReportSummary};
+use saltern_wire::api::drill_reports::{ReportName, ReportSummary};
 use std::sync::Arc;
 
 /// The maximum number of drill reports in a list. Listing reads one file for each report.
@@ -106,7 +106,7 @@ pub async fn show(
 }
 
 fn parse_report_name(text: &str) -> Result<ReportName, HttpError> {
-    text.parse().map_err(|error: saltern_wire::api::drills::ReportNameError| {
+    text.parse().map_err(|error: saltern_wire::api::drill_reports::ReportNameError| {
         HttpError::new(ApiErrorCode::Invalid, error.to_string())
     })
 }

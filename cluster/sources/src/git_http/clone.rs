@@ -5,8 +5,8 @@
 
 use super::{BASE_BRANCHES, Service, branches};
 use crate::publish::{Pusher, Sources, as_git_repository, invalid, repository_error_to_api};
+use crate::slots::WorkSlot;
 use crate::spool::read_part;
-use crate::turns::WorkSlot;
 use saltern_repository::GitRepository;
 use saltern_wire::api::ApiError;
 use saltern_wire::files::{ObjectId, TreeKind};

@@ -3,7 +3,7 @@
 
 use super::provider;
 use super::version::VersionConstraint;
-use crate::words::checked_word;
+use crate::validate::checked_word;
 use crate::{Args, ArgumentError, FunctionError, Host};
 use saltern_wire::Value;
 use std::fmt;

@@ -3,8 +3,8 @@
 //! The drill never depends on this output. A closed terminal or pipe must not interrupt the undoing
 //! of faults, so write errors are ignored.
 
-use saltern_drill::conduct::DrillObserver;
 use saltern_drill::note::{Note, Phase};
+use saltern_drill::runner::DrillObserver;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::io::Write as _;

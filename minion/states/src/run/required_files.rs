@@ -1,10 +1,10 @@
 //! Determines from a state's arguments which of the masters' files the state needs. Only directory
 //! listings are fetched for this.
 
-use super::check::arguments_for;
+use super::validate::arguments_for;
 use crate::files::RemoteFiles;
 use saltern_modules::host::Source;
-use saltern_modules::{self as modules, Args, Host, find_state, trial};
+use saltern_modules::{self as modules, Args, Host, find_state, preflight};
 use saltern_sls::compile::State;
 use saltern_sls::data::to_json;
 use saltern_wire::catalog::ANYTHING;
@@ -157,7 +157,7 @@ impl<'a> RequiredFiles<'a> {
 
             if self.is_recurse() {
                 // Ignore invalid patterns here, because the state reports them when it runs.
-                let managed = trial::managed_files(host, &self.args).into_iter().flatten();
+                let managed = preflight::managed_files(host, &self.args).into_iter().flatten();
                 self.files = managed
                     .filter_map(|args| self.parse_tree_url(args.get("source")?.as_str()?))
                     .collect();

@@ -93,8 +93,8 @@ fn not_started(reason: &str) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::job_rules::JobCapacity;
     use crate::ledger::Ledger;
-    use crate::rules::JobCapacity;
     use crate::testing::{job, master, offer, rules, time};
 
     fn batched(function: &str) -> Job {

@@ -4,8 +4,8 @@ use super::{Api, ApiResult};
 use crate::http::{HttpError, Query};
 use crate::routes::extract::Fresh;
 use axum::extract::State;
-use saltern_members::regions::duty;
 use saltern_members::regions::forecast::{ForecastInput, Loss, forecast, note_on_files};
+use saltern_members::regions::tasks;
 use saltern_wire::api::{ApiErrorCode, Forecast};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -41,13 +41,13 @@ pub async fn predict(
         };
 
         // Describe the cluster as it is now.
-        let members = duty::members(&api.consensus, &master_list, |id| {
+        let members = tasks::members(&api.consensus, &master_list, |id| {
             api.presence.sessions_of(id).unwrap_or(0)
         });
         let cluster = ForecastInput {
             members: &members,
             leader: api.consensus.quorum().leader,
-            latencies: &duty::pairs(&api.consensus),
+            latencies: &tasks::pairs(&api.consensus),
             timing: api.consensus.timing(),
             preferred_region: &tables.settings().preferred_region,
         };

@@ -1,7 +1,7 @@
 //! The agent's grains. They are merged from the host's facts, the configuration and
 //! `grains.setval`, and reported to the masters whenever they change.
 
-use super::inside::AgentLoopError;
+use super::agent_functions::AgentLoopError;
 use crate::dir::{DataDirError, MinionDataDir, ReportedFacts};
 use crate::grains;
 use crate::mine::grains_report_len;

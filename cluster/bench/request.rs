@@ -1,7 +1,7 @@
 //! Serves the benchmark's requests on a Unix socket. Each request and each response is one line of
 //! JSON.
 
-use crate::stock::Stock;
+use crate::job_pool::Stock;
 use crate::{gap, load};
 use anyhow::Context;
 use saltern_consensus::handle::Consensus;
