@@ -9,16 +9,16 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The number of recent revisions of an environment that stay usable. Older revisions stay usable
-/// only while unfinished work, such as an open job, refers to them.
+/// The number of recent revisions (git commits) of a Salt environment that jobs can still use.
+/// Older revisions stay usable only while unfinished work, such as an open job, refers to them.
 pub const REVISIONS_KEPT: usize = 20;
 
 /// The maximum number of environments in the state tree or in the pillar tree. It is limited
 /// because all are held in memory, and a job records a revision for each.
 pub const ENVIRONMENTS_MAX: usize = 256;
 
-/// The maximum number of file sources of an environment. It is limited because every revision lists
-/// them all.
+/// The maximum number of file sources (pushed branches, directories and git remotes) of a Salt
+/// environment. It is limited because every revision of the environment lists them all.
 pub const SOURCES_MAX: usize = 128;
 
 /// The maximum length of the name of a file source, in bytes.
@@ -89,8 +89,8 @@ pub struct Source {
 pub enum SourceKind {
     /// Pushed with `git push`.
     Push,
-    /// Uploaded with `saltern files push`.
-    #[serde(alias = "folder")]
+    /// A directory that was uploaded with `saltern files push`.
+    #[serde(rename = "folder", alias = "directory")]
     Directory,
     /// Read from `file_roots` or `pillar_roots`.
     Roots,
@@ -99,7 +99,7 @@ pub enum SourceKind {
 }
 
 impl SourceKind {
-    /// Returns the name of this kind of source as the API spells it.
+    /// Returns the name of this kind of source as commands and pages spell it.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Push => "push",
@@ -193,5 +193,26 @@ impl fmt::Display for FilesStatus {
             missing => write!(f, "lacks {missing} revisions")?,
         }
         self.error.as_ref().map_or(Ok(()), |error| write!(f, ": {error}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Replicas compare hashes of their rows, so all builds must write the same names.
+    #[test]
+    fn source_kinds_keep_their_stored_names_and_are_also_read_by_their_displayed_names() {
+        let stored_names = [
+            (SourceKind::Push, "push"),
+            (SourceKind::Directory, "folder"),
+            (SourceKind::Roots, "roots"),
+            (SourceKind::Remote, "remote"),
+        ];
+
+        for (kind, stored_name) in stored_names {
+            assert_eq!(serde_json::to_value(kind).unwrap(), stored_name);
+            assert_eq!(serde_json::from_value::<SourceKind>(kind.as_str().into()).unwrap(), kind);
+        }
     }
 }

@@ -142,6 +142,7 @@ pub struct JoinGrant {
     /// hexadecimal digits.
     pub state_secret: String,
     /// The master list, which already includes the new master.
+    #[serde(rename = "directory")]
     pub master_list: Signed<MasterList>,
     /// The cluster's feature level. The new master stops joining if its build does not support this
     /// level.
@@ -152,6 +153,8 @@ pub struct JoinGrant {
 mod tests {
     use super::*;
 
+    /// Checks the signature on the request with which a new master (the joiner) asks to join a
+    /// cluster. It must cover both the join secret and the joiner's description.
     #[test]
     fn a_join_request_verifies_only_if_unmodified_and_signed_with_the_joiners_key() {
         let joiner_identity = Identity::from_seed([1; 32]);
